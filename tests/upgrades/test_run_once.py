@@ -20,6 +20,7 @@ NO_CHECKPOINTS = {
     "    tiers: dict[Tier, int]\n": "",
 }
 """There are none until the removal is in force."""
+RING = {"    @query\n": "    @command(since=2)\n    def ring(self) -> None: ...\n\n    @query\n"}
 PLAIN = changed(
     OLD,
     {
@@ -109,10 +110,8 @@ def test_no_leader_ignores_an_argument():
 
 
 def test_no_leader_lacks_the_command_of_a_timer():
-    ring = {"    @query\n": "    @command(since=2)\n    def ring(self) -> None: ...\n\n    @query\n"}
-
     async def scenario(cluster):
-        await cluster.start(changed(OLD, ring, {"1, self.use": "1, self.ring"}), 3)
+        await cluster.start(changed(OLD, RING, {"1, self.use": "1, self.ring"}), 3)
         await cluster.lead(3)
         with pytest.raises(VersionTooNew):
             await cluster.shop(3).use_later()
@@ -173,6 +172,51 @@ def test_addition_is_stored_only_when_no_member_can_lose_it(name):
         await cluster.shop(3).double(2)
         await cluster.agreed()
         assert [await cluster.shop(id).is_used() for id in (1, 2, 3)] == [True] * 3
+
+    run(scenario)
+
+
+@pytest.mark.parametrize("is_mixed", [False, True], ids=["after the deploy", "during the deploy"])
+@pytest.mark.parametrize("start", ["version", "migration", "way"])
+def test_first_command_stores_no_addition_that_a_member_lacks(start, is_mixed):
+    migration = {
+        "    @query\n": "    @migration(2)\n    def fill(self) -> None: ...\n\n    @query\n",
+        "evolved,": "evolved, migration,",
+    }
+    edit = {"version": RING, "migration": migration, "way": {}}[start]
+    second, third = changed(OLD, edit), changed(ADDITIONS["an attribute"], edit)
+
+    async def scenario(cluster):
+        await cluster.switch(None, third if is_mixed else second, 3)
+        await cluster.lead(3 if start != "way" else 1)
+        await cluster.start(second, 1, 2)
+        await cluster.world.sleep(10)
+        await cluster.start(third, 3)
+        await cluster.lead(3)
+        with pytest.raises(VersionTooNew, match="limit is new"):
+            await cluster.shop(3).use()
+        if not (is_mixed and start == "way"):  # No type is agreed then.
+            await cluster.shop(3).sell(2)
+        await cluster.start(third, 1, 2)
+        await cluster.lead(3)
+        await cluster.shop(3).use()
+        await cluster.agreed()
+        assert await cluster.shop(1).is_used()
+
+    run(scenario, execute_on="all" if start == "way" else None)
+
+
+def test_version_gets_its_types_without_a_command():
+    second = changed(ADDITIONS["a field with `added=`"], RING)
+
+    async def scenario(cluster):
+        await cluster.start(second, 1, 2, 3)
+        await cluster.world.sleep(10)
+        await cluster.start(changed(second, {ATTRIBUTE: ATTRIBUTE + "    limit: int = 5\n"}), 3)
+        await cluster.lead(3)
+        await cluster.shop(3).use()
+        await cluster.agreed()
+        assert await cluster.shop(1).is_used()
 
     run(scenario)
 

@@ -76,7 +76,9 @@ class Upgrader:
         replica: Replica | None,
         programs: Mapping[NodeId, int],
         log: Callable[..., None],
+        do_members_agree: Callable[[], bool | None],
     ) -> None:
+        self._do_members_agree = do_members_agree
         self._engine, self._replica, self._programs, self._log = engine, replica, programs, log
         self._trial: Trial | LeaderMigration | None = None
         self._attempts = Counter[int]()
@@ -333,6 +335,7 @@ class Upgrader:
             lambda: self._is_wanted(batch) and self._is_fit,
             lambda error: self._decide(batch, error, None),
             partial(self._migrated, batch),
+            self._do_members_agree,
         )
         self._trial.start()
 

@@ -30,33 +30,45 @@ class _NotAgreed(Exception):
 class Agreement:
     """The agreed types at the end of the leader's log, and the checks of one `LeaderState`.
 
-    The agreed type becomes that of this program when a version comes into force, and when a command first needs it while
-    all members have it. Until then the previous release can read everything, so it can return.
+    The agreed type becomes that of this program only while all members have it: when a version has come into force, and when
+    a command first needs it. Until then the previous release can read everything, so it can return.
 
     version: the one in force.
-    do_members_agree: whether all members have the stored types of this program. Called in the thread for commands.
+    do_members_agree: whether all members have the stored types of this program; None: some were not seen, and the others
+        have. Any thread may call it.
     rows: those of the leader's state.
     """
 
     def __init__(
-        self, objects: Objects, version: int, do_members_agree: Callable[[], bool], rows: Mapping[Any, Rows]
+        self,
+        objects: Objects,
+        version: int,
+        do_members_agree: Callable[[], bool | None],
+        rows: Mapping[Any, Rows],
     ) -> None:
         self._version: Final = program_of(version) or 1
         self._latest: Final = program_of(objects.signature.version)
         self._do_members_agree, self._rows = do_members_agree, rows
         self._stores: Final = tables_of(objects)
         self._own: Final = dict(_schemas_of(objects))
+        self._present: Final = list(_places_at(objects, version))
         self._agreed: Final = dict(objects.agreed)
         self._checks: Final[dict[Place, _Check | None]] = {}
         self.pending: Final[list[TypeAgreed]] = []
         """The changes of the agreed types that no call has taken yet."""
-        is_new_version = all(each.version < self._version for each in self._agreed.values())
+        self.adopt_version()
         for place in self._own:
             agreed = self._agreed.get(place)
-            if is_new_version and includes(version, objects.objects[place[0]].__totora__.since):
-                self._adopt(place)
-            elif agreed is not None and agreed.is_table != self._is_table(place):
+            if agreed is not None and agreed.is_table != self._is_table(place):
                 self._record(place, replace(agreed, is_table=not agreed.is_table))  # Each node can convert.
+
+    def adopt_version(self) -> bool:
+        """Take the types of this program, if the version in force has none yet and all members have them."""
+        if not (self._present and _may_adopt(self._agreed, self._version, self._do_members_agree)):
+            return False
+        for place in self._present:
+            self._adopt(place)
+        return True
 
     def rows(self, place: Place, draft: Draft, encoded: Encoded) -> Encoded:
         """The rows of a transaction as they are to be stored. Raises VersionTooNew."""
@@ -87,6 +99,8 @@ class Agreement:
         try:
             return self._use_check(place, use)
         except _NotAgreed as error:
+            if self.adopt_version():
+                return self._fitted(place, use)
             if self._version < self._latest:
                 raise VersionTooNew(self._latest, f"{error} before that version is in force") from None
             if not self._do_members_agree():
@@ -217,6 +231,27 @@ def _schemas_of(objects: Objects) -> Iterator[tuple[Place, Schema]]:
     for name, types in objects.signature.objects.items():
         yield from (((name, stored), schema) for stored, schema in types.attributes.items())
         yield from (((name, JOBS), each.schema) for each in types.values if each.is_compared)
+
+
+def _places_at(objects: Objects, version: int) -> Iterator[Place]:
+    places = (place for place, _ in _schemas_of(objects))
+    return (place for place in places if includes(version, objects.objects[place[0]].__totora__.since))
+
+
+def _may_adopt(
+    agreed: Mapping[Place, Agreed], version: int, do_members_agree: Callable[[], bool | None]
+) -> bool:
+    """Without an earlier type, no command could run. So the first types do not wait for a member that was not seen."""
+    if not agreed:
+        return do_members_agree() is not False
+    return all(each.version < version for each in agreed.values()) and bool(do_members_agree())
+
+
+def are_types_due(objects: Objects, version: int, do_members_agree: Callable[[], bool | None]) -> bool:
+    """Whether `Agreement.adopt_version` would change the applied state."""
+    return _may_adopt(objects.agreed, program_of(version) or 1, do_members_agree) and any(
+        _places_at(objects, version)
+    )
 
 
 def _inner(schema: Schema, position: int) -> Schema:

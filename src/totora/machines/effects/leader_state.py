@@ -14,7 +14,7 @@ import msgspec
 
 from ...errors import EntryTooLarge
 from ..builtin.queues import Queue
-from ..changes import Change, RowsWritten, TableCleared, TimerCancelled, TimerSet
+from ..changes import Change, RowsWritten, TableCleared, TimerCancelled, TimerSet, TypeAgreed
 from ..containers.rows import CHUNK_MAX, Rows
 from ..drafts.draft import Draft, Encoded, RowStore
 from ..events import COUNTERS as EVENT_COUNTERS
@@ -70,9 +70,17 @@ class LeaderState:
         self.size_bytes, self.room_bytes = 0, EFFECTS_BYTES_MAX
         self.is_uncertain = False
 
-    def check_types(self, version: int, do_members_agree: Callable[[], bool]) -> None:
+    def check_types(self, version: int, do_members_agree: Callable[[], bool | None]) -> None:
         """Store only values of the agreed types from now on. See `Agreement`."""
         self._agreement = Agreement(self.objects, version, do_members_agree, self.rows)
+
+    def take_types(self) -> list[TypeAgreed]:
+        """The changes of the agreed types that are due without a command. The caller must append them."""
+        assert self._agreement is not None, "the types are checked"
+        self._agreement.adopt_version()
+        taken = self._agreement.pending.copy()
+        self._agreement.pending.clear()
+        return taken
 
     def settle(self) -> None:
         """All its commands are applied, so the applied state has their timers and keys."""

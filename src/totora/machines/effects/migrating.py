@@ -5,7 +5,7 @@ The applied state stays as it is, also its version. So a failed or abandoned att
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from itertools import chain, pairwise
 from typing import Any, Final
 
@@ -56,14 +56,16 @@ class MigrationRecorder:
     name: that of the migration that is running, for other threads.
     """
 
-    def __init__(self, objects: Objects, rules: int, before: int, now: int) -> None:
+    def __init__(
+        self, objects: Objects, rules: int, before: int, now: int, do_members_agree: Callable[[], bool | None]
+    ) -> None:
         self._objects, self._before, self._now = objects, before, now
         self._state: Final = _MigratedState(objects, rules)
         self._state.rows.update((store, rows.unshared()) for store, rows in list(self._state.rows.items()))
         self._written: Final = LeaderState(objects, rules)
         """Gets the outcome of all migrations, and checks and describes it like that of a command."""
         self._written.rows.update((store, Rows(rows)) for store, rows in list(self._written.rows.items()))
-        self._written.check_types(now, do_members_agree=lambda: False)
+        self._written.check_types(now, do_members_agree)
         self.name = "the migration"
 
     def record(self) -> list[bytes]:

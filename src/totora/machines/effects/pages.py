@@ -8,6 +8,7 @@ from typing import Any, Final
 import msgspec
 
 from ...core.version_numbers import includes, program_of
+from ..changes import TypeAgreed
 from ..containers.rows import Rows
 from ..equal_rows import ALL, Name
 from ..objects import Objects
@@ -61,11 +62,14 @@ def next_pages(objects: Objects, tables: Mapping[Name, Store], rows_of: Mapping[
     return pages
 
 
-def apply_pages(objects: Objects, pages: Iterable[Page]) -> None:
-    """Take the rows of the leader. A release without an attribute only notes how far it is equal."""
+def apply_pages(objects: Objects, pages: Iterable[Page | TypeAgreed]) -> None:
+    """Take the types and rows of the leader. A release without an attribute only notes how far it is equal."""
     tables, equal = tables_of(objects), objects.equal_rows
     for page in pages:
         name = page.owner, page.attribute
+        if isinstance(page, TypeAgreed):
+            objects.agreed[name] = page.agreed
+            continue
         if (store := tables.get(name)) is not None:
             if page.is_table != (store.keys is not None):
                 equal.forget(

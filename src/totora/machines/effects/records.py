@@ -3,7 +3,7 @@
 The calls stay in their batches, as their callers have encoded them. Batches of the kind `EFFECTS` come directly before them.
 Together they hold one encoded list with an item for each of the following calls. Each has one piece of it, after a byte of flags.
 If an empty entry of the leader follows the complete list instead, it raises the version, and the items are those of migrations.
-Such batches can also hold a list of pages, which belongs to no call.
+Such batches can also hold a list of pages and agreed types, which belongs to no call.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from ...core.batch import Batch, Kind
 from ...errors import InvalidRequest
 from ...wire.exceptions import Raised
 from ...wire.results import listed
-from ..changes import Change
+from ..changes import Change, TypeAgreed
 
 GROUP_MAX: Final = 256
 """One list of effects is for at most so many proposals, and so for at most so many batches."""
@@ -37,7 +37,7 @@ class Effects(msgspec.Struct, array_like=True, gc=False):
     typed: bytes | None = None
 
 
-class Page(msgspec.Struct, array_like=True, gc=False):
+class Page(msgspec.Struct, array_like=True, gc=False, tag=0):
     """All rows of an attribute between two keys (`pages`).
 
     start, stop: each an encoded list with one key; empty: there is no limit. keys, rows: encoded lists.
@@ -58,7 +58,7 @@ EVERYWHERE: Final = encode_effects(None)
 """The item for a call of totora's own objects, which every node executes itself."""
 
 _DECODE: Final = msgspec.msgpack.Decoder(list[Effects | None]).decode
-_DECODE_PAGES: Final = msgspec.msgpack.Decoder(list[Page]).decode
+_DECODE_PAGES: Final = msgspec.msgpack.Decoder(list[Page | TypeAgreed]).decode
 _DECODE_ITEM: Final = msgspec.msgpack.Decoder(Effects).decode
 
 
@@ -103,7 +103,7 @@ class EffectsReader:
         self._items: deque[Effects | None] = deque()
         self._term = 0
         self.is_waiting = False
-        self.pages: Sequence[Page] = ()
+        self.pages: Sequence[Page | TypeAgreed] = ()
 
     def read(self, batch: Batch) -> list[Effects | None] | None:
         """The effects of the calls in this batch; None: every node executes all of them. Raises ValueError."""

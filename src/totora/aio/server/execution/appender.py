@@ -10,6 +10,7 @@ from ....config import Settings
 from ....core.batch import HEADER_BYTES
 from ....core.events import EffectsProposed
 from ....core.roles import Leader
+from ....machines.changes import TypeAgreed
 from ....machines.effects.records import Page, encode_effects, is_last_piece, pieces_of
 from ....session.engine import Engine
 from ....session.groups import LENGTH_BYTES
@@ -39,7 +40,7 @@ class _Outgoing:
     basis: Basis
     pieces: Iterator[bytes]
     after: LogIndex = 0
-    pages: Sequence[Page] = ()
+    pages: Sequence[Page | TypeAgreed] = ()
 
 
 class Appender:
@@ -71,7 +72,7 @@ class Appender:
         items = [item for work in works for item in work.items]
         self._outgoing = _Outgoing(works, basis, pieces_of(items, self._piece_bytes))
 
-    def begin_pages(self, pages: Sequence[Page], basis: Basis) -> None:
+    def begin_pages(self, pages: Sequence[Page | TypeAgreed], basis: Basis) -> None:
         pieces = pieces_of(list(map(encode_effects, pages)), self._piece_bytes, are_pages=True)
         self._outgoing = _Outgoing((), basis, pieces, pages=pages)
 

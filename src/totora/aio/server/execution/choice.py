@@ -32,7 +32,7 @@ def migrates_alone(local: AnyLocalMachine | None, settings: Settings, threads: C
 
 
 def executor_for(
-    replica: Replica | None, on_slow: Callable[[str, int], None], do_members_agree: Callable[[], bool]
+    replica: Replica | None, on_slow: Callable[[str, int], None], do_members_agree: Callable[[], bool | None]
 ) -> Executor | None:
     """None: every node executes the commands that this one appends. Raises ConfigurationError."""
     if replica is None:

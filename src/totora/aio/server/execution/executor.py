@@ -62,7 +62,7 @@ class Executor:
         threads: CallThreads,
         confirmation: Confirmation,
         on_slow: Callable[[str, int], None],
-        do_members_agree: Callable[[], bool],
+        do_members_agree: Callable[[], bool | None],
     ) -> None:
         self._context, self._engine, self._applier = context, context.engine, context.applier
         self._state: Final = context.raft.state
@@ -75,7 +75,9 @@ class Executor:
             context, threads, self._attempts, self._work, self._timed_out, self._report_if_slow
         )
         self._appender: Final = Appender(self._engine, context.settings)
-        self._pages: Final = PageWriter(context, objects, self._appender, confirmation, self._work_if_needed)
+        self._pages: Final = PageWriter(
+            context, objects, self._appender, confirmation, self._work_if_needed, do_members_agree
+        )
         self._group_max, self._renew_bytes = map(context.settings.threshold, (GROUP_MAX, RENEW_BYTES))
         self._waiting: Final[deque[Work]] = deque()
         self._taken: Final[deque[Work]] = deque()

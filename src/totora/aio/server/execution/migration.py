@@ -50,12 +50,13 @@ class LeaderMigration:
         is_wanted: Callable[[], bool],
         failed: Callable[[MigrationFailed], object],
         succeeded: Callable[[], None],
+        do_members_agree: Callable[[], bool | None],
     ) -> None:
         self._context, self._clock, self._thread, self._batch = context, context.clock, thread, batch
         self._is_wanted, self._failed, self._succeeded = is_wanted, failed, succeeded
         now_ns, applier = context.clock.now_ns(), context.applier
         self._recorder: Final = MigrationRecorder(
-            objects, batch.rules, applier.time.version, batch.machine_version
+            objects, batch.rules, applier.time.version, batch.machine_version, do_members_agree
         )
         self._moment: Final = Moment(batch, context.engine.log_age_ns(now_ns) or 0, MIGRATION_DRAWS)
         self._restore_count: Final = applier.restore_count

@@ -6,6 +6,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final
 
+from ....machines.effects.agreement import are_types_due
 from ....machines.effects.leader_state import LeaderState
 from ....machines.effects.pages import next_pages, unequal_tables
 from ....machines.equal_rows import Name
@@ -25,6 +26,8 @@ class PageWriter:
 
     The next pages wait until the previous ones are applied. So commands continue in between, and the state tells where to go on.
 
+    The agreed types of a new version take the same way, because the members may have other releases by the next command.
+
     on_confirmed: pages may have become due, although no entry was applied.
     """
 
@@ -35,7 +38,9 @@ class PageWriter:
         appender: Appender,
         confirmation: Confirmation,
         on_confirmed: Callable[[], None],
+        do_members_agree: Callable[[], bool | None],
     ) -> None:
+        self._do_members_agree = do_members_agree
         self._context, self._applier, self._raft = context, context.applier, context.raft
         self._objects, self._appender = objects, appender
         self._confirmation, self._on_confirmed = confirmation, on_confirmed
@@ -46,10 +51,20 @@ class PageWriter:
         self._timer: Timer | None = None
 
     def is_due(self) -> bool:
-        """Whether this node should append pages now. It begins to ask for a confirmation if that is missing."""
-        applier, equal, log = self._applier, self._objects.equal_rows, self._raft.log
-        if applier.is_restoring or self._raft.role_name != "leader":
+        """Whether this node should append pages or types now. It begins to ask for a confirmation if that is missing."""
+        if self._applier.is_restoring or self._raft.role_name != "leader":
             return False
+        return self._are_rows_due() or self._are_types_due()
+
+    def _are_types_due(self) -> bool:
+        log, appender = self._raft.log, self._appender
+        appended = min(max(appender.pages_index, appender.last_index), log.last_index)
+        return self._applier.applied_index >= appended and are_types_due(
+            self._objects, log.summary.machine_version, self._do_members_agree
+        )
+
+    def _are_rows_due(self) -> bool:
+        applier, equal, log = self._applier, self._objects.equal_rows, self._raft.log
         version = log.summary.machine_version
         if self._tables_of != (equal.change_count, version):
             self._tables_of = equal.change_count, version
@@ -81,7 +96,8 @@ class PageWriter:
 
     def begin(self, state: LeaderState, basis: Basis) -> None:
         """Give the next pages to the appender. All commands that were executed on `state` must be in the log."""
-        self._appender.begin_pages(next_pages(self._objects, self._tables, state.rows), basis)
+        pages = next_pages(self._objects, self._tables, state.rows) if self._are_rows_due() else []
+        self._appender.begin_pages([*state.take_types(), *pages], basis)
 
     def stop(self) -> None:
         if self._timer is not None:
