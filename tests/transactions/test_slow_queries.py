@@ -30,6 +30,7 @@ from totora import (
     wake,
 )
 from totora.aio.server.apply.threaded_queries import THREADS_PER_METHOD_MAX
+from totora.core.version_numbers import library_of
 from totora.machines.running import RUNNING
 from totora.machines.waiters import Topic, Waiters, Wakes
 
@@ -221,7 +222,9 @@ def test_waiting_query_does_not_miss_a_change_during_its_run():
 def test_waiting_query_is_not_repeated_for_another_key(is_remote):
     async def scenario():
         async with shop_node(is_remote=is_remote) as (node, shop, prices, gate):
-            await prices.rise()  # The first entry sets the version, which wakes everything.
+            await prices.rise()
+            # An entry with a later version follows the first command, and wakes everything.
+            await eventually("the version", lambda: library_of(applier(node).time.version))
             first = shop.first_sale.using(timeout_s=10 * HANG_S)()
             await gate.reached()
             await prices.rise()
