@@ -66,7 +66,7 @@ class Running(Protocol):
         ...
 
     def may_have_older_members(self) -> bool:
-        """Whether a member may run an earlier version of the program. Nodes differ in this, so no result may depend on it."""
+        """Whether a member may execute this entry with an earlier version of the program. No result may depend on it."""
         ...
 
     def omit_result(self) -> None:
