@@ -9,7 +9,7 @@ Name: TypeAlias = tuple[str, str]
 """The name of an object, and the stored name of its attribute."""
 
 Extents: TypeAlias = Mapping[Name, bytes]
-"""How much of each attribute is equal: `ALL`, or the rows before an encoded key."""
+"""How much of each attribute is equal: `ALL`, the rows before an encoded key, or the events from an encoded position on."""
 
 ALL: Final = b""
 

@@ -2,11 +2,13 @@
 
 The latest events are an ordinary attribute of their object. So snapshots and schemas cover them. How many a replica keeps
 depends on its program, so nothing but the answer to a listener may depend on that.
+
+While commands run once, the events are `EncodedEvents`, so that only a reader runs the code of their classes.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextvars import ContextVar
 from functools import cached_property
 from itertools import takewhile
@@ -18,10 +20,11 @@ import msgspec
 from ..core.rules import Rule
 from ..errors import Compacted, EntryTooLarge, InvalidRequest
 from ..schema.depth import DEPTH_MAX
+from ..schema.models import encode
 from ..wire.entries import EntryCodec
 from .changes import EventEmitted
 from .containers.pages import page_of
-from .encoding.state import Declaration, declarations_of, state_of
+from .encoding.state import PART, Declaration, declarations_of, state_of
 from .names import object_here, object_to_change
 from .nesting import require_depth
 from .own import group_of
@@ -91,6 +94,31 @@ class History(msgspec.Struct):
         return found[::-1]
 
 
+_DECODE_STORED: Final = msgspec.msgpack.Decoder(tuple[list[msgspec.Raw], History]).decode
+
+
+class EncodedEvents(list[bytes]):
+    """The kept events in their stored form, which is the same in the log, in snapshots and in pages."""
+
+    def __init__(self, events: Iterable[bytes], decode: Callable[[bytes], Any]) -> None:
+        super().__init__(events)
+        self._decode: Final = decode
+
+    def decoded(self) -> list[Any]:
+        """The events for display. One that the class of this program rejects has builtin types."""
+        return list(map(self._decode, self))
+
+
+def decoded_events(kept: list[Any]) -> list[Any]:
+    """The events of a history in either form."""
+    return kept.decoded() if isinstance(kept, EncodedEvents) else kept
+
+
+def encode_history(events: EncodedEvents, history: History) -> msgspec.Raw:
+    """The value of the attribute in a snapshot. It is the same as for decoded events."""
+    return msgspec.Raw(encode((list(map(msgspec.Raw, events)), history)))
+
+
 class EventLog(Declaration):
     """The declaration of events in a class. Its methods get an object of that class."""
 
@@ -111,7 +139,7 @@ class EventLog(Declaration):
 
     def shown(self, value: Any) -> Any:
         events, history = value
-        return {"position": history.last, "events": events}
+        return {"position": history.last, "events": decoded_events(events)}
 
     @cached_property
     def codec(self) -> EntryCodec[Any]:
@@ -136,8 +164,55 @@ class EventLog(Declaration):
         return found
 
     def events(self, replica: Replicated) -> list[Any]:
+        return decoded_events(self.kept(replica))
+
+    def kept(self, replica: Replicated) -> list[Any]:
+        """The list in the state, which may be `EncodedEvents`."""
         found: list[Any] = getattr(replica, self.attribute)[0]
         return found
+
+    @property
+    def may_keep_encoded(self) -> bool:
+        """Text and bytes run no code of the user, and snapshots encode them differently than the log."""
+        return not self.codec.types.is_plain
+
+    def keep_encoded(self, replica: Replicated) -> None:
+        """Keep the events as bytes from now on. This node encodes the present ones itself."""
+        if self.may_keep_encoded and not isinstance(self.kept(replica), EncodedEvents):
+            attribute, value = (
+                state_of(type(replica)).attributes[self.attribute],
+                getattr(replica, self.attribute),
+            )
+            (part,) = filter(
+                None, attribute.part(replica.__totora__.name, value, lambda _: None, sort_sets=False)
+            )
+            self.restore_encoded(replica, PART.decode(part)[2])
+            self._forget_equal(replica)
+
+    def restore_encoded(self, replica: Replicated, value: msgspec.Raw) -> None:
+        """Take the value of the attribute in a snapshot, without decoding an event. Raises ValueError."""
+
+        def decode(event: bytes) -> Any:
+            try:
+                return self.codec.decode(event)
+            except ValueError:
+                return msgspec.msgpack.decode(event)
+
+        events, history = _DECODE_STORED(value)
+        setattr(replica, self.attribute, (EncodedEvents(map(bytes, events), decode), history))
+
+    def equal_events(self, replica: Replicated, extent: bytes) -> list[bytes]:
+        """The latest events that have the bytes of a leader. extent: the encoded position of the first such event."""
+        kept, first = self.kept(replica), msgspec.msgpack.decode(extent, type=int)
+        runs = self.history(replica).runs(min(len(kept), self._limit))
+        count = sum(len(range(max(first, run.start), run.stop)) for run, _ in runs)
+        return kept[len(kept) - count :]
+
+    def _name_in(self, replica: Replicated) -> tuple[str, str]:
+        return replica.__totora__.name, state_of(type(replica)).attributes[self.attribute].stored
+
+    def _forget_equal(self, replica: Replicated) -> None:
+        group_of(replica).equal_rows.forget(self._name_in(replica))
 
     def position(self, replica: Replicated) -> int:
         """The position of the latest event, as the current call sees it."""
@@ -160,17 +235,29 @@ class EventLog(Declaration):
         position: int = latest.next_position if latest.last else moment.batch.first_index
         if transaction is not None:
             latest.last, latest.next_position = position, position + 1
-        change = EventEmitted(
-            replica.__totora__.name,
-            state_of(type(replica)).attributes[self.attribute].stored,
-            position,
-            encoded,
-        )
-        at_commit(change, self.add, replica, copy, len(encoded), position)
+        change = EventEmitted(*self._name_in(replica), position, encoded)
+        at_commit(change, self._add_own, replica, copy, encoded, position)
         return position
 
-    def add(self, replica: Replicated, event: object, size_bytes: int, position: int) -> None:
-        events, history = self.events(replica), self.history(replica)
+    def add_recorded(self, replica: Replicated, encoded: bytes, position: int) -> None:
+        """Add an event that the leader has encoded. This runs no code of the user."""
+        if not self.may_keep_encoded:
+            self._add(replica, self.codec.decode(encoded), len(encoded), position)
+            return
+        self.keep_encoded(replica)
+        self._add(replica, encoded, len(encoded), position)
+        equal, name = group_of(replica).equal_rows, self._name_in(replica)
+        if name not in equal.extents:
+            equal.extend(name, encode(position))
+
+    def _add_own(self, replica: Replicated, event: object, encoded: bytes, position: int) -> None:
+        if isinstance(self.kept(replica), EncodedEvents):
+            event = encoded
+            self._forget_equal(replica)
+        self._add(replica, event, len(encoded), position)
+
+    def _add(self, replica: Replicated, event: object, size_bytes: int, position: int) -> None:
+        events, history = self.kept(replica), self.history(replica)
         events.append(event)
         history.last = position
         history.sizes.append(size_bytes)
@@ -194,7 +281,7 @@ class EventLog(Declaration):
 
     def page(self, replica: Replicated, after: int) -> tuple[int, tuple[bytes, ...]]:
         """The position of the next event, and some encoded events from there on. Raises NotYet, Compacted."""
-        history, kept = self.history(replica), self.events(replica)
+        history, kept = self.history(replica), self.kept(replica)
         for before, first in history.jumps:
             if before < after < first - 1:
                 raise Compacted(
@@ -217,12 +304,19 @@ class EventLog(Declaration):
         positions, index = next(run for run in runs if after < run[0][-1])
         start = max(after + 1, positions.start)
         events = map(kept.__getitem__, range(index + start - positions.start, index + len(positions)))
-        return start, tuple(page_of(map(self.codec.encode, events), len))
+        encoded = events if isinstance(kept, EncodedEvents) else map(self.codec.encode, events)
+        return start, tuple(page_of(encoded, len))
 
 
 def event_logs_of(replica: Replicated) -> list[EventLog]:
     """The events that the class of an object declares."""
     return [each for each in declarations_of(type(replica)).values() if isinstance(each, EventLog)]
+
+
+def event_log_at(replica: Replicated, stored: str) -> EventLog | None:
+    """The events with this name in snapshots, if the class of the object declares them."""
+    log = declarations_of(type(replica)).get(stored)
+    return log if isinstance(log, EventLog) else None
 
 
 def skip_positions(replica: Replicated, next_position: int) -> None:
@@ -235,7 +329,7 @@ def skip_positions(replica: Replicated, next_position: int) -> None:
             earlier = [jump for jump in history.jumps if jump[0] != history.last]
             history.set_jumps([*earlier, (history.last, max(history.next_position + 1, next_position))])
         else:
-            log.events(replica).clear()
+            log.kept(replica).clear()
             history.sizes, history.size_bytes = [], 0
             history.last = history.dropped = max(history.last + 1, next_position - 1)
 
@@ -253,8 +347,8 @@ class EventReader(Replicated):
 
     def _find(self, owner: str, stream: str) -> tuple[EventLog, Replicated]:
         replica = group_of(self).objects.get(owner)
-        log = None if replica is None else declarations_of(type(replica)).get(stream)
-        if replica is None or not isinstance(log, EventLog):
+        log = None if replica is None else event_log_at(replica, stream)
+        if replica is None or log is None:
             raise InvalidRequest(f"the program of this node has no events {owner}.{stream}")
         group_of(self).require_present(replica)
         return log, replica

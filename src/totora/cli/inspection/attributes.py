@@ -85,7 +85,7 @@ class AttributeReader:
         value = getattr(replica, attribute.name)
         for log in event_logs_of(replica):
             if log.attribute == attribute.name:
-                events, history = value
+                events, history = log.events(replica), log.history(replica)
                 positions = (position for run, _ in history.runs(len(events)) for position in run)
                 found = self._rows(dict(zip(positions, events, strict=True)), shown_as(log.event_type))
                 return found and found._replace(value=log.shown((list(found.value.values()), history)))

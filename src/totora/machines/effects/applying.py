@@ -32,9 +32,9 @@ from ..changes import (
     TypeAgreed,
 )
 from ..encoding.pieces import collection_head
-from ..encoding.state import declarations_of, state_of
+from ..encoding.state import state_of
 from ..equal_rows import ALL
-from ..events import EventLog
+from ..events import event_log_at
 from ..local_failures import is_local
 from ..objects import Objects
 from ..steps import Steps, advance, drain, finish
@@ -103,6 +103,9 @@ class EffectsApplier:
                 self._emit(change)
             case TypeAgreed():
                 self._objects.agreed[change.owner, change.attribute] = change.agreed
+                replica = objects.get(change.owner)
+                if replica is not None and (log := event_log_at(replica, change.attribute)) is not None:
+                    log.keep_encoded(replica)
             case TimerSet():
                 timers.insert(change.id, change.due_ns, change.call, change.lag_ns)
             case TimerCancelled():
@@ -161,9 +164,9 @@ class EffectsApplier:
             store.rows = store.rows.emptied()
 
     def _emit(self, change: EventEmitted) -> None:
-        """Events are kept decoded. So this program must read all of one, unlike of a row."""
+        """Snapshots describe events with the type of this program. So all of one must fit that type, unlike of a row."""
         replica, place = self._objects.objects[change.owner], (change.owner, change.stream)
-        if (log := cast("EventLog | None", declarations_of(type(replica)).get(change.stream))) is None:
+        if (log := event_log_at(replica, change.stream)) is None:
             self._pass_over(*place)
             return
         try:
@@ -174,10 +177,9 @@ class EffectsApplier:
                     self._readers[place] = agreed.schema, Fitting(source, own)
                 if not log.codec.types.is_plain:
                     self._readers[place][1](change.event)
-            event = log.codec.decode(change.event)
         except (Unfit, ValueError) as error:
             raise _unreadable(f"an event of {'.'.join(place)}") from error
-        log.add(replica, event, len(change.event), change.position)
+        log.add_recorded(replica, change.event, change.position)
 
     def _pass_over(self, owner: str, attribute: str) -> int:
         """This program lacks an attribute. Raises ConfigurationError unless it declares it as removed."""

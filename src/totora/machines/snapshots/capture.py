@@ -20,11 +20,12 @@ from ..containers.buckets import Buckets
 from ..encoding.large_dicts import PIECE_ITEMS, dict_pieces, large_part
 from ..encoding.state import PART, Attribute, state_of
 from ..equal_rows import ALL, Extents
+from ..events import EncodedEvents, EventLog, History, encode_history, event_log_at
 from ..own import is_ready_made
 from ..replicated import Replicated
 from ..tables.attribute import RowAttribute
 from ..tables.store import ONLY_KEY, Store, stores_of
-from .checksums import OF_ROW, STRICT, Checksums, add_checksums
+from .checksums import OF_ROW, OF_ROWS, STRICT, Checksums, add_checksums
 from .corrections import FACTORIES, Path, encode_corrections
 from .cycles import MARKER, SpanningTree, has_cycle, tree_suffix
 from .scan import Scan
@@ -64,7 +65,7 @@ class Capture:
         self._uncompared: set[Path] = set()
         """The attributes that differ between replicas (`preparing`)."""
         self._table_parts: dict[int, tuple[bytes, Callable[[], None]]] = {}
-        """The parts of tables and equal rows that await verification, by their IDs, each with the function for its checksums."""
+        """The IDs of the parts with rows or encoded events that await verification, each with its checksum function."""
         self._has_tables = self._is_after_marker = False
         self._steps = self._capture()
         self.losses: Final = self._scan.losses
@@ -189,8 +190,35 @@ class Capture:
                     self._uncompared.add(path)
                 if isinstance(attribute, RowAttribute):
                     self._capture_rows(attribute, path, stores_of(replica)[attribute.name])
+                elif (log := event_log_at(replica, attribute.stored)) is not None:
+                    yield from self._capture_events(attribute, path, log, replica)
                 else:
                     yield from self._capture_attribute(attribute, path, getattr(replica, attribute.name))
+
+    def _capture_events(
+        self, attribute: Attribute, path: Path, log: EventLog, replica: Replicated
+    ) -> Iterator[None]:
+        """Encoded events stay bytes. The checksums cover the position, and the events that have the bytes of a leader."""
+        events, history = log.kept(replica), log.history(replica)
+        if not isinstance(events, EncodedEvents) or (self._sort_sets and not attribute.has_one_encoding):
+            yield from self._capture_attribute(attribute, path, (log.events(replica), history))
+            return
+        self._scan.has_models |= attribute.has_models
+        label, part = ".".join(path), encode((*path, encode_history(events, history)))
+        sums = self.sums[path] = {label: 0}
+        add_checksums(
+            sums, label, attribute.layout, ([], History(history.last)), 0 if self._is_ordered else None, {}
+        )
+        extent = self._equal.get((str(path[0]), attribute.stored))
+        equal = [] if extent is None else log.equal_events(replica, extent)
+
+        def add_bytes() -> None:
+            if equal:
+                sums[f"{label}[-{len(equal)}:]{OF_ROWS}"] = crc32(b"".join(equal))
+
+        self._parts.append([part])
+        self._table_parts[id(part)] = part, add_bytes
+        yield
 
     def _capture_rows(self, attribute: RowAttribute, path: Path, store: Store) -> None:
         """Rows were checked when they were written, and cannot change. So they need no scan, and nothing can fail."""

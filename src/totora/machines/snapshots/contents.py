@@ -20,6 +20,7 @@ from ..encoding.builder import Builder
 from ..encoding.state import PART, read_part, state_of
 from ..encoding.unset_fields import set_added_fields
 from ..equal_rows import Extents
+from ..events import event_log_at
 from ..every_node.conversion import follow_conversion
 from ..every_node.unsaved import require_saved
 from ..replicated import Replicated
@@ -150,6 +151,8 @@ def restore(
             PART.decode(part)  # No decoder of an attribute would notice that this part is damaged.
         if stored == _WRITER:
             writer = msgspec.msgpack.decode(value, type=int)
+        elif (name, stored) in edits.agreed and _restore_events(objects[name], stored, value):
+            first_parts[name, stored] = None
         elif stored in state.stored:
             path = name, stored
             follow_conversion(objects[name], edits.version or 1)
@@ -176,6 +179,17 @@ def restore(
     for name, replica in objects.items():
         restored = {stored for owner, stored in first_parts if owner == name}
         prepare_restored(name, replica, restored, uncompared.get(name))
+
+
+def _restore_events(replica: Replicated, stored: str, value: msgspec.Raw) -> bool:
+    """Keep events as bytes, because commands run once. False: the attribute has no such events."""
+    if (log := event_log_at(replica, stored)) is None or not log.may_keep_encoded:
+        return False
+    try:
+        log.restore_encoded(replica, value)
+    except ValueError:  # The attribute reports that it had another type.
+        return False
+    return True
 
 
 def has_data(value: msgspec.Raw) -> bool:

@@ -9,13 +9,14 @@ import msgspec
 
 from ..encoding.state import read_part, state_of
 from ..equal_rows import Extents, Name
+from ..events import event_log_at
 from ..replicated import Replicated
 from ..tables.attribute import RowAttribute
 
 _PREFIX: Final = "&"
 """It is stored as the name of an attribute with this prefix and an empty value, which earlier releases ignore."""
 
-_Form: TypeAlias = Literal["table", "row", "plain", "missing"]
+_Form: TypeAlias = Literal["table", "row", "events", "plain", "missing"]
 """How a program keeps an attribute."""
 
 _DECODE: Final = msgspec.json.Decoder(list[tuple[Name, bytes, _Form]]).decode
@@ -55,7 +56,9 @@ def _form_of(objects: Mapping[str, Replicated], name: Name) -> _Form:
     attribute = state_of(type(objects[name[0]])).stored.get(name[1]) if name[0] in objects else None
     if isinstance(attribute, RowAttribute):
         return "row" if attribute.keys is None else "table"
-    return "missing" if attribute is None else "plain"
+    if attribute is None:
+        return "missing"
+    return "plain" if event_log_at(objects[name[0]], name[1]) is None else "events"
 
 
 def extents_of(objects: Mapping[str, Replicated]) -> Extents:

@@ -21,6 +21,7 @@ import msgspec
 from ...core.version_numbers import program_of
 from ...errors import SnapshotFailed
 from ...machines.effects.records import Effects, encode_effects
+from ...machines.events import EncodedEvents
 from ...machines.objects import Handle, Objects
 from ...machines.own import is_ready_made
 from ...machines.replicated import Call, Replicated
@@ -379,6 +380,8 @@ def plain(value: Any, above: tuple[int, ...] = ()) -> Plain:
     if id(value) in above:
         return "itself"
     above = (*above, id(value))
+    if isinstance(value, EncodedEvents):
+        value = value.decoded()
     if not isinstance(value, Replicated):
         if isinstance(value, Set):
             return dict.fromkeys(sorted(_inner(value, above)), True)

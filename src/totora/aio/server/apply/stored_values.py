@@ -20,7 +20,7 @@ from ....machines.encoding.layout import layout_of
 from ....machines.encoding.state import state_of
 from ....machines.encoding.stored_fields import is_changed
 from ....machines.equal_rows import ALL, Name
-from ....machines.events import EventLog, event_logs_of
+from ....machines.events import EncodedEvents, EventLog, event_logs_of
 from ....machines.objects import Objects
 from ....machines.own import name_of_call
 from ....machines.replicated import Replicated
@@ -172,9 +172,9 @@ def _equal_rows_in(objects: Objects, name: Name, store: Store) -> _Values:
 
 
 def _events_in(replica: Replicated, log: EventLog) -> _Values:
-    events = log.events(replica)
+    events, from_stored = log.kept(replica), FromStored(log.codec.schema)
     for position, event in enumerate(events, log.history(replica).last + 1 - len(events)):
-        yield "position", position, encode(event)
+        yield "position", position, from_stored(event) if isinstance(events, EncodedEvents) else encode(event)
 
 
 def _calls_in(timers: Timers, command: str) -> _Values:
