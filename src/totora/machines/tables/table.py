@@ -196,7 +196,10 @@ class Table(TableView[K, V], MutableMapping[K, V]):
         return draft.scan_all(reverse=reverse)
 
     def setdefault(self, key: K, default: Any = None) -> V:
-        """The value of a row, which is added first if it does not exist."""
+        """The value of a row, which is added first if it does not exist::
+
+        self.accounts.setdefault("ann", Account()).cents += 5
+        """
         try:
             return self[key]
         except KeyError:
