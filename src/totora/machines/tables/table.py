@@ -198,7 +198,9 @@ class Table(TableView[K, V], MutableMapping[K, V]):
     def setdefault(self, key: K, default: Any = None) -> V:
         """The value of a row, which is added first if it does not exist::
 
-        self.accounts.setdefault("ann", Account()).cents += 5
+            self.accounts.setdefault("ann", Account()).cents += 5
+
+        The result is the record of the row, so a command can change it in place.
         """
         try:
             return self[key]
