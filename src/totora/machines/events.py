@@ -186,19 +186,21 @@ class EventLog(Declaration):
             (part,) = filter(
                 None, attribute.part(replica.__totora__.name, value, lambda _: None, sort_sets=False)
             )
-            self.restore_encoded(replica, PART.decode(part)[2])
+            # The history remains the same object, because `LeaderState` finds its counters by its identity.
+            self._store_encoded(replica, _DECODE_STORED(PART.decode(part)[2])[0], self.history(replica))
             self._forget_equal(replica)
 
     def restore_encoded(self, replica: Replicated, value: msgspec.Raw) -> None:
         """Take the value of the attribute in a snapshot, without decoding an event. Raises ValueError."""
+        self._store_encoded(replica, *_DECODE_STORED(value))
 
+    def _store_encoded(self, replica: Replicated, events: list[msgspec.Raw], history: History) -> None:
         def decode(event: bytes) -> Any:
             try:
                 return self.codec.decode(event)
             except ValueError:
                 return msgspec.msgpack.decode(event)
 
-        events, history = _DECODE_STORED(value)
         setattr(replica, self.attribute, (EncodedEvents(map(bytes, events), decode), history))
 
     def equal_events(self, replica: Replicated, extent: bytes) -> list[bytes]:
