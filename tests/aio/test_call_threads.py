@@ -19,9 +19,9 @@ import pytest
 
 from support.waiting import HANG_S, eventually, run
 from tests.levels import by_level
-from totora.aio.system import loop_hooks
 from totora.aio.system.call_threads import RealCallThreads
 from totora.aio.system.interpreter import SHARING, raise_in_frame
+from totora.aio.system.safe_points import required_line
 from totora.ports import CallInterrupted
 
 
@@ -73,6 +73,7 @@ def test_interruptions_of_jobs_that_log_leave_no_lock_taken():
                     await over.wait()
                 assert handler.lock.acquire(blocking=False)
                 handler.lock.release()
+            await eventually("the removal of the filter", lambda: not logger.filters)
         finally:
             threads.close()
 
@@ -101,9 +102,7 @@ def test_overdue_job_is_interrupted_in_a_library_unless_that_holds_locks(place, 
             while True:
                 pass
         except CallInterrupted as error:
-            inner = error.__traceback__.tb_next
-            is_own = inner is None or inner.tb_frame.f_globals.get("__name__") == loop_hooks.__name__
-            raised_in.append("job" if is_own else place)
+            raised_in.append("job" if error.__traceback__.tb_next is None else place)
 
     async def scenario():
         threads, over = RealCallThreads(asyncio.get_running_loop()), asyncio.Event()
@@ -124,7 +123,7 @@ def test_overdue_job_is_interrupted_in_a_library_unless_that_holds_locks(place, 
 
 LOOPS = {
     "event": "while not event.wait(0.002): pass",
-    "future": "while True: pool.submit(time.sleep, 0.002).result()",
+    "future": "while True: pool.submit(time.sleep, 0.002).result(60)",
     "queue": "while True:\n  with suppress(queue.Empty): items.get(timeout=0.002)",
     "block in loop": "while True:\n  with held: held.wait(0.002)",
     "loop in block": "with held:\n  while not held.wait(0.002): pass",
@@ -146,9 +145,7 @@ LOOPS = {
 @pytest.mark.parametrize("loop", LOOPS)
 def test_loop_around_a_short_wait_is_interrupted_and_releases_its_locks(loop, file, monkeypatch):
     monkeypatch.setattr("totora.aio.system.call_threads.OVERDUE_S", 0.01)
-    # Another thread finds such a loop in a safe frame only by luck.
-    monkeypatch.setattr("totora.aio.system.call_threads.raise_in_frame", lambda *_: False)
-    held, traces = threading.Condition(threading.Lock()), []
+    held = threading.Condition(threading.Lock())
     names = {"time": time, "queue": queue, "suppress": suppress}
     names |= {"event": threading.Event(), "items": queue.Queue(), "held": held}
     exec(compile(f"def job():\n begun.set()\n {LOOPS[loop]}", file, "exec"), names)  # noqa: S102
@@ -156,7 +153,7 @@ def test_loop_around_a_short_wait_is_interrupted_and_releases_its_locks(loop, fi
     async def scenario():
         threads = RealCallThreads(asyncio.get_running_loop())
         try:
-            (thread := threads.new()).call(lambda: traces.append(sys.gettrace()))
+            thread = threads.new()
             for _ in range(2):
                 names["begun"], over = threading.Event(), asyncio.Event()
                 assert not thread.run(names["job"], 1_000_000, over.set)
@@ -165,17 +162,28 @@ def test_loop_around_a_short_wait_is_interrupted_and_releases_its_locks(loop, fi
                 await over.wait()
                 assert held.acquire(blocking=False)
                 held.release()
-            thread.call(lambda: traces.append(sys.gettrace()))
         finally:
             threads.close()
 
     with ThreadPoolExecutor(1) as names["pool"]:
         run(scenario())
-    assert traces[0] is traces[1]
 
 
 def test_no_exception_is_raised_in_a_thread_that_has_left_the_frame():
-    assert not raise_in_frame(threading.get_ident(), sys._getframe(1), CallInterrupted)
+    assert not raise_in_frame(threading.get_ident(), sys._getframe(1), None, CallInterrupted)
+
+
+def test_no_exception_is_raised_in_a_thread_that_is_at_another_line():
+    release = threading.Event()
+    thread = threading.Thread(target=release.wait, args=(HANG_S,))
+    thread.start()
+    try:
+        while required_line(frame := sys._current_frames()[thread.ident]) != frame.f_lineno:
+            release.wait(0.001)
+        assert not raise_in_frame(thread.ident, frame, frame.f_lineno + 1, CallInterrupted)
+    finally:
+        release.set()
+        thread.join()
 
 
 def test_call_that_never_ends_does_not_postpone_collections_for_ever(monkeypatch):

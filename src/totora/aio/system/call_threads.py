@@ -18,9 +18,8 @@ from typing import Final
 from ...ports import CallInterrupted
 from ...wire.exceptions import place_in
 from .interpreter import SHARING, raise_in_frame
-from .loop_hooks import LoopHook, hook_for_this_thread
 from .native_threads import mark_own_thread, new_lock, start_thread, unpatched
-from .safe_points import may_interrupt, safe_frames
+from .safe_points import LogFilter, may_interrupt, required_line
 
 CHECK_S: Final = 0.5
 """The interval of `watch`."""
@@ -118,8 +117,6 @@ class _CallThread:
         """The frame that calls the job, while that runs."""
         self._wanted_since_s: float | None = None
         """When an interruption was asked for that could not be sent yet."""
-        self._hook = LoopHook(self._raise_if_wanted)
-        """Lets the thread raise such an interruption itself, as soon as it is back in a safe frame."""
 
     def run(self, job: Callable[[], None], wait_ns: int, on_end: Callable[[], None]) -> bool:
         if not self._start(job) or self._end.acquire(True, wait_ns / 1e9):
@@ -154,7 +151,7 @@ class _CallThread:
 
     def _serve(self) -> None:
         mark_own_thread()
-        self._ident, self._hook = _this_thread(), hook_for_this_thread(self._raise_if_wanted)
+        self._ident = _this_thread()
         while self._begin.acquire() and self._job is not None:
             try:
                 self._execute(self._job)
@@ -182,10 +179,6 @@ class _CallThread:
 
     def _finish(self) -> bool:
         """Tell the caller that the job has ended. Returns whether the thread is closed."""
-        if self._is_interrupted:
-            with self._state:  # Another thread may still be attaching the hook.
-                pass
-            self._hook.detach()  # This frees the job's variables, which may run code of the user.
         with self._state:
             self._job, on_end, self._on_end = None, self._on_end, None
             if on_end is not None:
@@ -222,11 +215,8 @@ class _CallThread:
             )
             if frame is not None and not (
                 may_interrupt(frame, base, is_overdue=is_overdue)
-                and raise_in_frame(self._ident, frame, CallInterrupted)
+                and raise_in_frame(self._ident, frame, required_line(frame), CallInterrupted)
             ):
-                frames = safe_frames(frame, base, is_overdue=is_overdue)
-                if self._base is base:  # Otherwise these may be frames around a job that has just ended.
-                    self._hook.attach(frames)
                 return False
         self._wanted_since_s = None
         return True
@@ -234,21 +224,22 @@ class _CallThread:
     def _retry(self) -> None:
         """It has its own thread, because the job may outlive the event loop."""
         mark_own_thread()
-        pause, pause_s = _taken_lock(), RETRY_S_MIN
+        pause, pause_s, log_filter = _taken_lock(), RETRY_S_MIN, LogFilter(self._take_interruption)
         while not pause.acquire(True, pause_s):
             with self._state:
                 if self._try_interruption():
+                    log_filter.remove()
                     self._is_retrying = False
                     return
+                log_filter.follow(sys._current_frames().get(self._ident))
             pause_s = min(pause_s * 1.05, RETRY_S_MAX)
 
-    def _raise_if_wanted(self, frame: FrameType) -> None:
-        base, since_s = self._base, self._wanted_since_s
-        if _this_thread() != self._ident or base is None or since_s is None:
-            return
-        if may_interrupt(frame, base, is_overdue=time.monotonic() - since_s >= OVERDUE_S):
-            self._wanted_since_s = None
-            raise CallInterrupted
+    def _take_interruption(self) -> bool:
+        """Whether the calling thread executes the job, and must now raise its interruption itself."""
+        if _this_thread() != self._ident or self._base is None or self._wanted_since_s is None:
+            return False
+        self._wanted_since_s = None
+        return True
 
     def place(self) -> str:
         return _place_of(self._ident)

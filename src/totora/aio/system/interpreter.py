@@ -7,7 +7,7 @@ import os
 import sys
 import time
 from itertools import compress, starmap
-from operator import is_, methodcaller
+from operator import attrgetter, eq, is_, methodcaller
 from types import FrameType
 from typing import Final
 
@@ -23,8 +23,10 @@ POSTPONED_S_MAX: Final = 60.0
 _NEVER: Final = 1 << 30
 
 
-def raise_in_frame(thread: int, frame: FrameType, kind: type[BaseException]) -> bool:
+def raise_in_frame(thread: int, frame: FrameType, line: int | None, kind: type[BaseException]) -> bool:
     """Raise an exception in another thread, if this is still its innermost frame. False: it has moved on.
+
+    line: the one that the frame must be at; None: any.
 
     A suspended thread raises the exception in the frame where it continues. The iterators are all written in C, so this
     thread keeps the interpreter's lock from the comparison until the exception is set.
@@ -35,6 +37,8 @@ def raise_in_frame(thread: int, frame: FrameType, kind: type[BaseException]) -> 
         return True
     innermost = map(methodcaller("get", thread), starmap(sys._current_frames, [()]))
     threads = compress([ctypes.c_ulong(thread)], map(is_, innermost, [frame]))
+    if line is not None:
+        threads = compress(threads, map(eq, map(attrgetter("f_lineno"), [frame]), [line]))
     return any(map(ctypes.pythonapi.PyThreadState_SetAsyncExc, threads, [ctypes.py_object(kind)]))
 
 
