@@ -44,6 +44,18 @@ class MadeStruct(msgspec.Struct):
     cents: int = msgspec.field(default_factory=lambda: time.sleep(1))
 class MadeModel(pydantic.BaseModel):
     cents: int = pydantic.Field(default_factory=lambda: time.sleep(1))
+class Rated(type):
+    @property
+    def rate(cls): time.sleep(1)
+@dataclass
+class Taxed(metaclass=Rated):
+    cents: int
+class Checked:
+    def __get__(self, record, kind=None): return 0
+    def __set__(self, record, value): time.sleep(1)
+@dataclass
+class Described:
+    cents: int = Checked()
 class Outer(msgspec.Struct):
     inner: list[Hooked]
 class Model(pydantic.BaseModel):
@@ -138,6 +150,10 @@ NOT_SHORT = [
     "return self.everything",
     "return self._recurse()",
     "return self.rows[key].slow",
+    "return '{0.slow}'.format(self.rows[key])",
+    "return key.format_map({'row': self.rows[key]})",
+    "return Taxed.rate",
+    "return Described()",
     "return self.rows[key].compute()",
     "return self.hooked[key]",
     "return self.validated[key]",

@@ -54,6 +54,8 @@ _FUNCTIONS: Final = (
     *(abs, all, any, bool, dict, divmod, float, frozenset, int, isinstance, len, list, max, min),
     *(round, set, sorted, str, sum, tuple, Decimal, NotYet),
 )
+_FORMATTING: Final = ("format", "format_map")
+"""These methods look up attributes that only a text names."""
 _WRAPPERS: Final = (property, classmethod, staticmethod, enum.property)
 _BUILT_IN_MEMBERS: Final = (
     *(MemberDescriptorType, GetSetDescriptorType, MethodDescriptorType, WrapperDescriptorType),
@@ -180,6 +182,7 @@ class _ShortCode:
             case _:
                 _require(isinstance(node, _STATEMENTS + _EXPRESSIONS))
                 if isinstance(node, ast.Attribute):
+                    _require(node.attr not in _FORMATTING)
                     self._attributes.add(node.attr)
                 return ast.iter_child_nodes(node)
         return ()
@@ -217,14 +220,22 @@ class _ShortCode:
         return type(value) in _CONSTANTS
 
     def require_passive_classes(self) -> None:
-        """Special methods, validators and factories are called implicitly. Other code runs if the query names it."""
+        """Special methods, validators, factories and descriptors of fields are called implicitly.
+
+        Other code runs if the query names it.
+        """
         for kind in self._classes:
             _require(not (is_model(kind) and Walk([kind]).functions))
             _require(all(map(self._is_passive_factory, default_factories(kind))))
             _require(self._attributes.isdisjoint(getattr(kind, "__private_attributes__", ())))
-            for base in (each for each in kind.__mro__ if not is_library(each.__module__)):
+            fields = {name for base in kind.__mro__ for name in inspect.get_annotations(base)}
+            metaclass: type = type(kind)
+            for base in (
+                each for each in (*kind.__mro__, *metaclass.__mro__) if not is_library(each.__module__)
+            ):
                 for name, member in vars(base).items():
-                    if name in self._attributes or _is_special_method(name, member):
+                    is_descriptor = name in fields and hasattr(type(member), "__set__")
+                    if is_descriptor or name in self._attributes or _is_special_method(name, member):
                         _require(self._is_passive_member(member))
 
     def _is_passive_member(self, member: Any) -> bool:
