@@ -379,6 +379,24 @@ def test_reported_query_at_a_lost_node(place, is_routine, fault, monkeypatch):
     run(scenario)
 
 
+def test_query_in_a_thread_outlasts_one_that_blocks_the_node(monkeypatch):
+    async def scenario(site):
+        monkeypatch.setitem(HOOKS, "harm", lambda store: None)
+        await site.store.report(True)
+        calls = []
+        for blocks_node in False, True:
+            with monkeypatch.context() as patch:
+                hold_answers(site, patch, 1, blocks_node=blocks_node)
+                calls.append(site.store.report.using(timeout_s=30)(blocks_node))
+                await site.world.sleep(0.1)
+        site.own.pause()
+        await site.world.sleep(5)
+        site.own.resume()
+        assert [await call for call in calls] == [0, 0]
+
+    run(scenario)
+
+
 def test_running_query_is_never_stuck(monkeypatch):
     async def scenario(site):
         monkeypatch.setitem(HOOKS, "harm", lambda store: None)

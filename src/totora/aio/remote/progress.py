@@ -111,6 +111,8 @@ class Progress:
         self._commands, self._reads, self._waits = self._lanes.values()
         self._accepted: set[int] = set()
         """The queries that are running or queued at the node."""
+        self._blocking: set[int] = set()
+        """Those that may keep it silent. The others wait with them."""
         self._asked_ns = -FAR_NS
         self._in_transit_ns = 0
         self._awaited_index: LogIndex | None = None
@@ -122,12 +124,16 @@ class Progress:
 
     @property
     def is_idle(self) -> bool:
-        return not (self._commands.owed or self._reads.owed or self._waits.owed or self._accepted)
+        return not (self._commands.owed or self._reads.owed or self._waits.owed or self._must_answer)
+
+    @property
+    def _must_answer(self) -> bool:
+        return bool(self._accepted) and not self._blocking
 
     @property
     def owes_only_accepted(self) -> bool:
         """Whether only silence is a reason to leave."""
-        return bool(self._accepted) and not (self._commands.owed or self._reads.owed or self._waits.owed)
+        return self._must_answer and not (self._commands.owed or self._reads.owed or self._waits.owed)
 
     def sent(self, kind: Kind, request_id: int, now: int, allowed_ns: int) -> None:
         """allowed_ns: how long the node may take."""
@@ -136,6 +142,10 @@ class Progress:
     def accepted(self, request_id: int) -> None:
         """The node has reported a query as running or queued. It must answer requests for its status until `answered`."""
         self._accepted.add(request_id)
+
+    def blocks(self, request_id: int) -> None:
+        """The node runs a query on its event loop. Its silence is no reason to end other queries until `answered`."""
+        self._blocking.add(request_id)
 
     def in_transit(self, until_ns: int) -> None:
         """A message may be on its way until then, and the node will not say so."""
@@ -153,6 +163,7 @@ class Progress:
             lane = self._commands if request_id in self._commands.owed else self._waits
             if request_id not in lane.owed:
                 self._accepted.discard(request_id)
+                self._blocking.discard(request_id)
                 return None
         sent_ns = lane.owed[request_id][0]
         for each in self._commands, self._reads, self._waits:
@@ -234,7 +245,7 @@ class Progress:
             return FAR_NS
         pause_ns = min(ATTEMPT_NS // 2, leader_ns or FAR_NS)
         quiet_ns = max(self._waits.since_ns, self.heard_ns) + ATTEMPT_NS
-        if self._accepted:
+        if self._must_answer:
             quiet_ns = self.heard_ns + ATTEMPT_NS // 2
         when_ns = min(self._urgent_since_ns + pause_ns, quiet_ns, self._due_ns)
         return max(when_ns, self._asked_ns + pause_ns)
