@@ -185,7 +185,7 @@ BUGS: Final = (
     _bug(
         "listener_not_woken",
         "A waiting listener gets the next event.",
-        (EventLog.add, "wake(replica, self)", "pass"),
+        (EventLog._add, "wake(replica, self)", "pass"),
         ["a query that has an answer is woken"],
         "test_listener_continues_at_another_node",
     ),

@@ -86,7 +86,7 @@ BUGS: Final = (
     _bug(
         "event_emitted_at_once",
         "A failed command emits no event.",
-        (EventLog.append, "at_commit(change, self.add, replica,", "self.add(replica,"),
+        (EventLog.append, "at_commit(change, self._add_own, replica,", "self._add_own(replica,"),
         _has("events"),
     ),
     _bug(
