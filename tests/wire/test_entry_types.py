@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Any, Final
 
 import msgspec
@@ -13,7 +14,15 @@ from totora.errors import InvalidRequest
 from totora.schema.entry_types import COMMANDS_NAMED_MAX, EntryTypes, NodeTypes
 from totora.wire.entries import EntryCodec
 from totora.wire.frames import HANDSHAKE_BYTES_MAX
-from totora.wire.handshake import Hello, Local, Refusal, Welcome, check_hello, encode_handshake
+from totora.wire.handshake import (
+    Hello,
+    Local,
+    Refusal,
+    Welcome,
+    check_hello,
+    disputed_version,
+    encode_handshake,
+)
 
 
 def command(name: str, *fields: tuple[Any, ...], doc: str = "") -> Any:
@@ -86,11 +95,21 @@ def test_program_with_later_commands_works_with_the_one_before() -> None:
 
 
 def test_two_programs_of_one_version_have_the_same_commands() -> None:
+    """Before it is in force they may differ, unless the peer runs release 0.4.0 or both found a new cluster."""
     one = node(1, types(TAKE, later=LATER), version=2)
-    other = node(2, types(TAKE, later=LATER_CHANGED), version=2)
-    assert refusal_text(other.hello("control", 1), one) == (
-        "node 2 has another entry type than node 1, though both say that they are of the same version: give all the same"
+    hello = node(2, types(TAKE, later=LATER_CHANGED), version=2).hello("control", 1)
+    assert refusal_text(hello, one) is None
+    assert disputed_version(hello, one) == 2
+    assert refusal_text(hello, replace(one, version_in_force=2)) == (
+        "node 2 has another entry type than node 1 in version 2, which is in force: give all the same"
     )
+    assert hello.commands is not None
+    earlier = msgspec.structs.replace(hello, commands=msgspec.structs.replace(hello.commands, versions=()))
+    founder = msgspec.structs.replace(hello, cluster_id=None)
+    for dialler, acceptor in (earlier, one), (founder, replace(one, cluster_id=None)):
+        assert refusal_text(dialler, acceptor) == (
+            "node 2 has another entry type than node 1, though both say that they are of the same version: give all the same"
+        )
 
 
 def test_release_of_totora_may_add_commands_to_its_own_objects() -> None:

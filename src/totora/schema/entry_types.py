@@ -17,12 +17,13 @@ import msgspec
 
 from ..core.version_numbers import includes, is_undecided, library_of, program_of
 from ..errors import ConfigurationError
+from ..types import Number
 from .catalog import Catalog, Command, ObjectTypes
 from .schema import Schema
 from .schema_reader import schema_of
 from .type_info import has_models
 from .upgrade import Upgrade, command_remedy
-from .value_forms import Form, Forms, encode_forms
+from .value_forms import Form, Forms, conflict, encode_forms
 
 COMMANDS_NAMED_MAX: Final = 64
 """The maximum number of short digests in a handshake. With more commands, a refusal does not name the command that differs."""
@@ -49,6 +50,7 @@ class CommandDigests(msgspec.Struct, frozen=True, array_like=True):
     values: the forms of the values of dictionaries, sets and queues.
     recent: a digest of the commands of each of the latest versions that changed them, the newest first. It identifies
         programs that have deleted commands of version 1.
+    versions: the version of each digest in `recent`. Release 0.4.0 sends none.
     """
 
     first: _Digest
@@ -56,6 +58,19 @@ class CommandDigests(msgspec.Struct, frozen=True, array_like=True):
     short: Annotated[bytes, msgspec.Meta(max_length=COMMANDS_NAMED_MAX * SHORT_BYTES)] = b""
     values: Forms = b""
     recent: Annotated[bytes, msgspec.Meta(max_length=RECENT_MAX * RECENT_BYTES)] = b""
+    versions: Annotated[tuple[Number, ...], msgspec.Meta(max_length=RECENT_MAX)] = ()
+
+    def at(self, version: int) -> bytes:
+        """The digest of the commands while this version is in force; empty: it is not among the recent ones."""
+        for position, since in enumerate(self.versions):
+            if since <= version:
+                return self.recent[position * RECENT_BYTES : (position + 1) * RECENT_BYTES]
+        return b""
+
+    def differs_at(self, other: CommandDigests, version: int) -> bool | None:
+        """Whether two programs have different commands in a version that both know; None: the digests do not tell."""
+        own, theirs = self.at(version), other.at(version)
+        return own != theirs if own and theirs else None
 
     def short_digests(self) -> set[bytes]:
         return {self.short[start : start + SHORT_BYTES] for start in range(0, len(self.short), SHORT_BYTES)}
@@ -123,23 +138,47 @@ class EntryTypes:
         named = first if len(first) <= COMMANDS_NAMED_MAX else []
         short = b"".join(digest[:SHORT_BYTES] for digest in named)
         return CommandDigests(
-            _joined(first), _joined(latest), short, encode_forms(self.values), self._recent()
+            _joined(first), _joined(latest), short, encode_forms(self.values), *self._recent()
         )
 
-    def _recent(self) -> bytes:
+    def _recent(self) -> tuple[bytes, tuple[int, ...]]:
         if program_of(self.version) <= 1:
-            return b""
+            return b"", ()
         commands = [each for each in self.commands.values() if not library_of(each.since)]
         named = (
             version for each in commands for version in (each.since, each.removed, *each.schema.versions)
         )
-        versions = sorted({max(version, self.baseline) for version in named}, reverse=True)
-        return b"".join(
-            _joined(each.schema.at(version).digest for each in commands if each.exists_in(version))[
-                :RECENT_BYTES
-            ]
-            for version in versions[:RECENT_MAX]
+        versions = sorted({max(version, self.baseline) for version in named}, reverse=True)[:RECENT_MAX]
+        digests = (
+            _joined(each.schema.at(version).digest for each in commands if each.exists_in(version))
+            for version in versions
         )
+        return b"".join(digest[:RECENT_BYTES] for digest in digests), tuple(versions)
+
+    @cached_property
+    def _added(self) -> dict[str, int]:
+        """The version of the program that added each object."""
+        added: dict[str, int] = {}
+        for name, command in self.commands.items():
+            owner, since = name.rpartition(".")[0], program_of(command.since)
+            added[owner] = min(since, added.get(owner, since))
+        return added
+
+    def values_at(self, version: int) -> dict[str, Form]:
+        """`values`, without the objects that a later version adds."""
+        return {name: form for name, form in self.values.items() if self._added.get(name, 1) <= version}
+
+    def first_difference(self, other: CommandDigests, first: int, last: int) -> int:
+        """The earliest of these versions in which another program has other commands or kinds of values; 0: none."""
+        own = self.summary
+        if own is None:
+            return 0
+        for version in sorted({first, *own.versions, *other.versions}):
+            if first <= version <= last and (
+                own.differs_at(other, version) or conflict(self.values_at(version), other.values)
+            ):
+                return version
+        return 0
 
     def _of_version(self, version: int) -> dict[str, Command]:
         return {
@@ -166,8 +205,8 @@ class EntryTypes:
         if known := version or (former and former.version):
             self.require_executable(source, known)
         if former is not None:
-            for conflict in Upgrade(former, self.catalog, version).conflicts():
-                raise ConfigurationError(f"{source} holds entries of another type: {conflict.text}")
+            for found in Upgrade(former, self.catalog, version).conflicts():
+                raise ConfigurationError(f"{source} holds entries of another type: {found.text}")
 
     def require_executable(self, source: str, version: int) -> None:
         """Raises ConfigurationError if the program no longer has the code for this version."""
@@ -180,6 +219,18 @@ class EntryTypes:
     @property
     def remedy(self) -> str:
         return command_remedy(self.version)
+
+    def differs_in_force(self, other: CommandDigests, in_force: int, *, same_version: bool) -> str | None:
+        """Like `differs_from`, but later versions than the one in force may differ, so that a release can be corrected."""
+        own = self.summary
+        if own is not None and own.versions and other.versions:
+            # A node that is far behind has a version in force that the digests, or the programs, no longer have.
+            version = max(in_force, own.versions[-1], other.versions[-1])
+            if own.differs_at(other, version) is False:
+                return None
+            if version == in_force > 1:
+                return f" in version {version}, which is in force"
+        return self.differs_from(other, same_version=same_version)
 
     def differs_from(self, other: CommandDigests, *, same_version: bool) -> str | None:
         """Describe how the commands of another program differ from these, as the end of a sentence about this node; None: they do

@@ -27,6 +27,7 @@ from ...wire.handshake import (
     check_welcome,
     duplicate_refusal,
     encode_handshake,
+    has_other_types,
     is_same_process,
 )
 from ...wire.presence import encode_presence, present_of
@@ -206,6 +207,13 @@ class Links:
                     self._drop(peer)
                     self._report_refusal(peer, refusal)
                     self._dial_soon(peer)
+
+    def recheck_types(self) -> None:
+        """Another version is in force. Close the streams of peers and clients that have other types in it."""
+        local = self._observer.local()
+        for end, hello in list(self._accepted.items()):
+            if has_other_types(hello, local):
+                end.abort()
 
     def close(self) -> None:
         self._closed = True

@@ -18,7 +18,7 @@ from ...errors import ProtocolError
 from ...ports import Datagrams, Ports, Timer
 from ...types import Address, NodeId, format_address
 from ...wire.codec import WireMessage
-from ...wire.handshake import Hello, Local, Refusal, Welcome, check_hello, encode_handshake
+from ...wire.handshake import Hello, Local, Refusal, Welcome, check_hello, encode_handshake, has_other_types
 from ...wire.json_datagrams import DATAGRAM_BYTES_MAX, Datagram, decode_datagram, encode_datagram
 from ..system.rate_limit import RateLimiter
 from ..system.resolving import is_name
@@ -40,7 +40,7 @@ class _Member:
 
     known_ns: since when the address is known.
     heard_ns: the time of the latest datagram; None: there was none, or none since the link was closed.
-    store_id, incarnation: the values in that datagram. is_unlisted: as with streams.
+    store_id, incarnation, hello: the values in that datagram. is_unlisted: as with streams.
     """
 
     def __init__(self, id: NodeId, address: Address, now: int, *, is_unlisted: bool = False) -> None:
@@ -52,6 +52,7 @@ class _Member:
         self.sent_ns = 0
         self.store_id = b""
         self.incarnation = 0
+        self.hello: Hello | None = None
         self.up = False
 
 
@@ -119,6 +120,13 @@ class UdpLinks(Links):
         for member in self._members.values():
             listed = local.member(member.id)
             if not member.is_unlisted and (listed is None or listed.store_id not in (None, member.store_id)):
+                self._timed_out(member)
+
+    def recheck_types(self) -> None:
+        super().recheck_types()
+        local = self._observer.local()
+        for member in self._members.values():
+            if member.up and member.hello is not None and has_other_types(member.hello, local):
                 self._timed_out(member)
 
     def disconnect(self) -> None:
@@ -258,7 +266,7 @@ class UdpLinks(Links):
         member.heard_ns = self._clock.now_ns()
         if member.up and hello.incarnation != member.incarnation:
             self._mark_down(member)  # The peer was restarted, so messages to it are lost.
-        member.store_id, member.incarnation = hello.store_id, hello.incarnation
+        member.store_id, member.incarnation, member.hello = hello.store_id, hello.incarnation, hello
         if not hears:
             self._mark_down(member)
         elif not member.up:

@@ -130,9 +130,24 @@ def describe_release(found: Statuses) -> list[str]:
         until = (
             "`totora finalize`" if is_held or upgrades[-1].failed_migration else "all members are upgraded"
         )
-        return [f"{in_force}: going back to {' and '.join(targets)} is possible until {until}"]
+        return [
+            f"{in_force}: going back to {' and '.join(targets)} is possible until {until}",
+            *_disputed_versions(found),
+        ]
     final = f": going back to version {version - 1} is not possible" if version > 1 else ""
     return [f"{in_force}{final}{'; the next release will be held' if is_held else ''}"]
+
+
+def _disputed_versions(found: Statuses) -> Iterator[str]:
+    """Name the members that run another release with the same version, as seen from one node."""
+    for status in _answered(found):
+        if peers := [peer for peer in status.peers if peer.disputed_version]:
+            yield (
+                f"version {min(peer.disputed_version for peer in peers)} has other commands on "
+                f"{format_nodes([peer.id for peer in peers])} than on node {status.id}: "
+                "it cannot come into force until all members run the same release"
+            )
+            return
 
 
 def _stopped_voters(found: Statuses, leader: NodeStatus) -> Iterator[str]:

@@ -13,7 +13,7 @@ from ...ports import Ports
 from ...session.engine import Engine
 from ...types import NodeId
 from ...wire.codec import WireMessage
-from ...wire.handshake import Hello, Local, Refusal, Welcome, version_of
+from ...wire.handshake import Hello, Local, Refusal, Welcome
 from ..links.interface import Client, PeerLinks
 from ..links.tcp import Links
 from ..links.udp import UdpLinks
@@ -95,7 +95,7 @@ class NodeLinks:
             peer,
             handshake.store_id,
             handshake.priority,
-            version_of(handshake),
+            self.peers.shared_version(peer, handshake),
             handshake.rules,
             handshake.wall_ns,
             handshake.held_version is not None,
@@ -104,6 +104,7 @@ class NodeLinks:
 
     def link_lost(self, peer: NodeId) -> None:
         self.peers.programs.pop(peer, None)
+        self.peers.disputed.pop(peer, None)
         self._log("info", "link_lost", peer=peer)
         self._node.guard(self._engine.link_lost, peer)
         self._node.guard(self._node.links_changed)

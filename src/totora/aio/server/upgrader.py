@@ -67,7 +67,7 @@ class _Poll(NamedTuple):
 class Upgrader:
     """The upgrades of one node. replica: None: it has no state machine.
 
-    programs: the fingerprints of the programs of the peers.
+    programs: the fingerprints of the programs of the peers. disputed: see `Peers`.
     """
 
     def __init__(
@@ -77,8 +77,9 @@ class Upgrader:
         programs: Mapping[NodeId, int],
         log: Callable[..., None],
         do_members_agree: Callable[[], bool | None],
+        disputed: Mapping[NodeId, int],
     ) -> None:
-        self._do_members_agree = do_members_agree
+        self._do_members_agree, self._disputed = do_members_agree, disputed
         self._engine, self._replica, self._programs, self._log = engine, replica, programs, log
         self._trial: Trial | LeaderMigration | None = None
         self._attempts = Counter[int]()
@@ -175,6 +176,11 @@ class Upgrader:
         for id in ids:
             if id not in raft.machine_versions:
                 raise Unavailable(f"node {id} cannot be reached: start it, or remove it from the cluster")
+            if id in self._disputed:
+                raise ConfigurationError(
+                    f"node {id} has other commands in version {self._disputed[id]} than node {raft.id}: "
+                    "start the same release on all members first"
+                )
         for what, known in ("version", raft.machine_versions), ("rules", raft.rules_known):
             if len({known[id] for id in ids}) > 1:
                 listed = ", ".join(f"node {id} knows {what} {known[id]}" for id in ids)

@@ -1,0 +1,162 @@
+"""A release that was never in force can be corrected under the same version, which then waits for all members."""
+
+from dataclasses import replace
+
+import pytest
+
+from tests.upgrades.deployment import SETTINGS
+from tests.upgrades.edits import objects_of
+from tests.upgrades.releases import Site
+from totora import Client, ConfigurationError, VersionTooNew
+from totora.aio.remote.diagnosis import describe_release
+
+FIRST = """
+import enum
+from dataclasses import dataclass
+from totora import Since, Table, Transactional, command, evolved, query
+from totora.objects import Dict
+
+class Shop(Transactional):
+    stock: Table[str, int]
+
+    @command
+    def add(self, sku: str) -> None:
+        self.stock[sku] = self.stock.get(sku, 0) + 1
+
+    @command
+    def unused(self) -> None: ...
+
+    @query
+    def total(self) -> int:
+        return sum(self.stock.values())
+    # more
+
+def objects():
+    return [Shop()]
+"""
+
+SECOND = FIRST.replace(
+    "# more", "@command(since=2)\n    def clear(self) -> None: self.stock.clear()\n    # more"
+)
+
+
+def method(signature, mark="since=2"):
+    return SECOND.replace("# more", f"@command({mark})\n    def {signature} -> None: ...")
+
+
+def parameter(declaration):
+    return SECOND.replace(
+        "@command\n    def add(self, sku: str)",
+        f"@command(added={{'more': 2}})\n    def add(self, sku: str, more: {declaration})",
+    )
+
+
+def dictionary(kind):
+    return SECOND.replace("[Shop()]", f"[Shop(), Since(2, Dict({kind}, 'flags'))]")
+
+
+CORRECTIONS = {
+    "another parameter": (method("drop(self, sku: str)"), method("drop(self, sku: str, why: str)")),
+    "a further command": (SECOND, method("drop(self)")),
+    "a command less": (method("drop(self)"), SECOND),
+    "another type of an added parameter": (parameter("int = 0"), parameter("str = ''")),
+    "no removal": (SECOND.replace("@command\n    def unused", "@command(removed=2)\n    def unused"), SECOND),
+    "an object less": (dictionary("str"), SECOND),
+    "other values of a new object": (dictionary("str"), dictionary("int")),
+    "a command moves to the next version": (method("drop(self)"), method("drop(self)", "since=3")),
+}
+
+
+def run(scenario, **settings):
+    site = Site(settings=replace(SETTINGS, **settings))
+
+    async def main(world):
+        await site.start(FIRST, 1, 2, 3)
+        await world.elected()
+        await site.objects[1][0].add("pear")
+        await scenario(site)
+
+    site.world.run(main)
+
+
+def in_force(site):
+    return {each.version_in_force for each in site.upgrades()}
+
+
+@pytest.mark.parametrize("execute_on", ["leader", "all"])
+@pytest.mark.parametrize("correction", CORRECTIONS)
+def test_held_release_is_corrected_one_node_at_a_time(correction, execute_on):
+    wrong, corrected = CORRECTIONS[correction]
+
+    async def scenario(site):
+        await site.roll(wrong, hold=True)
+        for id in 1, 2:
+            await site.roll(corrected, id, hold=True)
+            await site.objects[id][0].add("pear")
+            with pytest.raises(ConfigurationError, match="other commands in version 2"):
+                await site.finalize(force=True)
+        sentences = describe_release({each.id: each for each in site.statuses()})
+        assert "version 2 has other commands on node 3 than on node 1" in sentences[1]
+        await site.roll(corrected, 3, hold=True)
+        assert [await site.objects[id][0].total() for id in (1, 2, 3)] == [3, 3, 3]
+        await site.finalize()
+        await site.objects[2][0].clear()
+        assert not any(each.diverged for each in site.statuses())
+
+    run(scenario, execute_on=execute_on)
+
+
+@pytest.mark.parametrize("transport", ["tcp", "udp"])
+@pytest.mark.parametrize("correction", ["another parameter", "a command moves to the next version"])
+def test_without_a_hold_the_version_waits_for_the_correction(correction, transport):
+    wrong, corrected = CORRECTIONS[correction]
+
+    async def scenario(site):
+        await site.roll(wrong, 1)
+        await site.roll(corrected, 2, 3)
+        for id in 1, 2:
+            await site.hosts[id].running.transfer(id)
+            with pytest.raises(VersionTooNew):
+                await site.objects[id][0].clear()
+        assert in_force(site) == {1}
+        await site.roll(corrected, 1)
+        await site.objects[1][0].clear()
+
+    run(scenario, transport=transport)
+
+
+@pytest.mark.parametrize("correction", ["another parameter", "a command moves to the next version"])
+def test_node_with_the_other_release_is_refused_once_the_version_is_in_force(correction):
+    other, released = reversed(CORRECTIONS[correction])
+
+    async def scenario(site):
+        await site.roll(released, hold=True)
+        await site.hosts[3].stop()
+        disk = site.hosts[3].disk.copy()
+        await site.roll(released, 3, hold=True)
+        await site.finalize()
+        await site.hosts[3].stop()
+        site.hosts[3].disk = disk
+        await site.roll(other, 3)
+        status = site.hosts[3].running.status()
+        assert all("in version 2, which is in force" in peer.refused for peer in status.peers)
+        assert status.upgrade.version_in_force == 1
+
+    run(scenario)
+
+
+def test_client_with_other_values_is_disconnected_when_their_version_comes_into_force():
+    wrong, corrected = CORRECTIONS["other values of a new object"]
+
+    async def scenario(site):
+        await site.roll(corrected, hold=True)
+        shop, added = objects = objects_of(wrong)
+        ports = site.world.client_ports(site.world.fork())
+        async with Client(site.world.addresses, objects=objects, ports=lambda: ports):
+            await shop.add("pear")
+            await site.finalize()
+            await site.world.sleep(1)
+            with pytest.raises(ConfigurationError, match="has values of type"):
+                await added.objects[0].put("mode", "fast")
+
+    run(scenario)
