@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any, Final, Literal
 from weakref import WeakSet
 
 from ..config import Settings, checked_nodes, is_loopback, with_execute_on
+from ..core.version_numbers import program_of
 from ..environment import DEV_NODES, ClusterConfig
 from ..errors import ConfigurationError, NodeStopped
 from ..machines.context import delay_ns_of
@@ -99,7 +100,7 @@ class Service:
     def __repr__(self) -> str:
         return f"<Service of {', '.join(replica.__totora__.name for replica in self._replicas)}>"
 
-    def testing(self) -> AbstractContextManager[None]:
+    def testing(self, *, version: int | None = None) -> AbstractContextManager[None]:
         """Run an empty cluster of one node, in memory and on a free port, and use it within the block::
 
             with service.testing():
@@ -110,9 +111,12 @@ class Service:
         not stored. If every node executes commands, it also reports one that reads a real clock, draws random numbers, or
         changes a plain object and then raises an exception.
 
-        Raises ConfigurationError within another such block of this service.
+        version: the version of the program that is in force, as while a later release is held. What later versions add raises
+            VersionTooNew, and their migrations do not run. Default: the latest one.
+
+        Raises ConfigurationError within another such block of this service, and for a version that the program cannot run.
         """
-        return _Block(self._start_test)
+        return _Block(partial(self._start_test, version))
 
     def advance(self, duration_s: float | timedelta) -> None:
         """Within `testing()`: let this time pass at once. It returns when the timers that are due have run, each at its
@@ -210,7 +214,7 @@ class Service:
             )
         return config
 
-    def _start_test(self, stack: ExitStack) -> None:
+    def _start_test(self, version: int | None, stack: ExitStack) -> None:
         """The node executes the objects themselves: commands may use other objects by their global names."""
         from .node import Node  # Clients do not load the server.
         from .server.advancing import client_ports
@@ -221,6 +225,10 @@ class Service:
         self._close_all()
         stack.callback(self._attach)
         objects = Objects(self.objects)
+        first, last = objects.signature.baseline, program_of(objects.signature.version)
+        if version is not None and (type(version) is not int or not first <= version <= last):
+            known = f"only version {last}" if first == last else f"the versions {first} to {last}"
+            raise ConfigurationError(f"service.testing(version={version!r}): this program can run {known}")
         stack.enter_context(warning_of_mistakes(objects))
         # Nothing connects to the listed port of the only member.
         node: Node[Any] = Node(
@@ -230,6 +238,7 @@ class Service:
             objects=objects,
             settings=replace(for_new_cluster(self.settings), transport="tcp"),
         )
+        node._version = version or 0
         with _without_event("volatile"):
             stack.enter_context(node)
         stack.enter_context(_variable(DEV_NODES, f"1={format_address(node.address)}"))
