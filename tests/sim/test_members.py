@@ -9,6 +9,7 @@ import pytest
 
 from tests import probe
 from tests.sim.clients import client_of
+from totora.aio.remote.diagnosis import diagnose
 from totora.config import Settings
 from totora.core.configuration import Wanted
 from totora.errors import ChangeFailed, InvalidRequest, OutcomeUnknown, RaftError, Unavailable
@@ -202,25 +203,33 @@ def test_returning_member_accepts_unknown_leader() -> None:
     play(scenario, joiners=3)
 
 
-def test_wiped_node_is_removed_and_readded() -> None:
-    """While the id is a member, it is refused with another data directory. After its removal it can be added as a new node."""
+@BOTH
+def test_wiped_node_is_removed_and_readded(settings: Settings) -> None:
+    """While the id is a member, the status names the remedy. After its removal it can be added as a new node.
+
+    In the second round the members have changed before, so the empty node accepts the others, and they refuse it.
+    """
 
     async def scenario(world: World) -> None:
         await world.start_all()
         leader = await world.elected_among(1, 2, 3)
         await leader.running.propose("kept")
         lost = next(host for host in world.hosts.values() if host is not leader)
-        lost.kill()
-        lost.wipe()
-        lost.joins = True
-        await lost.start()
-        await world.until(lambda: any(p.refused for p in leader.running.status().peers))
-        await leader.running.members.remove(lost.id)
-        assert roles(await add(world, leader.id, lost.id))[lost.id] == "voter"
-        assert await values(lost) == ["kept"]
+        for _ in range(2):
+            lost.kill()
+            lost.wipe()
+            lost.joins = True
+            await lost.start()
+            await world.sleep(10)
+            problems = diagnose({id: host.running.status() for id, host in world.hosts.items()})
+            assert settings is UDP or any("remove the member and add it again" in each for each in problems)
+            assert f"cannot lose another voter: remove node {lost.id} " in problems[-1]
+            await leader.running.members.remove(lost.id)
+            assert roles(await add(world, leader.id, lost.id))[lost.id] == "voter"
+            assert await values(lost) == ["kept"]
         await world.stop_all()
 
-    play(scenario)
+    play(scenario, settings=settings)
 
 
 @BOTH

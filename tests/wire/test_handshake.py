@@ -451,6 +451,9 @@ def test_joining_node_accepts_only_cluster_that_added_it() -> None:
     assert isinstance(check_hello(added, waiting, None), Welcome)
     refusal = check_hello(changed(added, membership=0), waiting, None)
     assert isinstance(refusal, Refusal)
+    assert "node 4 has an empty data directory, but is a member already" in refusal.text
+    refusal = check_hello(changed(added, membership=0, cluster_id=None), waiting, None)
+    assert isinstance(refusal, Refusal)
     assert "node 4 waits to be added to a cluster, and that of node 1 has not added it" in refusal.text
 
 

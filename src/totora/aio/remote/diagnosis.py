@@ -151,7 +151,7 @@ def _disputed_versions(found: Statuses) -> Iterator[str]:
 
 
 def _stopped_voters(found: Statuses, leader: NodeStatus) -> Iterator[str]:
-    """Name the voters that neither the leader nor this host can reach, and what their absence means."""
+    """Name the voters that neither the leader nor this host can reach, or that have lost their data, and what that means."""
     voters = [peer for peer in leader.peers if peer.member == "voter"]
     spare = sum(peer.linked for peer in voters) - (1 + len(voters)) // 2
     stopped = [
@@ -159,9 +159,13 @@ def _stopped_voters(found: Statuses, leader: NodeStatus) -> Iterator[str]:
         for peer in voters
         if not peer.linked and not peer.refused and isinstance(found.get(peer.id), RaftError)
     ]
-    if stopped and spare >= 0:  # Otherwise the leader reports that it has no quorum.
+    empty = {status.id for status in _answered(found) if status.member is None and not status.last_index}
+    emptied = [peer.id for peer in voters if not peer.linked and peer.id in empty]
+    remedies = [f"start {' and '.join(stopped)}"] if stopped else []
+    remedies += [f"remove node {id} with `totora members remove {id}`, and add it again" for id in emptied]
+    if remedies and spare >= 0:  # Otherwise the leader reports that it has no quorum.
         margin = f"can lose only {spare} more of its voters" if spare else "cannot lose another voter"
-        yield f"the cluster {margin}: start {' and '.join(stopped)}"
+        yield f"the cluster {margin}: {'; '.join(remedies)}"
 
 
 def _absent_leader(answered: list[NodeStatus], nodes: Mapping[NodeId, Address] | None) -> str:
