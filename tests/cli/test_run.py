@@ -352,6 +352,11 @@ def test_dev_reloads_and_resets_only_data_that_does_not_fit():
         edit(STATE.replace("+= n", "+= 10 * n"))
         process.send_signal(signal.SIGHUP)
         assert printed("SIGHUP", 2) == "SIGHUP 11 None"
+        edit(STATE.replace("n: int)", "n: int, times: int = 100)").replace("+= n", "+= times * n"))
+        printed("restarting the node", 3)
+        eventually_in_thread("the third node runs", lambda: Path("out").read_text().count("listens") == 3)
+        process.send_signal(signal.SIGHUP)
+        assert printed("SIGHUP", 3) == "SIGHUP 111 None"
         edit(STATE.replace("value", "renamed"))
         printed("the state is empty now")
         ready(2)

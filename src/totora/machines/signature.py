@@ -36,6 +36,7 @@ class Signature(msgspec.Struct, frozen=True):
     builtin: the names of the commands that belong to totora.
     objects: the types of the replicated objects, by name.
     baseline: the earliest version that it can execute.
+    needs_marks: see `Catalog`.
     saves_since: the last version that removed an attribute or a field. Before it, there are no snapshots.
     with_key: makes the command for a call with an idempotency key, from the key, the call, and its encoding.
     """
@@ -59,6 +60,7 @@ class Signature(msgspec.Struct, frozen=True):
     baseline: int = 1
     saves_since: int = 1
     with_key: Callable[[str, Any, bytes], Any] | None = None
+    needs_marks: bool = True
 
 
 @runtime_checkable

@@ -112,6 +112,7 @@ class Catalog(msgspec.Struct, frozen=True, omit_defaults=True):
     baseline: the earliest version that it can execute.
     decoding: the checksums of the code with which programs have decoded stored values, by the name of these values
         (`aio.server.apply.stored_values`). Only data directories and backups have them.
+    needs_marks: other members may run the previous program, so additions must wait for a version. Not so in `totora run --dev`.
     """
 
     commands: dict[str, Command] = msgspec.field(default_factory=dict)
@@ -119,6 +120,7 @@ class Catalog(msgspec.Struct, frozen=True, omit_defaults=True):
     version: int = 0
     baseline: int = 1
     decoding: dict[str, tuple[int, ...]] = msgspec.field(default_factory=dict)
+    needs_marks: bool = True
 
     def objects_in(self, version: int) -> dict[str, ObjectTypes]:
         """The objects, without those that a later version adds."""

@@ -92,7 +92,7 @@ class EntryTypes:
     commands: the commands by name; "" for entries without a tag.
     version: the latest version of the state machine that the program knows; 0: there is no state machine.
     values: the form of the values of each object, by the name of the object.
-    objects, baseline: see `Catalog`.
+    objects, baseline, needs_marks: see `Catalog`.
     """
 
     fingerprint: bytes
@@ -101,10 +101,17 @@ class EntryTypes:
     values: Mapping[str, Form] = field(default_factory=dict)
     objects: Mapping[str, ObjectTypes] = field(default_factory=dict)
     baseline: int = 1
+    needs_marks: bool = True
 
     @cached_property
     def catalog(self) -> Catalog:
-        return Catalog(dict(self.commands), dict(self.objects), program_of(self.version), self.baseline)
+        return Catalog(
+            dict(self.commands),
+            dict(self.objects),
+            program_of(self.version),
+            self.baseline,
+            needs_marks=self.needs_marks,
+        )
 
     @cached_property
     def stored_digest(self) -> int:

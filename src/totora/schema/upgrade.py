@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
+from msgspec.structs import replace
+
 from ..core.version_numbers import includes, joined, library_of, program_of
 from .catalog import Catalog, Command, ObjectTypes, ValueType
 from .compatibility import Difference, SchemaComparison, Use
@@ -22,6 +24,8 @@ def command_remedy(version: int) -> str:
 
 class Upgrade:
     """The step from one program to another, in either direction.
+
+    If the new program needs no marks, no member runs the former one. Then it suffices that it can read what is stored.
 
     version: the version in force. What later versions declare has not been used yet, so it may change freely.
     next_version: the one for missing declarations: that of the new release, which is not in force yet.
@@ -48,7 +52,7 @@ class Upgrade:
                 yield from self._changed(name) if name in now else self._missing(name)
         for name in sorted(now, key=lambda name: name.startswith("leases.")):
             is_known = name in former and includes(self._version, former[name].since)
-            if not is_known and includes(self._version, now[name].since):
+            if self._now.needs_marks and not is_known and includes(self._version, now[name].since):
                 yield from self._new(name)
         for name, types in self._former.objects_in(self._version).items():
             if name in self._now.objects:
@@ -88,7 +92,8 @@ class Upgrade:
         former, now = self._former.commands[name], self._now.commands[name]
         if 0 < former.removed <= self._now.baseline and not includes(self._version, now.since):
             return  # It was deleted, and a later version uses its name again, as that of the leases.
-        if joined(former.since, self._baseline) != joined(now.since, self._baseline):
+        is_moved = joined(former.since, self._baseline) != joined(now.since, self._baseline)
+        if is_moved and self._now.needs_marks:
             yield Conflict(
                 f"{name} exists since version {program_of(former.since)}: leave since= or Since() as it was"
             )
@@ -116,7 +121,11 @@ class Upgrade:
 
     def _arguments(self, name: str) -> Iterator[Conflict]:
         former, now = (each.commands[name].schema.at(self._program) for each in (self._former, self._now))
-        for found in SchemaComparison(former, now, Use.ENTRIES, self.next_version, self._baseline).conflicts:
+        conflicts = SchemaComparison(former, now, Use.ENTRIES, self.next_version, self._baseline).conflicts
+        if conflicts and not self._now.needs_marks:
+            latest = self._now.commands[name].schema
+            conflicts = SchemaComparison(former, latest, Use.VALUES, self.next_version).conflicts
+        for found in conflicts:
             yield found.conflict(name, command_remedy(self._now.version and self.next_version - 1))
 
     def _missing(self, name: str) -> Iterator[Conflict]:
@@ -208,6 +217,8 @@ class Upgrade:
                 yield found.conflict(f"the values of {name!r}", remedy)
 
     def _value_differences(self, stored: tuple[ValueType, ...], now: ValueType) -> Iterator[Difference]:
+        if not self._now.needs_marks:
+            now = replace(now, is_compared=False)
         comparisons = [
             SchemaComparison(each.schema, now.schema, now.use_after(each), self.next_version)
             for each in reversed(stored)

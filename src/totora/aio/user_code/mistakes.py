@@ -99,13 +99,13 @@ def warning_of_mistakes(objects: Objects) -> Generator[None]:
 
 
 def checked_objects(node: NodeId, replicas: Iterable[Replicated | Handle]) -> Objects:
-    """The state machine of these objects. It logs the event `unsafe_command` for each mistake."""
+    """The state machine for `--dev`, whose node has no peers. It logs the event `unsafe_command` for each mistake."""
 
     def log(mistake: _Mistake) -> None:
         fields = {"file": mistake.file, "line": mistake.line, "cause": mistake.cause}
         log_event(logging.WARNING, "unsafe_command", {"node": node, **fields})
 
-    objects = Objects(replicas)
+    objects = Objects(replicas, needs_marks=False)
     objects.wrap_calls(_Checks(objects, log).wrap)
     return objects
 
