@@ -12,17 +12,18 @@ from typing import BinaryIO
 
 import click
 
-from ...machines.builtin.leases import Leases
 from ...machines.objects import Objects
 from ...machines.records.sources import Source, sources_of
 from ..records.cluster import connected
+from ..records.export_limits import LargeRecords, omitted
+from ..records.importing import entry_limit
 from ..records.line_format import Formats
 from ..support.cluster_options import ClusterOptions, cluster_options
 from ..support.exits import Failed
 from ..support.progress import Progress
 from ..support.running import run
 from ..support.text import count, escape
-from ..support.user_code import import_objects, objects_option
+from ..support.user_code import import_named, objects_in, objects_option
 
 
 @click.command()
@@ -44,7 +45,8 @@ def export(options: ClusterOptions, file: str, name: str, labels: tuple[str, ...
     All records are from one state, which includes every write that was acknowledged before. The cluster keeps serving.
     FILE appears when it is complete.
     """
-    whole = Objects(import_objects(name))
+    program = import_named(name)
+    whole, notes = Objects(objects_in(program)), list[str]()
     _require_known(labels, list(sources_of(whole.listed.values())))
 
     async def exporting(output: BinaryIO) -> int:
@@ -53,26 +55,24 @@ def export(options: ClusterOptions, file: str, name: str, labels: tuple[str, ...
             for source in sources:
                 cluster.require_readable(source)
             formats, progress, done = Formats(sources, cluster.id, cluster.version), Progress(), 0
+            large = LargeRecords(formats, cluster.sources, entry_limit(program))
             async with cluster.export(sources) as (total, pages):
                 step = f"exporting {count(total, 'record')}"
                 progress(step, 0)
                 async for page in pages:
-                    output.write(
-                        "".join([f"{formats[source].write(record)}\n" for source, record in page]).encode()
-                    )
+                    output.write("".join([large.line(source, record) for source, record in page]).encode())
                     done += len(page)
                     if not output.isatty():
                         progress(step, done / total)
+            if not labels and (others := omitted(whole, cluster, sources)):
+                notes.append(f"not exported: {escape(', '.join(others))}; use totora backup or totora state")
+            notes.extend(filter(None, [large.warning()]))
             return done
 
     with _output(file, may_replace=force) as output:
         # A write to a pipe may block, and only a file must be cleaned up.
         done = run(lambda: exporting(output), "at once" if file == "-" else "in order", use_uvloop=False)
-    if not labels and (others := _without_records(whole)):
-        print(
-            f"not exported: {escape(', '.join(others))}; use totora backup or totora state", file=sys.stderr
-        )
-    print(f"exported {count(done, 'record')}", file=sys.stderr)
+    print(*notes, f"exported {count(done, 'record')}", sep="\n", file=sys.stderr)
 
 
 def _is_selected(source: Source, labels: Sequence[str], version: int) -> bool:
@@ -90,14 +90,6 @@ def _require_known(labels: Sequence[str], sources: Sequence[Source]) -> None:
             raise click.BadParameter(
                 f"{label!r} has no records. These have: {escape(known)}.", param_hint="'--only'"
             )
-
-
-def _without_records(whole: Objects) -> list[str]:
-    return [
-        name
-        for name, each in whole.listed.items()
-        if not isinstance(each, Leases) and not any(sources_of([each]))
-    ]
 
 
 @contextmanager

@@ -11,14 +11,12 @@ from typing import Any, Final
 
 import click
 
-from ...aio.service import Service
-from ...config import Settings
 from ...errors import VersionTooNew
 from ...machines.objects import Objects
 from ...machines.records.sources import Source
 from ..records.cluster import connected
 from ..records.differences import differences
-from ..records.importing import Choices, Import, Outcome
+from ..records.importing import LINE_BYTES_MAX, Choices, Import, Outcome, entry_limit
 from ..records.line_format import Line
 from ..records.plan import new_plan
 from ..support import lines
@@ -29,9 +27,6 @@ from ..support.progress import Progress
 from ..support.running import run
 from ..support.text import count, to_json
 from ..support.user_code import import_named, objects_in, objects_option
-
-LINE_BYTES_MAX: Final = 8 << 20
-"""JSON may need several times the bytes of the largest entry."""
 
 CONFLICTS_SHOWN_MAX: Final = 10
 """A dry run shows all."""
@@ -59,8 +54,7 @@ def import_records(
     run, an object for each difference comes first, with line, action, object, attribute, key, before and after.
     """
     found = import_named(name)
-    whole, settings = Objects(objects_in(found)), found.settings if isinstance(found, Service) else Settings()
-    choices = Choices(force, only_edited, min(settings.entry_max_bytes, settings.batch_limit_bytes))
+    whole, choices = Objects(objects_in(found)), Choices(force, only_edited, entry_limit(found))
     started: list[Import] = []
 
     async def importing() -> None:

@@ -61,7 +61,10 @@ async def connected(options: ClusterOptions, whole: Objects) -> AsyncGenerator[C
 
 
 class Cluster:
-    """id: that of the cluster. version: of the program, in force. sources: those of the objects here."""
+    """id: that of the cluster. version: of the program, in force. sources: those of the objects here.
+
+    names: those of the sources that the node has in this version.
+    """
 
     def __init__(
         self,
@@ -78,6 +81,7 @@ class Cluster:
         self._latest = description.latest
         self.id: Final = str(Counter(each.cluster_id for each in statuses).most_common(1)[0][0])
         self.version: Final = description.version
+        self.names: Final = list(self._described)
         self.sources: Final = list(sources_of(whole.listed.values()))
 
     def require_readable(self, source: Source) -> None:

@@ -9,6 +9,8 @@ from dataclasses import dataclass
 from enum import Enum
 from typing import Final, TypeVar
 
+from ...aio.service import Service
+from ...config import Settings
 from ...errors import InvalidRequest, VersionTooNew
 from ...machines.records.records import CHANGES_MAX
 from ...machines.records.sources import Source
@@ -21,6 +23,9 @@ T = TypeVar("T")
 
 BATCH_BYTES_MAX: Final = 256 << 10
 """A larger record is a batch of its own."""
+
+LINE_BYTES_MAX: Final = 8 << 20
+"""JSON may need several times the bytes of the largest entry."""
 
 ATTEMPTS_MAX: Final = 5
 """How often a batch is sent while its records are written again with equal values."""
@@ -64,8 +69,7 @@ class Import:
         self.is_writing = False
         self._readable: set[Source] = set()
         self._writable: set[Source] = set()
-        self._names_bytes = sum(len("".join(each.name).encode()) + 8 for each in cluster.sources)
-        self._room_bytes = choices.entry_max_bytes - self._names_bytes - _ENTRY_BYTES
+        self._room_bytes = room_bytes(cluster.sources, choices.entry_max_bytes)
 
     @property
     def planned(self) -> int:
@@ -81,7 +85,7 @@ class Import:
         Yields those that differ from the cluster, each with the present value of its record.
         """
         lines = (self.formats.read(number, text) for number, text in texts)
-        for batch in self._batches(lines, lambda line: _size(line.record, None)):
+        for batch in self._batches(lines, lambda line: record_bytes(line.record, None)):
             self._plan.add_lines((line.number, line.source, line.record[0]) for line in batch)
             wanted = [line for line in batch if self._is_wanted(line)]
             self.counts[Outcome.NOT_EDITED] += len(batch) - len(wanted)
@@ -137,9 +141,9 @@ class Import:
 
     def _write_for(self, line: Line, current: bytes | None) -> Write:
         write = Write(line.number, line.source, line.record, self._expectation(line.source, current))
-        if (size_bytes := _size(write.record, write.expected)) > self._room_bytes:
-            fits_alone = _size(write.record, None) <= self._room_bytes
-            remedy = "; --force sends only the new value" if fits_alone else ""
+        if (size_bytes := record_bytes(write.record, write.expected)) > self._room_bytes:
+            fits_alone = record_bytes(write.record, None) <= self._room_bytes
+            remedy = "; --force sends only the new value" if fits_alone else ": remove this line"
             raise Failed(
                 f"line {line.number:,}: the record needs {size_bytes:,} bytes in the log, "
                 f"and an entry has room for {self._room_bytes:,}{remedy}"
@@ -167,7 +171,9 @@ class Import:
 
     async def write(self, progress: Callable[[float], None]) -> None:
         """Write the planned records, one batch after the other. Raises Failed if one has changed since its check."""
-        for batch in self._batches(self._plan.writes(), lambda each: _size(each.record, each.expected)):
+        for batch in self._batches(
+            self._plan.writes(), lambda each: record_bytes(each.record, each.expected)
+        ):
             await self._write_batch(batch)
             self.written += len(batch)
             progress(self.written / self.planned)
@@ -206,5 +212,17 @@ class Import:
         return Failed(f"line {write.number:,}: {label} has changed during the import")
 
 
-def _size(record: tuple[bytes, bytes, int], expected: bytes | None) -> int:
+def entry_limit(program: object) -> int:
+    """The largest entry of the cluster of a `Service`, or of objects with the default settings."""
+    settings = program.settings if isinstance(program, Service) else Settings()
+    return min(settings.entry_max_bytes, settings.batch_limit_bytes)
+
+
+def room_bytes(sources: Iterable[Source], entry_max_bytes: int) -> int:
+    """How much of an entry is left for records of these sources."""
+    return entry_max_bytes - sum(len("".join(each.name).encode()) + 8 for each in sources) - _ENTRY_BYTES
+
+
+def record_bytes(record: tuple[bytes, bytes, int], expected: bytes | None) -> int:
+    """What a record takes of that room."""
     return len(record[0]) + len(record[1]) + len(expected or b"") + _CHANGE_BYTES

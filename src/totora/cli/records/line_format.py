@@ -112,7 +112,7 @@ class LineFormat:
     def read(self, number: int, data: dict[str, Any]) -> Line:
         """Raises ValueError, and the errors of `Source.encode`."""
         source, form = self.source, self.source.form
-        if unknown := data.keys() - self._fields:
+        if unknown := [name for name in data.keys() - self._fields if not _is_absent(name, data[name])]:
             raise ValueError(
                 f"a line of {source.label} has no `{min(unknown):.60}`{_hint(min(unknown), self._fields)}"
             )
@@ -143,6 +143,11 @@ class LineFormat:
             raise ValueError("`exported` is damaged: take it from the export again, or remove it")
         cluster, place, digest = found.groups()
         return (digest, cluster == self._cluster) if place == _hashed(self._place + key) else (None, False)
+
+
+def _is_absent(name: str, value: Any) -> bool:
+    """Programs for tables, such as pandas, give each line the fields of all others, with the value null."""
+    return value is None and name in ("attribute", "key", "ttl_s", "encoded")
 
 
 def _hashed(data: bytes) -> str:
