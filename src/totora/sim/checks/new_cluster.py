@@ -15,6 +15,7 @@ from ...core.batch import Batch, Kind
 from ...core.skipping import skips_to
 from ...errors import RaftError
 from ...machines.effects.applying import EffectsApplier
+from ...machines.effects.pages import apply_pages
 from ...machines.effects.records import Effects, EffectsReader
 from ...machines.objects import Objects
 from ...machines.running import Moment
@@ -129,6 +130,8 @@ class NewCluster:
         reader = EffectsReader()
         for batch in self._batches:
             effects = reader.read(batch)
+            if reader.pages:
+                apply_pages(cast(Objects, machine), reader.pages)
             if batch.kind != Kind.EFFECTS:
                 _execute(machine, time, codec, batch, iter(effects or ()))
         return machine
