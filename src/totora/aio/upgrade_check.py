@@ -25,6 +25,8 @@ from ..core.batch import Batch, Kind
 from ..errors import ConfigurationError, NodeStopped, ReplayMismatch, SnapshotFailed, StorageError
 from ..machines.effects.recorder import may_run_commands
 from ..machines.effects.records import EffectsReader
+from ..machines.effects.tables import tables_of
+from ..machines.indexes.unique import problems_in
 from ..machines.objects import Handle
 from ..machines.replicated import Replicated
 from ..ports import Ports, StateMachine, StreamHandler
@@ -65,8 +67,8 @@ class UpgradeReport:
 
     index: the last entry of the data.
     unchecked: why its state may differ from the acknowledged one; None: it is the same.
-    warnings: problems that do not prevent a start, such as a state that no snapshot can contain, or a stored
-        value that `__post_init__` rejects.
+    warnings: problems that do not prevent a start, such as a state that no snapshot can contain, a stored
+        value that `__post_init__` rejects, or duplicates in a unique index.
     """
 
     index: LogIndex
@@ -128,6 +130,9 @@ def check_upgrade(
         warnings += (
             node._local_machine.state.values.problems() + node._local_machine.state.unmarked_conversions
         )
+        if (group := node._local_machine.objects) is not None:
+            for store in tables_of(group).values():
+                warnings += tuple(problems_in(store.label, store.rows))
     return UpgradeReport(index, unchecked, warnings)
 
 

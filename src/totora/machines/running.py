@@ -65,6 +65,10 @@ class Running(Protocol):
         """Report that this attribute of a transactional object should be a table."""
         ...
 
+    def many_lookups(self, index: str) -> None:
+        """Report that a command reads this index so often that its time grows quadratically."""
+        ...
+
     def may_have_older_members(self) -> bool:
         """Whether a member may execute this entry with an earlier version of the program. No result may depend on it."""
         ...

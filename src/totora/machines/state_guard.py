@@ -11,6 +11,7 @@ from typing import Any, Final
 
 from .columns import dict_of
 from .encoding.state import state_of
+from .indexes.declaration import declarations_in
 from .names import object_here
 from .own import is_ready_made
 from .replicated import Replicated
@@ -32,7 +33,7 @@ def guard(replica: Replicated, report: Callable[[str], None]) -> None:
         return
     if not own.guards:
         _guarded[kind] += 1
-    own.guards = dict.fromkeys((*state_of(kind).attributes, *own.derived), report)
+    own.guards = dict.fromkeys((*state_of(kind).attributes, *declarations_in(kind), *own.derived), report)
     for method in _ADVICE:
         if method not in vars(kind):
             setattr(kind, method, _checked(kind, method))

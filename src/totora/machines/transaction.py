@@ -13,7 +13,9 @@ from ..errors import ConfigurationError
 from .changes import Change
 from .drafts.draft import Draft, Encoded, Lent, RowStore
 from .drafts.sharing import require_unshared
+from .indexes.unique import require_unique
 from .own import Metadata
+from .running import running_here
 from .written.check import Checks, checks_of
 
 R = TypeVar("R")
@@ -113,7 +115,13 @@ class Transaction:
         return encoded
 
     def commit(self, encoded: list[tuple[Draft, Encoded]]) -> None:
-        """Change the state. This runs no code of the user, and cannot fail."""
+        """Change the state. This runs no code of the user. It cannot fail, except with NotUnique outside of a log.
+
+        In a log, only a leader that executes a command alone checks unique indexes. Other members may not have them.
+        """
+        for draft, rows in encoded:
+            if draft.rows.derived is not None and running_here() is None:
+                require_unique(draft.store.rows, draft, rows)
         for draft, rows in encoded:
             draft.commit(rows)
         for effect in self.effects:

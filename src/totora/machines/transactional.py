@@ -15,11 +15,12 @@ from ..schema.evolution import require_version
 from .columns import Column, InstanceDict, dict_of
 from .encoding.state import Attribute, state_of
 from .every_node.conversion import follow_conversion, transaction_for
+from .indexes.index import Index
 from .migrations import migrations_of, table_of
 from .parameters import own_annotations
 from .replicated import Call, Replicated
 from .running import follows, running_here
-from .tables.attribute import RowAttribute, row_attributes
+from .tables.attribute import RowAttribute, require_valid_indexes, row_attributes
 from .tables.store import ONLY_KEY, STORES, is_in_use, stores_of
 from .tables.table import Table
 from .transaction import NEW_COMMAND, Transaction, current
@@ -30,7 +31,7 @@ R = TypeVar("R")
 _NOTHING: Final[Mapping[str, Any]] = {}
 
 _HOOKS: Final = {
-    "prepare": "keep an index in another Table",
+    "prepare": "declare an index of the Table",
     "forget": "give the attributes their initial values in the class",
     "pass_time": "use a timer, as in Context(self).after(...)",
     "next_deadline": "use a timer, as in Context(self).after(...)",
@@ -98,6 +99,7 @@ class Transactional(Replicated):
                     f"{cls.__name__}.{name} is a cached_property, which would keep a value of an earlier state or of a "
                     "failed command: use @property"
                 )
+        require_valid_indexes(cls)
         if cls.__init__ is not Transactional.__init__:
             setattr(cls, "__init__", _as_transaction(cls.__init__, is_constructor=True))  # noqa: B010
         for name in migrations_of(cls):
@@ -136,7 +138,7 @@ class Transactional(Replicated):
         members = {
             name: each
             for name, each in dict_of(self).items()
-            if name != STORES and not isinstance(each, Call)
+            if name != STORES and not isinstance(each, Call | Index)
         }
         return members | {name: _value_of(self, name) for name in stores_of(self)}
 
@@ -253,6 +255,9 @@ def _add_stores(replica: Transactional, attributes: list[RowAttribute]) -> None:
         members.pop(name, None)
         if type(vars(kind).get(name)) is not Column:
             setattr(kind, name, Column(kind, name))
+    for attribute in attributes:
+        for name, index in attribute.indexes.by_name.items() if attribute.indexes else ():
+            members[name] = Index(stores[attribute.name], index)
     members[STORES] = stores
 
 

@@ -57,6 +57,10 @@ EVENTS: Final[Mapping[str, str]] = {
     "call_ignored": "ignored a call of {call} inside a command at entry {index:,}: use .direct(...) there",
     "wake_missed": "answered a query of {object} only at its timeout: a change before entry {index:,} must call wake()",
     "not_saved": "changed {attribute} at entry {index:,}, which no snapshot contains: annotate {attribute} in its class",
+    "many_lookups": (
+        "has a command that reads {attribute} often, and each read compares all records of that table that the command "
+        "has used: split the work into commands of about 1,000 lookups, or freeze the records"
+    ),
     "large_attribute": "encodes all of {attribute} in each command that uses it, and it has more than 64 KiB: make it a Table",
     "unmarked_conversion": "may diverge during this upgrade: {cause}",
     "unsafe_command": "found a mistake at {file}:{line}: {cause}",

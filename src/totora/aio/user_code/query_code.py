@@ -32,6 +32,7 @@ from ...errors import NotYet
 from ...machines.bytecode import instructions
 from ...machines.call_types import CallType
 from ...machines.encoding.state import declarations_of, state_of
+from ...machines.indexes.declaration import declarations_in, table_of
 from ...machines.replicated import Call, Replicated
 from ...machines.tables.store import stores_of
 from ...machines.waiting import not_yet
@@ -154,6 +155,10 @@ class _ShortCode:
                 return (key,)
             case ast.Call(ast.Attribute(value, "get"), arguments, []) if table(value):
                 return arguments
+            case ast.Call(
+                ast.Attribute(ast.Call(ast.Attribute(value, "where"), arguments, []), "one"), [], []
+            ) if self._is_index(function, value):
+                return arguments
             case ast.Call(ast.Name("len" as name), [value], []) if table(value):
                 _require(_global(function, name) is len)
             case ast.Call(ast.Attribute(ast.Name(name), method), arguments, keywords) if name == own:
@@ -197,6 +202,14 @@ class _ShortCode:
             case _:
                 pass
         return False
+
+    def _is_index(self, function: FunctionType, node: ast.AST) -> bool:
+        kind = type(self._replica)
+        match node:
+            case ast.Attribute(owner, name) if name in (declared := declarations_in(kind)):
+                return self._is_table(function, ast.Attribute(owner, table_of(kind, name, declared[name])))
+            case _:
+                return False
 
     def _add_attribute(self, name: str) -> None:
         if (store := stores_of(self._replica).get(name)) is not None:

@@ -70,7 +70,7 @@ OF_A_REPLAY: Final = ("trace", "history")
 @click.option(
     "--workload",
     type=click.Choice(
-        ["log", "kv", "dict", "holding", "timers", "tally", "accounts", "reports", "receipts", "all"]
+        ["log", "kv", "dict", "holding", "timers", "tally", "accounts", "reports", "receipts", "names", "all"]
     ),
     show_default="all; log with --replay",
     help="Requests of the clients. all: each seed with each workload.",

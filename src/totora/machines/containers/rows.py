@@ -6,12 +6,28 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Iterator
 from itertools import islice
 from operator import lt
-from typing import Any, Final, TypeAlias
+from typing import Any, Final, Protocol, TypeAlias
 
 CHUNK_MAX: Final = 512
 
 Span: TypeAlias = tuple[list[Any], list[bytes]]
 """Neighbouring keys in their order, and their rows."""
+
+
+class Derived(Protocol):
+    """Data that is a function of some rows, such as their indexes. No method may fail."""
+
+    def copy(self) -> Derived: ...
+
+    def emptied(self) -> Derived: ...
+
+    def replace(self, key: Any, old: bytes | None, new: bytes | None) -> None:
+        """One row changes. None: it does not exist."""
+        ...
+
+    def outdate(self) -> None:
+        """Many rows change."""
+        ...
 
 
 class _Chunk:
@@ -33,17 +49,21 @@ class Rows:
     from the lengths of spans.
 
     original: the rows that these are a copy of; None: they begin empty.
+    derived: follows each change, and is copied with the rows. So it is right for every version of them. Only rows without an
+        original take it as an argument.
     count: the number of rows.
     """
 
-    __slots__ = ("_bounds", "_chunks", "_shares_lists", "_token", "count")
+    __slots__ = ("_bounds", "_chunks", "_shares_lists", "_token", "count", "derived")
 
     _bounds: list[Any]
     """Where each chunk after the first begins. A chunk is empty only if there is no other."""
     _chunks: list[_Chunk]
     count: int
+    derived: Derived | None
 
-    def __init__(self, original: Rows | None = None) -> None:
+    def __init__(self, original: Rows | None = None, derived: Derived | None = None) -> None:
+        self.derived = derived if original is None or original.derived is None else original.derived.copy()
         self._token = object()
         self._shares_lists = original is not None
         if original is None:
@@ -61,7 +81,7 @@ class Rows:
 
     def emptied(self) -> Rows:
         """New rows that replace these."""
-        return Rows()
+        return Rows(None, None if self.derived is None else self.derived.emptied())
 
     def get(self, key: Any) -> bytes | None:
         chunk = self._chunks[bisect_right(self._bounds, key)]
@@ -77,8 +97,12 @@ class Rows:
         at = bisect_left(keys, key)
         if at < len(keys) and keys[at] == key:
             if chunk.rows[at] != row:
+                if self.derived is not None:
+                    self.derived.replace(key, chunk.rows[at], row)
                 (chunk if chunk.owner is self._token else self._own(index)).rows[at] = row
             return
+        if self.derived is not None:
+            self.derived.replace(key, None, row)
         chunk = self._own(index)
         chunk.keys.insert(at, key)
         chunk.rows.insert(at, row)
@@ -98,6 +122,8 @@ class Rows:
         index = bisect_right(self._bounds, key)
         chunk = self._own(index)
         at = bisect_left(chunk.keys, key)
+        if self.derived is not None:
+            self.derived.replace(key, chunk.rows[at], None)
         del chunk.keys[at], chunk.rows[at]
         self.count -= 1
         if not chunk.keys and self._bounds:
@@ -116,6 +142,8 @@ class Rows:
 
     def update(self, keys: list[Any], rows: list[bytes]) -> None:
         """Put many rows. This is fast if the keys are in order and follow all others, as in a snapshot."""
+        if self.derived is not None:
+            self.derived.outdate()
         if not all(map(lt, keys, islice(keys, 1, None))) or self._chunks[-1].keys[-1:] >= keys[:1]:
             for key, row in zip(keys, rows, strict=True):
                 self.put(key, row)

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from itertools import chain
-from typing import Any, Final, Protocol, TypeAlias
+from typing import Any, Final, Protocol, TypeAlias, cast
 
 from ...errors import ConfigurationError
 from ..containers.rows import Rows
@@ -61,6 +61,15 @@ class RowStore(Protocol):
     def checked(self, key: Any) -> Any: ...
 
 
+class Observer(Protocol):
+    """Keeps something up to date with the values of a draft (`indexes.own_changes`)."""
+
+    @property
+    def touched(self) -> list[Any]:
+        """The draft appends each key whose value it has decoded, or whose value or row it has replaced."""
+        ...
+
+
 class Lent:
     """The values that a command has given to a query, with their content at that time."""
 
@@ -94,6 +103,7 @@ class Draft:
     written: those to be stored. Values that can be changed in place always are.
     removed: each key that was deleted, even if it was added again. is_cleared: all were.
     count: the number of rows.
+    observer: is removed when all values or rows are replaced.
     """
 
     __slots__ = (
@@ -106,6 +116,7 @@ class Draft:
         "count",
         "is_cleared",
         "lent",
+        "observer",
         "removed",
         "rows",
         "store",
@@ -123,6 +134,7 @@ class Draft:
         self.removed: list[Any] = []
         self._is_own = self.is_cleared = False
         self._added = self._scanned_bytes = 0
+        self.observer: Observer | None = None
 
     # -- reading
 
@@ -148,13 +160,21 @@ class Draft:
             value = self.store.codec.decode(row)
             if self._keeps:
                 self.values[key] = value
+                if self.observer is not None:
+                    self.observer.touched.append(key)
         if self.lent is not None:
             self.lent.add(self.store, key, value)
         return value
 
+    def noted_keys(self) -> Collection[Any]:
+        """The keys that were added or removed, and that `rows` does not know of yet."""
+        return self._exists.keys()
+
     def in_order(self) -> Rows:
         """Rows with exactly the keys that exist. Their values may be outdated."""
         if self._exists:
+            if self.observer is not None:
+                self.observer.touched.extend(self._exists)
             self._take_copy()
             self._write_to(
                 self.rows, [(key, _NOT_ENCODED_YET) for key, exists in self._exists.items() if exists]
@@ -194,6 +214,10 @@ class Draft:
             self._span(*span) for span in self.rows.spans(start, stop, reverse=reverse)
         )
 
+    def scan_keys(self, keys: list[Any]) -> Iterator[tuple[Any, Any]]:
+        """Like `scan`, for one or more keys that exist."""
+        return self._span(keys, cast("list[bytes]", list(map(self.rows.get, keys))))
+
     def _span(self, keys: list[Any], rows: list[bytes]) -> Iterator[tuple[Any, Any]]:
         """The items of a span. A large scan keeps no values, because they would need several times the memory of the table."""
         values = self.values
@@ -211,6 +235,8 @@ class Draft:
     def put(self, key: Any, value: Any) -> None:
         """Assign a row that exists."""
         self.values[key] = self.written[key] = value
+        if self.observer is not None:
+            self.observer.touched.append(key)
 
     def add(self, key: Any, value: Any) -> None:
         """Assign a row that does not exist."""
@@ -218,6 +244,8 @@ class Draft:
         self._exists[key] = True
         self._added += 1
         self.count += 1
+        if self.observer is not None:
+            self.observer.touched.append(key)
 
     def remove(self, key: Any) -> None:
         """Delete a row that exists."""
@@ -226,6 +254,8 @@ class Draft:
         self._exists[key] = False
         self.removed.append(key)
         self.count -= 1
+        if self.observer is not None:
+            self.observer.touched.append(key)
 
     def clear(self) -> None:
         """Delete all rows, without reading them."""
@@ -233,6 +263,7 @@ class Draft:
             each.clear()
         self.rows, self._is_own, self.count = self.rows.emptied(), True, 0
         self.is_cleared = True
+        self.observer = None
 
     def _take_copy(self) -> None:
         if not self._is_own:
@@ -254,6 +285,7 @@ class Draft:
             self._write_to(self.rows, encoded)
         self.values.clear()
         self.written.clear()
+        self.observer = None
 
     def commit(self, encoded: Encoded) -> None:
         """Store the changes. The stored rows must still be those that the draft began with."""
@@ -276,6 +308,7 @@ class Draft:
     def resume(self) -> None:
         """Continue after a commit with the same values, and the rows that are stored now."""
         self.rows, self._is_own, self.count = self.store.rows, False, self.store.rows.count
+        self.observer = None
 
     def drop(self) -> None:
         """The transaction ends without a commit. Only the draft of a conversion has something to undo."""

@@ -19,6 +19,7 @@ from ..containers.rows import CHUNK_MAX, Rows
 from ..drafts.draft import Draft, Encoded, RowStore
 from ..events import COUNTERS as EVENT_COUNTERS
 from ..events import event_logs_of
+from ..indexes.unique import require_unique
 from ..objects import Objects
 from ..own import Metadata
 from ..timers import COUNTERS as TIMER_COUNTERS
@@ -132,6 +133,7 @@ class LeaderState:
             agreement.check(changes)
         encoded = [(draft, self._changed(draft, rows)) for draft, rows in encoded]
         for draft, rows in encoded:
+            require_unique(self.rows[draft.store], draft, rows)
             size_bytes += self._describe(draft, rows, written)
         if size_bytes > self.room_bytes:
             raise EntryTooLarge(size_bytes, max(0, self.room_bytes), "what the command changes")

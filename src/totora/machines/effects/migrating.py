@@ -10,11 +10,12 @@ from itertools import chain, pairwise
 from typing import Any, Final
 
 from ...core.version_numbers import joined, program_of
-from ...errors import EntryTooLarge, VersionTooNew
+from ...errors import EntryTooLarge, NotUnique, VersionTooNew
 from ..changes import Change, TimeRead
 from ..containers.rows import Rows
 from ..drafts.draft import Draft, Encoded, RowStore
 from ..encoding.state import state_of
+from ..indexes.unique import require_no_new_duplicates
 from ..migrations import MIGRATING_TO, MigrationFailed
 from ..objects import Objects, run_migration
 from ..steps import STEP_ITEMS, finish
@@ -65,6 +66,11 @@ class MigrationRecorder:
         self._written: Final = LeaderState(objects, rules)
         """Gets the outcome of all migrations, and checks and describes it like that of a command."""
         self._written.rows.update((store, Rows(rows)) for store, rows in list(self._written.rows.items()))
+        self._before_rows: Final = {store: Rows(rows) for store, rows in self._written.rows.items()}
+        for rows in self._written.rows.values():
+            rows.derived = (
+                None  # It gets the rows in portions, between which a unique index may have duplicates.
+            )
         self._written.check_types(now, do_members_agree)
         self.name = "the migration"
 
@@ -80,8 +86,10 @@ class MigrationRecorder:
                 finish(run_migration(replica, name, version, is_trial=True))
             self._remove(version)
         try:
+            for store in (each for each in self._before_rows if each in self._state.used):
+                require_no_new_duplicates(self._before_rows[store], self._state.rows[store])
             return list(self._items())
-        except (EntryTooLarge, VersionTooNew) as error:
+        except (EntryTooLarge, NotUnique, VersionTooNew) as error:
             cause = _TOO_LARGE if isinstance(error, EntryTooLarge) else f"cannot be stored: {error}"
             raise MigrationFailed(
                 f"the changes of the migrations to version {program_of(self._now)} {cause}"

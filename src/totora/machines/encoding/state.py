@@ -110,7 +110,7 @@ class Attribute:
         self._type = format_type(hint)
         if remedy := getattr(get_origin(hint) or hint, "__totora_not_plain__", None):
             raise ConfigurationError(f"{self.label} is a table: {remedy}")
-        default = getattr(kind, name, _NOTHING)
+        default = self._declared_value(kind, _NOTHING)
         if isinstance(default, dataclasses.Field):
             raise ConfigurationError(
                 f"{self.label} is a dataclass field: leave out `= field(...)`, because attributes start empty or with a copy "
@@ -143,6 +143,10 @@ class Attribute:
         self._in_pieces = not is_limited(hint) and all(
             variant.is_collection for variant in self.layout.values() if variant.branches
         )
+
+    def _declared_value(self, kind: type, absent: object) -> Any:
+        """The initial value in the class."""
+        return getattr(kind, self.name, absent)
 
     def _reason(self, hint: Any, error: Exception, *, has_default: bool) -> str:
         """Describe why a snapshot cannot contain the initial value."""

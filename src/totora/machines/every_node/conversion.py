@@ -164,7 +164,7 @@ class _OrderedRows(Rows):
         return _OrderedRows(dict(self.order), self)
 
     def emptied(self) -> Rows:
-        return _OrderedRows(self.order)
+        return _OrderedRows(self.order, super().emptied())
 
     def put(self, key: Any, row: bytes) -> None:
         super().put(key, row)

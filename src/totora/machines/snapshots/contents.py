@@ -23,6 +23,7 @@ from ..equal_rows import Extents
 from ..events import event_log_at
 from ..every_node.conversion import follow_conversion
 from ..every_node.unsaved import require_saved
+from ..indexes.entries import build_indexes
 from ..replicated import Replicated
 from ..tables.attribute import RowAttribute, row_attributes
 from ..tables.store import stores_of
@@ -176,6 +177,7 @@ def restore(
         for rows in row_attributes(state_of(type(replica)).attributes):
             if (name, rows.name) not in edits.unchanged:
                 rows.require_readable(replica)
+            build_indexes(stores_of(replica)[rows.name].rows)
     for name, replica in objects.items():
         restored = {stored for owner, stored in first_parts if owner == name}
         prepare_restored(name, replica, restored, uncompared.get(name))

@@ -6,7 +6,8 @@ unchanged, and a class can become transactional, or plain again, without a conve
 
 from __future__ import annotations
 
-from typing import Annotated, Any, Final, get_args, get_origin
+from contextlib import suppress
+from typing import Annotated, Any, Final, get_args, get_origin, get_type_hints
 
 import msgspec
 
@@ -19,12 +20,17 @@ from ..drafts.sharing import record_finder
 from ..encoding.builder import Builder, has_wide
 from ..encoding.layout import layout_of
 from ..encoding.state import Attribute
+from ..indexes.declaration import declarations_in, table_of
+from ..indexes.definitions import Definitions
+from ..indexes.entries import Entries
+from ..own import is_ready_made
+from ..parameters import own_annotations
 from ..written.check import Checks
 from ..written.comparison import Comparison
 from .codec import RowCodec
 from .keys import KeyType
 from .store import ONLY_KEY, Store, stores_of
-from .table import Table
+from .table import DeclaredTable, Table
 
 _ONE_VALUE: Final = msgspec.msgpack.Decoder(msgspec.Raw).decode
 """Raises ValueError if bytes are missing or left over."""
@@ -34,9 +40,10 @@ class RowAttribute(Attribute):
     """A table, or another attribute, which is one row. Raises ConfigurationError if it cannot be stored.
 
     keys: the type of the keys; None: it is no table. row_hint: the type of the values.
+    indexes: None: it has none.
     """
 
-    __slots__ = ("_records_in", "_split_rows", "codec", "keys", "row_hint")
+    __slots__ = ("_records_in", "_split_rows", "codec", "indexes", "keys", "row_hint")
 
     def __init__(self, kind: type, name: str, hint: Any, stored: str) -> None:
         if get_origin(hint) is Annotated and (get_origin(inner := get_args(hint)[0]) or inner) is Table:
@@ -47,13 +54,13 @@ class RowAttribute(Attribute):
             hint = inner
         label, origin = f"{kind.__name__}.{name}", get_origin(hint) or hint
         self.keys: KeyType | None = None
-        row = hint
+        row = key = hint
         if origin is Buckets:
             raise ConfigurationError(
                 f"{label} is in a transactional class: use Table[str, ...] instead of Buckets"
             )
         if origin is Table:
-            if not get_args(hint) or hasattr(kind, name):
+            if not get_args(hint) or (hasattr(kind, name) and type(getattr(kind, name)) is not DeclaredTable):
                 raise ConfigurationError(
                     f"declare {label} with the types of its keys and values, and without a value, as in "
                     f"`{name}: Table[str, int]`: a table starts empty"
@@ -67,16 +74,30 @@ class RowAttribute(Attribute):
         self.row_hint: Final[Any] = row
         self.codec: Final = RowCodec(row)
         self._records_in: Final = record_finder(layout_of(row))
+        declared = {
+            index: each
+            for index, each in declarations_in(kind).items()
+            if table_of(kind, index, each) == name
+        }
+        self.indexes: Final = Definitions(kind.__name__, declared, key, row) if declared else None
+
+    def _declared_value(self, kind: type, absent: object) -> Any:
+        return super()._declared_value(kind, absent) if self.keys is None else absent
+
+    def _empty_rows(self) -> Rows:
+        return Rows(None, None if self.indexes is None else Entries.empty(self.indexes))
 
     def new_store(self, replica: object) -> Store:
-        return Store(replica, self.name, self.label, self.codec, self.keys, self._records_in)
+        return Store(
+            replica, self.name, self.label, self.codec, self.keys, self._records_in, self._empty_rows()
+        )
 
     def reset(self, store: Store) -> None:
         """Give the attribute its initial value."""
         store.reset(self.initial_rows(store))
 
     def initial_rows(self, store: Store) -> Rows:
-        rows = Rows()
+        rows = self._empty_rows()
         if self.keys is None:
             try:
                 rows.put(ONLY_KEY, store.encode(ONLY_KEY, self.begin(), Checks.EITHER))
@@ -151,6 +172,33 @@ class RowAttribute(Attribute):
             f"{self.label} has {what}, which a transactional class cannot keep: change that in a @migration while the "
             "class still derives from Replicated, and make it transactional in a later release"
         )
+
+
+def require_valid_indexes(kind: type) -> None:
+    """Check the tables and indexes in the body of a new class. Raises ConfigurationError.
+
+    Types that are not known yet, as with a forward reference or in a generic class, are checked with the first object.
+    """
+    annotated = {name for base in kind.__mro__ for name in own_annotations(base)}
+    for name, member in vars(kind).items():
+        if type(member) is DeclaredTable and name not in annotated:
+            raise ConfigurationError(
+                f"{kind.__name__}.{name} needs the types of its keys and values, as in `{name}: Table[str, Account] = Table()`"
+            )
+    for name, declaration in declarations_in(kind).items():
+        if name in annotated or any(hasattr(base, name) for base in kind.__mro__ if is_ready_made(base)):
+            raise ConfigurationError(
+                f"{kind.__name__}.{name} is an index, which needs a name of its own and no annotation"
+            )
+        table = table_of(kind, name, declaration)
+        with suppress(NameError, TypeError):
+            hint = get_type_hints(kind).get(table)
+            if get_origin(hint) is not Table:
+                raise ConfigurationError(f"{kind.__name__}.{table} has an index: annotate it as Table[K, V]")
+            if not getattr(hint, "__parameters__", ()):
+                key, row = get_args(hint)
+                KeyType(f"{kind.__name__}.{table}", key)
+                Definitions(kind.__name__, {name: declaration}, key, row)
 
 
 def row_attributes(attributes: dict[str, Attribute]) -> list[RowAttribute]:

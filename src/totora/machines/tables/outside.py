@@ -8,6 +8,7 @@ from typing import Any, Final, NamedTuple
 
 from ..containers.rows import Rows
 from ..drafts.draft import Draft, RowStore
+from ..indexes.unique import require_unique
 from ..written.check import Checks
 
 ATTACHED_MAX: Final = 64
@@ -62,7 +63,9 @@ class Attached:
         if store.codec.content_of(read.value) == read.content:
             self._reads[key] = read
             return
-        store.rows.put(key, store.encode(key, read.value, Checks.EITHER))
+        row = store.encode(key, read.value, Checks.EITHER)
+        require_unique(store.rows, Draft(store, store.rows, False, None), [(key, row)])
+        store.rows.put(key, row)
         self._attach(key, read.value)
         self._on_change(store.name_of(key))
 

@@ -13,6 +13,7 @@ from ...core.rules import Rule
 from ...errors import ConfigurationError, InvalidRequest
 from ..containers.rows import Rows
 from ..drafts.draft import Draft
+from ..indexes.unique import require_unique
 from ..names import object_here
 from ..own import Metadata
 from ..running import RUNNING, running_here
@@ -78,6 +79,7 @@ class Store:
         codec: RowCodec,
         keys: KeyType | None,
         records_in: Callable[[Any], list[Any]] | None,
+        rows: Rows,
     ) -> None:
         self.replica, self.name, self.label = replica, name, label
         self._own: Final[Metadata] = replica.__totora__
@@ -86,7 +88,7 @@ class Store:
         self.decode_keys: Final[Callable[[Any], list[Any]]] = (
             msgspec.msgpack.decode if keys is None else keys.decode_list
         )
-        self.rows = Rows()
+        self.rows = rows
         self.first_rows: Rows | None = None
         self.summed = Summed(Rows(), {})
         self._attached: Attached | None = None
@@ -143,6 +145,12 @@ class Store:
         if transaction is None or not transaction.is_running:
             return self._outside()
         return transaction.drafts.get(self) or self._first_draft(transaction)
+
+    def settled_draft(self) -> Draft:
+        """Like `draft`. Outside of a call, its rows have the changes in place too."""
+        if self._attached is not None and current() is None:
+            self.settled()
+        return self.draft()
 
     def _first_draft(self, transaction: Transaction) -> Draft:
         is_foreign = transaction.group is not self._own.group
@@ -211,7 +219,8 @@ class Store:
         """Outside of a call, each change is stored at once."""
         if current() is None:
             try:
-                draft.commit(draft.encoded(Checks.EITHER))
+                require_unique(draft.store.rows, draft, encoded := draft.encoded(Checks.EITHER))
+                draft.commit(encoded)
             finally:
                 draft.drop()
 

@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import ItemsView, Iterator, KeysView, Mapping, MutableMapping, ValuesView
+from collections.abc import Callable, ItemsView, Iterator, KeysView, Mapping, MutableMapping, ValuesView
 from itertools import islice
 from operator import itemgetter
-from typing import Any, ClassVar, Final, Self, TypeVar, cast
+from typing import Any, ClassVar, Final, NoReturn, Self, TypeVar, TypeVarTuple, cast, overload
 
 from ...core.rules import Rule
 from ...errors import ConfigurationError
 from ..containers.rows import Span
 from ..drafts.draft import Draft
 from ..encoding.values import SHOWN_MAX
+from ..indexes.declaration import Declaration
+from ..indexes.index import Index
 from ..running import follows
 from ..transaction import current
 from .keys import KeyType
@@ -19,6 +21,14 @@ from .store import Store
 
 K = TypeVar("K")
 V = TypeVar("V")
+F = TypeVar("F")
+Fields = TypeVarTuple("Fields")
+
+_ONLY_AS_ATTRIBUTE: Final = (
+    "a table exists only in a transactional object: annotate an attribute, as in `accounts: Table[str, Account]`, "
+    "and assign nothing to it, or `Table()` if it has indexes"
+)
+_ONLY_IN_CLASS: Final = "declare an index in the body of the class, after `name: Table[K, V] = Table()`"
 
 
 class TableView(Mapping[K, V]):
@@ -34,10 +44,7 @@ class TableView(Mapping[K, V]):
     _stop: Any
 
     def __init__(self, *_: object, **__: object) -> None:
-        raise ConfigurationError(
-            "a table exists only in a transactional object: annotate an attribute, as in `accounts: Table[str, Account]`, "
-            "and assign nothing to it"
-        )
+        raise ConfigurationError(_ONLY_AS_ATTRIBUTE)
 
     @classmethod
     def _of(cls, store: Store, start: Any = None, stop: Any = None) -> Self:
@@ -159,12 +166,49 @@ class Table(TableView[K, V], MutableMapping[K, V]):
     Keys are `str`, `int`, `UUID`, or tuples of them. A key of another type raises TypeError, also in a read. Values are
     dataclasses, structs, pydantic models or plain values. A loop over a table may delete keys, but not add any.
 
+    To find records by their fields, write `= Table()` after the annotation, and declare an `index` or a `unique` one.
+
     Until the version in `converted=` is in force, it has the order of the dictionary that it replaces. Ranges and pages do not.
     """
 
     __slots__ = ()
     __totora_not_plain__: ClassVar[str] = "derive the class from Transactional, or use a dict"
     """The remedy if this type is used in a plain class."""
+
+    def __new__(cls, *values: object, **named: object) -> Self:
+        """`Table()` is only for the body of a class, so that its indexes can name the table."""
+        if values or named:
+            raise ConfigurationError(_ONLY_AS_ATTRIBUTE)
+        return cast(Self, DeclaredTable())
+
+    @overload
+    def index(self, fields: Callable[[V], tuple[*Fields]]) -> Index[K, V, *Fields]: ...
+
+    @overload
+    def index(self, fields: Callable[[V], F]) -> Index[K, V, F]: ...
+
+    def index(self, fields: Callable[[V], Any]) -> Any:
+        """Declare an `Index` in the body of the class. The function only names one field, or a tuple of them::
+
+            checks: Table[UUID, Check] = Table()
+            by_ping = checks.index(lambda c: (c.account, c.last_ping))
+
+        Each node derives it from the rows. So you can add, change and remove it without a migration.
+        """
+        raise ConfigurationError(_ONLY_IN_CLASS)
+
+    @overload
+    def unique(self, fields: Callable[[V], tuple[*Fields]]) -> Index[K, V, *Fields]: ...
+
+    @overload
+    def unique(self, fields: Callable[[V], F]) -> Index[K, V, F]: ...
+
+    def unique(self, fields: Callable[[V], Any]) -> Any:
+        """Like `index`. A command, an import or a migration fails with `NotUnique` if it ends with a new duplicate.
+
+        A record with None or NaN in one of the fields is no duplicate. The program must execute its commands at the leader.
+        """
+        raise ConfigurationError(_ONLY_IN_CLASS)
 
     def __getitem__(self, key: K) -> V:
         draft = (store := self._store).draft()
@@ -217,6 +261,26 @@ class Table(TableView[K, V], MutableMapping[K, V]):
     def clear(self) -> None:
         """Delete all rows."""
         self._store.clear()
+
+
+class DeclaredTable:
+    """The result of `Table()`. It stays in the class, so that subclasses can add indexes. Each object has its real table."""
+
+    __slots__ = ()
+
+    def index(self, fields: Callable[[Any], object]) -> Declaration:
+        return Declaration(self, fields, is_unique=False)
+
+    def unique(self, fields: Callable[[Any], object]) -> Declaration:
+        return Declaration(self, fields, is_unique=True)
+
+    def _refuse(self, *_: object) -> NoReturn:
+        raise ConfigurationError(_ONLY_AS_ATTRIBUTE)
+
+    __getitem__ = __setitem__ = __contains__ = _refuse
+
+    def __repr__(self) -> str:
+        return "Table()"
 
 
 class _Keys(KeysView[K]):

@@ -22,7 +22,14 @@ def runs_once(objects: Objects, settings: Settings) -> bool:
             f"execute_on='leader' needs transactional classes, and {plain[0]} is a plain one: convert it, or leave "
             "execute_on out"
         )
-    return not plain and settings.execute_on != "all"
+    is_once = not plain and settings.execute_on != "all"
+    if objects.unique_indexes and not is_once:
+        cause = f"{plain[0]} is a plain class" if plain else "execute_on is 'all'"
+        raise ConfigurationError(
+            f"{objects.unique_indexes[0]} is unique, which only a leader that executes commands alone can enforce, and "
+            f"{cause}: change that, or declare it with index() and check it in your commands"
+        )
+    return is_once
 
 
 def migrates_alone(local: AnyLocalMachine | None, settings: Settings, threads: CallThreads | None) -> bool:

@@ -1,0 +1,112 @@
+"""`Entries`: the contents of all indexes of one `Rows`, which keeps them up to date and copies them with itself."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import compress
+from operator import attrgetter
+from typing import Any, Final
+
+from ..containers.rows import Rows
+from .definitions import UNREADABLE, Definition, Definitions
+from .sorting import Sorter
+
+
+class Entries:
+    """A function of the rows. A row has one entry in each index, unless it is unreadable.
+
+    unreadable: the number of rows whose indexed fields this release cannot decode. It is valid after `of`.
+    """
+
+    __slots__ = ("_indexes", "definitions", "unreadable")
+
+    def __init__(self, definitions: Definitions, indexes: list[Rows] | None, unreadable: int = 0) -> None:
+        self.definitions: Final = definitions
+        self._indexes = indexes
+        """For each index, the key of the row by the entry. None: they must be built."""
+        self.unreadable = unreadable
+
+    @classmethod
+    def empty(cls, definitions: Definitions) -> Entries:
+        return cls(definitions, [Rows() for _ in definitions.all])
+
+    def copy(self) -> Entries:
+        indexes = None if self._indexes is None else [Rows(each) for each in self._indexes]
+        return Entries(self.definitions, indexes, self.unreadable)
+
+    def emptied(self) -> Entries:
+        return Entries.empty(self.definitions)
+
+    def outdate(self) -> None:
+        self._indexes = None
+
+    def replace(self, key: Any, old: bytes | None, new: bytes | None) -> None:
+        if (indexes := self._indexes) is None:
+            return
+        definitions = self.definitions
+        before, after = definitions.fields_in(old), definitions.fields_in(new)
+        self.unreadable += (after is None and bool(new)) - (before is None and bool(old))
+        tail = b""
+        for index in definitions.all:
+            if before is None or after is None or index.values_of(before) != index.values_of(after):
+                tail = tail or definitions.pack_key(key)
+                if before is not None:
+                    indexes[index.position].remove(index.head(before) + tail)
+                if after is not None:
+                    indexes[index.position].put(index.head(after) + tail, key)
+
+    def of(self, rows: Rows) -> list[Rows]:
+        """The entries of each index. rows: those that have this object. After a restore, the first call builds them."""
+        if self._indexes is None:
+            self._indexes = self._built(rows)
+        return self._indexes
+
+    def _built(self, rows: Rows) -> list[Rows]:
+        """Each call of a built-in function handles only a few thousand rows, so that other threads can run in between."""
+        definitions = self.definitions
+        sorters = [Sorter() for _ in definitions.all]
+        unreadable = 0
+        for keys, stored in rows.spans():
+            try:
+                found = list(map(definitions.decode, stored))
+            except UNREADABLE:
+                found = list(map(definitions.fields_in, stored))
+                is_read = [each is not None for each in found]
+                unreadable += is_read.count(False) - stored.count(b"")
+                keys, found = list(compress(keys, is_read)), list(compress(found, is_read))
+            tails = list(map(definitions.pack_key, keys))
+            columns = {
+                name: list(map(order.pack, map(attrgetter(name), found)))
+                for name, order in definitions.orders.items()
+            }
+            for index, sorter in zip(definitions.all, sorters, strict=True):
+                parts = zip(*(columns[name] for name in index.fields), tails, strict=True)
+                sorter.add(map(b"".join, parts), keys)
+        self.unreadable = unreadable
+        return [each.result() for each in sorters]
+
+
+def entries_of(rows: Rows) -> Entries:
+    """Those of the rows of a table that has indexes."""
+    entries = rows.derived
+    assert isinstance(entries, Entries), "all rows of a table have its indexes"
+    return entries
+
+
+def index_in(rows: Rows, index: Definition) -> Rows:
+    """The entries of one index."""
+    return entries_of(rows).of(rows)[index.position]
+
+
+def build_indexes(rows: Rows) -> None:
+    """Call this at the end of a restore, which runs in a thread. Otherwise the first read would build them."""
+    if rows.derived is not None:
+        entries_of(rows).of(rows)
+
+
+def each_entry(
+    entries: Rows, start: bytes, stop: bytes, *, reverse: bool = False
+) -> Iterator[tuple[bytes, Any]]:
+    """The entries in a range, each with the key of its row."""
+    for span in entries.spans(start, stop, reverse=reverse):
+        yield from zip(*span, strict=True)

@@ -1,0 +1,158 @@
+"""Turns the values of fields into bytes with the same order. No result is the beginning of another, so they can be joined."""
+
+from __future__ import annotations
+
+import math
+import struct
+from collections.abc import Callable, Iterable
+from datetime import UTC, date, datetime, timedelta
+from enum import Enum
+from typing import Any, Final, NamedTuple, TypeAlias
+from uuid import UUID
+
+from msgspec import UNSET
+from msgspec import inspect as mi
+
+Pack: TypeAlias = Callable[[Any], bytes]
+
+NONE: Final = b"\0"
+"""None and NaN."""
+SOME: Final = b"\1"
+"""Any other value begins with this."""
+END: Final = b"\xff"
+"""Greater than whatever can follow a field, or a part of a text."""
+
+TEXT_END: Final = b"\0\0"
+
+_ZERO: Final = 1 << 64
+"""Stored integers have at most 64 bits, so their sum with this one is positive."""
+_SOME_INTEGER: Final = 1 << 72
+_SOME_UUID: Final = 1 << 128
+_SIGN: Final = 1 << 63
+_EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
+_TICK: Final = timedelta(microseconds=1)
+_FLOAT_BYTES: Final = struct.Struct(">d").pack
+
+
+def _integer(value: int | None) -> bytes:
+    return NONE if value is None else (_SOME_INTEGER + _ZERO + value).to_bytes(10)
+
+
+def _text(value: str | None) -> bytes:
+    if value is None:
+        return NONE
+    return b"\1%b\0\0" % value.encode("utf-8", "surrogatepass").replace(b"\0", b"\0\xff")
+
+
+def _uuid(value: UUID | None) -> bytes:
+    return NONE if value is None else (_SOME_UUID + value.int).to_bytes(17)
+
+
+def _float(value: float | None) -> bytes:
+    if value is None or math.isnan(value):
+        return NONE
+    bits = int.from_bytes(_FLOAT_BYTES(value + 0.0))  # The sum turns -0.0 into 0.0.
+    return SOME + (bits ^ (_ZERO - 1 if bits & _SIGN else _SIGN)).to_bytes(8)
+
+
+def _time(value: datetime | None) -> bytes:
+    if value is None:
+        return NONE
+    return _integer(((value.replace(tzinfo=UTC) if value.utcoffset() is None else value) - _EPOCH) // _TICK)
+
+
+def _date(value: date | None) -> bytes:
+    return NONE if value is None else _integer(value.toordinal())
+
+
+_PACKS: Final[dict[type, Pack]] = {
+    str: _text,
+    int: _integer,
+    bool: _integer,
+    float: _float,
+    UUID: _uuid,
+    datetime: _time,
+    date: _date,
+}
+
+_CLASSES: Final[dict[type, type]] = {
+    mi.StrType: str,
+    mi.IntType: int,
+    mi.BoolType: bool,
+    mi.FloatType: float,
+    mi.UUIDType: UUID,
+    mi.DateTimeType: datetime,
+    mi.DateType: date,
+}
+
+
+class Order(NamedTuple):
+    """The order of one field.
+
+    stored: the class to which its bytes are decoded. No code of the user runs for that, so it is never an enum.
+    declared: the class of its values in a record.
+    pack: takes None, or a value that was decoded to `stored`.
+    """
+
+    stored: type
+    declared: type
+    pack: Pack
+
+    def checked(self, value: Any) -> bytes:
+        """Like `pack`, for a value that comes from the user. Raises TypeError."""
+        stored = self.stored
+        if value is None or value is UNSET:
+            return NONE
+        if type(value) is not stored:
+            value = self._converted(value)
+        return self.pack(max(-_ZERO, min(value, _ZERO)) if stored is int else value)
+
+    def _converted(self, value: Any) -> Any:
+        stored, declared = self.stored, self.declared
+        if declared is not stored:
+            if isinstance(value, declared) and isinstance(value, Enum):
+                return value.value
+        elif stored is float and isinstance(value, int):
+            return float(value) if value.bit_length() < 1024 else math.inf if value > 0 else -math.inf
+        elif isinstance(value, stored) and not (stored is date and isinstance(value, datetime)):
+            return value
+        raise TypeError(f"is of type {declared.__name__}, not {type(value).__name__}")
+
+
+def bare(info: mi.Type) -> mi.Type:
+    """The type without its metadata."""
+    return bare(info.type) if isinstance(info, mi.Metadata) else info
+
+
+def order_of(info: mi.Type) -> Order:
+    """Raises TypeError with a remedy if an index cannot have a field of this type."""
+    info = bare(info)
+    if isinstance(info, mi.UnionType):
+        others = [each for each in info.types if not isinstance(bare(each), mi.NoneType)]
+        if len(others) == 1:
+            return order_of(others[0])
+    elif isinstance(info, mi.EnumType):
+        return _by_value((each.value for each in info.cls.__members__.values()), info.cls)
+    elif isinstance(info, mi.LiteralType):
+        return _by_value(info.values, None)
+    elif kind := _CLASSES.get(type(info)):
+        return Order(kind, kind, _PACKS[kind])
+    elif isinstance(info, mi.CollectionType | mi.TupleType | mi.DictType):
+        raise TypeError("it is a collection: keep its items as the rows of another table, and index those")
+    raise TypeError("use one of str, int, float, bool, UUID, date, datetime or an enum, with or without None")
+
+
+def _by_value(values: Iterable[object], enum: type | None) -> Order:
+    kinds = {type(each) for each in values if each is not None}
+    if kinds not in ({str}, {int}):
+        raise TypeError("its values must all be text, or all be integers")
+    kind = kinds.pop()
+    return Order(kind, enum or kind, _PACKS[kind])
+
+
+def key_packer(info: mi.Type) -> Pack:
+    """The function for the keys of a table, which the table has checked."""
+    if isinstance(info := bare(info), mi.TupleType):
+        packs = list(map(key_packer, info.item_types))
+        return lambda key: b"".join([pack(each) for pack, each in zip(packs, key, strict=True)])
+    return order_of(info).pack

@@ -1,0 +1,216 @@
+"""A simulated workload for indexes: people who compete for a few unique names.
+
+Each command and query compares the indexes with a sorted scan of the rows that it sees.
+"""
+
+from __future__ import annotations
+
+import random
+from collections import Counter
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from functools import partial
+from typing import Any, Final, Literal, TypeAlias, cast
+
+import msgspec
+
+from ...errors import CommandInterrupted, NodeStopped, NotAppended, NotUnique, OutcomeUnknown, Unavailable
+from ...machines.indexes.index import Index
+from ...machines.objects import Objects
+from ...machines.replicated import command, query
+from ...machines.tables.table import Table
+from ...machines.transaction import Transaction
+from ...machines.transactional import Transactional
+from ...session.requests import Stale
+from ...trace.history.operations import Operation
+from ...types import Entry, NodeId
+from ..env.clock import MS, S
+from ..env.gate import Gate, spend_command_time
+from ..env.sampling import pick
+from ..world import Host, World
+from .load import run_inside
+
+NAME: Final = "Registry"
+PEOPLE: Final = 10
+NAMES: Final = tuple("abcdefghijkl")
+POLL_S: Final = 0.05
+TIMEOUTS_S: Final = (0.3, 2.0, 5.0, 5.0)
+COMMAND_TIMEOUT_S: Final = 2.0
+
+DURATIONS_NS: Final = (*[0] * 30, *[10 * MS] * 6, 200 * MS, 200 * MS, 1 * S, 3_600 * S)
+"""How long a group of commands, or a query, takes. The last one stands for code that never ends."""
+
+_Kind: TypeAlias = Literal["assign", "rename", "swap", "delete", "clear"]
+_KINDS: Final = cast("Sequence[_Kind]", (*["assign"] * 8, *["rename", "swap"] * 4, *["delete"] * 3, "clear"))
+
+EQUALS_SCAN: Final = "an index equals a sorted scan"
+NO_DUPLICATES: Final = "a unique index refuses exactly the duplicates"
+
+
+@dataclass
+class Person:
+    name: str
+    rank: int
+
+
+class Step(msgspec.Struct, frozen=True, array_like=True):
+    """One change of a command. number: the rank, or the other person of a swap."""
+
+    kind: _Kind
+    id: int
+    name: str
+    number: int
+
+
+class Declined(Exception):
+    """The command has seen by itself that it would end with a duplicate."""
+
+
+class Registry(Transactional):
+    """The first release."""
+
+    __totora_like_user__ = True
+
+    people: Table[int, Person] = Table()
+    by_name = people.unique(lambda each: each.name)
+
+    def __init__(self) -> None:
+        super().__init__(NAME)
+
+    def _indexes(self) -> list[tuple[Index[int, Person, *tuple[Any, ...]], tuple[str, ...]]]:
+        return [(self.by_name, ("name",))]
+
+    def _compare(self) -> None:
+        for index, fields in self._indexes():
+            found = index.keys()  # First, because a command sees the records that it has read in any case.
+            scan = sorted((*(getattr(each, name) for name in fields), id) for id, each in self.people.items())
+            assert found == [each[-1] for each in scan], f"{EQUALS_SCAN}: {index} has {found}, not {scan}"
+
+    def _has_duplicates(self) -> bool:
+        return len({each.name for each in self.people.values()}) < len(self.people)
+
+    def _make(self, step: Step) -> None:
+        people = self.people
+        if step.kind == "assign":
+            people[step.id] = Person(step.name, step.number)
+        elif step.kind == "clear":
+            people.clear()
+        elif step.kind == "delete":
+            people.pop(step.id, None)
+        elif step.kind == "rename" and step.id in people:
+            people[step.id].name = step.name
+        elif step.id in people and step.number in people:
+            one, other = people[step.id], people[step.number]
+            one.name, other.name = other.name, one.name
+
+    @command
+    def change(self, steps: tuple[Step, ...], is_careful: bool) -> None:
+        """is_careful: look for duplicates with a scan, so that the index has none to refuse."""
+        spend_command_time()
+        for step in steps:
+            self._make(step)
+            if is_careful:
+                self._compare()
+        if is_careful and self._has_duplicates():
+            raise Declined
+
+    @query
+    def verify(self) -> int:
+        return self.verified_count()
+
+    def verified_count(self) -> int:
+        self._compare()
+        assert not self._has_duplicates(), f"{NO_DUPLICATES}: {dict(self.people)}"
+        return len(self.people)
+
+
+class RankedRegistry(Registry):
+    """The second release. It has a further index, and no mark."""
+
+    __totora_like_user__ = True
+
+    people: Table[int, Person] = Table()
+    by_rank = people.index(lambda each: (each.rank, each.name))
+
+    def _indexes(self) -> list[tuple[Index[int, Person, *tuple[Any, ...]], tuple[str, ...]]]:
+        return [*super()._indexes(), (self.by_rank, ("rank", "name"))]
+
+
+class NamesWorkload:
+    """Clients that together send about `rate_per_s` calls per second. Each start of a node chooses its release."""
+
+    patience_s: float = max(TIMEOUTS_S)
+    history: Sequence[Operation] = ()
+
+    def __init__(self, world: World, *, clients: int = 6, rate_per_s: float = 5.0) -> None:
+        self.world = world
+        self.counts: Counter[str] = Counter()
+        self._clients, self._pause_s = clients, clients / rate_per_s
+        self._rng = world.fork()
+        self._handles: dict[Gate, Registry] = {}
+        self._until_ns = 0
+        self.entry_type: Any = self.machine().signature.command
+        world.settings = replace(world.settings, command_timeout_s=COMMAND_TIMEOUT_S)
+        for host in world.hosts.values():
+            host.query_ns = self._duration_ns
+
+    def _duration_ns(self) -> int:
+        return pick(self._rng, DURATIONS_NS) if self.world.loop.now_ns < self._until_ns else 0
+
+    def machine(self) -> Objects:
+        return Objects([pick(self._rng, (Registry, RankedRegistry))()])
+
+    # -- clients
+
+    def begin(self, seconds: float) -> None:
+        self._until_ns = self.world.loop.now_ns + round(seconds * S)
+        self._tasks = [self.world.task(self._client(self.world.fork())) for _ in range(self._clients)]
+
+    async def _client(self, rng: random.Random) -> None:
+        while self.world.loop.now_ns < self._until_ns:
+            if (host := self.world.any_member(rng)) is not None:
+                if host.gate not in self._handles:
+                    self._handles[host.gate] = Registry()
+                    Objects([self._handles[host.gate]]).bind(host.running)
+                await run_inside(host, partial(self._call, rng, self._handles[host.gate]), POLL_S)
+            await self.world.sleep(5 * self._pause_s * rng.random() ** 4)
+
+    async def _call(self, rng: random.Random, registry: Registry) -> None:
+        call = self._ask if rng.random() < 0.4 else self._change
+        try:
+            outcome = await call(rng, registry, pick(rng, TIMEOUTS_S))
+        except (NotAppended, OutcomeUnknown, NodeStopped, Unavailable, CommandInterrupted) as error:
+            outcome = type(error).__name__
+        self.counts[outcome] += 1
+
+    async def _change(self, rng: random.Random, registry: Registry, timeout_s: float) -> str:
+        steps = tuple(
+            Step(pick(rng, _KINDS), pick(rng, range(PEOPLE)), pick(rng, NAMES), pick(rng, range(PEOPLE)))
+            for _ in range(pick(rng, (1, 1, 2, 4)))
+        )
+        is_careful = rng.random() < 0.5
+        try:
+            await registry.change.using(timeout_s=timeout_s)(steps, is_careful)
+        except Declined:
+            return "undone"
+        except NotUnique:
+            assert not is_careful, f"{NO_DUPLICATES}: there is none after {steps}"
+            return "duplicate"
+        return "ok"
+
+    async def _ask(self, rng: random.Random, registry: Registry, timeout_s: float) -> str:
+        await registry.verify.using(timeout_s=timeout_s, read=pick(rng, (None, Stale(60))))()
+        return "read"
+
+    # -- after the faults
+
+    def farewell(self, id: NodeId) -> Any:
+        return Registry.change.messages[f"{NAME}.change"]((), True)
+
+    def check(self, log: Sequence[Entry[Any]], hosts: Sequence[Host]) -> None:
+        machines = [cast(Objects, host.machine) for host in hosts]
+        for machine in machines:
+            registry = cast(Registry, machine.objects[NAME])
+            Transaction(registry.__totora__, writes=False).run(registry.verified_count)
+        checksums = [each.checksums() for each in machines]
+        assert all(each == checksums[0] for each in checksums), f"all replicas are equal: {checksums}"
