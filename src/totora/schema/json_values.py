@@ -134,16 +134,24 @@ def _within(step: str, error: ValueError | _Invalid) -> _Invalid:
     )
 
 
-def _members(info: mi.Type) -> Iterator[mi.Type]:
+def members_of(info: mi.Type) -> Iterator[mi.Type]:
+    """The members of a union without their annotations. Any other type is its only member."""
     if isinstance(info, mi.Metadata | mi.UnionType):
         for inner in info.types if isinstance(info, mi.UnionType) else (info.type,):
-            yield from _members(inner)
+            yield from members_of(inner)
     else:
         yield info
 
 
-def _is_array(info: mi.Type) -> bool:
+def is_array(info: mi.Type) -> bool:
+    """Whether this record is stored without the names of its fields."""
     return isinstance(info, mi.NamedTupleType) or getattr(info, "array_like", False)
+
+
+def in_order_of_definition(info: RecordInfo) -> list[mi.Field]:
+    """The fields of a record. msgspec lists those with a default last."""
+    order = {name: position for position, name in enumerate(fields_of(class_of(info)))}
+    return sorted(info.fields, key=lambda field: order.get(field.name, 0))
 
 
 class _Places:
@@ -155,7 +163,7 @@ class _Places:
         self.untyped: Final = _Place(self, [mi.AnyType()])
 
     def of(self, info: mi.Type) -> _Place:
-        members = list(_members(info))
+        members = list(members_of(info))
         return self.untyped if any(isinstance(each, _UNTYPED) for each in members) else _Place(self, members)
 
     def record(self, info: RecordInfo) -> _Record:
@@ -335,10 +343,9 @@ class _Record:
 
     def __init__(self, info: RecordInfo, purpose: _Purpose) -> None:
         self._kind, self._purpose = class_of(info), purpose
-        order = {name: position for position, name in enumerate(fields_of(self._kind))}
-        self._fields = sorted(info.fields, key=lambda field: order.get(field.name, 0))
+        self._fields = in_order_of_definition(info)
         self._is_model, self._is_dictionary = isinstance(info, ModelType), isinstance(info, mi.TypedDictType)
-        self.is_array: Final = _is_array(info)
+        self.is_array: Final = is_array(info)
         self.tag_field: Final[str | None] = getattr(info, "tag_field", None)
         self.tag: Final = getattr(info, "tag", None)
         self.places: Final[dict[str, _Place]] = {}

@@ -75,16 +75,19 @@ class LineFormat:
         shown = text if len(text) <= _SHOWN_CHARS_MAX else f"{text[:_SHOWN_CHARS_MAX]}..."
         return f"{escape(self.source.label)}[{shown}]"
 
-    def write(self, record: Record) -> str:
-        """Raises Failed if the value has another type."""
-        key, stored, ttl_ns = record
-        source, data = self.source, self.located(key)
+    def decoded(self, key: bytes, stored: bytes) -> Any:
+        """The value of a record. Raises Failed if it has another type."""
         try:
-            value = source.decode(stored)
+            return self.source.decode(stored)
         except ValueError as error:
             raise Failed(
                 f"{self.label(key)} has a value of another type: {error}; correct it, or leave the object out with --only"
             ) from error
+
+    def write(self, record: Record) -> str:
+        """Raises Failed if the value has another type."""
+        key, stored, ttl_ns = record
+        source, data, value = self.source, self.located(key), self.decoded(key, stored)
         data["value"] = source.form.to_json(value)
         if ttl_ns:
             data["ttl_s"] = -(-ttl_ns // 1_000_000) / 1_000
