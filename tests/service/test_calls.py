@@ -101,7 +101,7 @@ def test_exception_shows_remote_line(shop):
         shop.seats.take.wait("A1")
     assert raised.value.seats == {"A1"}
     line = Seats.take.function.__code__.co_firstlineno + 3
-    assert f'File "tests/service/shop.py", line {line}, in take' in str(raised.value.__cause__)
+    assert f'File "tests/service/shop.py", line {line}, in take\n    raise ' in str(raised.value.__cause__)
 
 
 @pytest.mark.parametrize("name", ["taken", "rows", "index"])

@@ -6,11 +6,11 @@ A message names classes, but only those that the receiver has imported are used.
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from enum import Enum
 from traceback import walk_tb
-from types import FrameType, FunctionType
+from types import CodeType, FrameType, FunctionType
 from typing import Any, Final, get_type_hints
 
 import msgspec
@@ -19,6 +19,7 @@ from ..errors import RemoteError, describe_error
 from ..schema.decoding import decoder_of
 from ..schema.models import encode
 from ..schema.type_info import classes_in
+from .source_lines import FRAMES_MAX, mark_of, with_source, without_marks
 from .texts import escaped
 
 ANY_EXCEPTION: Final = "*"
@@ -26,8 +27,6 @@ ANY_EXCEPTION: Final = "*"
 
 OWN_PROGRAM: Final = "**"
 """In a set of packages: the receiver is a node, which has the program of the sender. All classes that it has defined are used."""
-
-FRAMES_MAX: Final = 8
 
 _STANDARD_LIBRARY: Final = walk_tb.__code__.co_filename.rpartition("traceback")[0]
 _ENCODE: Final = msgspec.msgpack.Encoder().encode
@@ -47,7 +46,7 @@ class Raised(msgspec.Struct, frozen=True, array_like=True):
     arguments: the encoded `args`; None: they cannot be encoded.
     fields: the encoded attributes; None: they are not plain data, or the node runs release 0.1.0.
     typed: both with their types (`_tagged`); None: all are plain, or the node runs a release before 0.3.0.
-    frames: the innermost lines of the user's code in the traceback.
+    frames: the innermost lines of the user's code in the traceback, with the marks of `source_lines`.
     """
 
     position: int
@@ -63,7 +62,7 @@ class RemoteTraceback(Exception):
     """The `__cause__` of a recreated exception, which shows where it was raised."""
 
     def __str__(self) -> str:
-        return f"raised on the node:\n{self.args[0]}"
+        return f"raised on the node:\n{with_source(self.args[0])}"
 
 
 def encode_exception(position: int, error: Exception, *, is_nested: bool = False) -> Raised:
@@ -82,7 +81,7 @@ def encode_exception(position: int, error: Exception, *, is_nested: bool = False
     with suppress(Exception):
         typed = _typed(error, is_encoded=None not in (arguments, fields), is_nested=is_nested)
     kind = _name_of(type(error))
-    return Raised(position, kind, describe_error(error), arguments, fields, typed, frames_of(error))
+    return Raised(position, kind, describe_error(error), arguments, fields, typed, _frames(error, mark_of))
 
 
 def _name_of(kind: type) -> str:
@@ -157,10 +156,16 @@ def _tagged(value: Any, owner: Exception | None, is_nested: bool) -> Any:
 
 def frames_of(error: Exception) -> str:
     """The innermost lines of the traceback, without those of totora."""
+    return without_marks(_frames(error, lambda _: ""))
+
+
+def _frames(error: Exception, mark: Callable[[CodeType], str]) -> str:
     if isinstance(error.__cause__, RemoteTraceback):  # A node sends a stored result again.
         return str(error.__cause__.args[0])
     frames = [each for each in walk_tb(error.__traceback__) if not _module_of(each[0]).startswith("totora.")]
-    return "\n".join(f"  {_describe(frame, line)}" for frame, line in frames[-FRAMES_MAX:])
+    return "\n".join(
+        f"  {_describe(frame, line)}{mark(frame.f_code)}" for frame, line in frames[-FRAMES_MAX:]
+    )
 
 
 def place_of(error: Exception) -> str:

@@ -29,6 +29,7 @@ from ...machines.encoding.state import Attribute, declarations_of, state_of
 from ...machines.events import EventLog
 from ...machines.objects import Objects
 from ...machines.tables.attribute import RowAttribute
+from ...wire.source_lines import without_marks
 from ..support.text import to_json
 from .calls import Call, CallReader
 from .values import UNTYPED, decode_untyped, decoded_by, shown_as, time_of, values_of
@@ -56,7 +57,7 @@ class EffectsFormat:
             return {"repeated": True}
         if (raised := effects.raised) is not None:
             name = raised.kind.rpartition(":")[2] or "DecodeFailed"
-            return {"error": name, "message": raised.text, "traceback": raised.frames}
+            return {"error": name, "message": raised.text, "traceback": without_marks(raised.frames)}
         if not isinstance(effects.result, bytes):
             return {"result": effects.result}
         return {"result": self._results(call and f"{call.object}.{call.command}")(effects.result)}

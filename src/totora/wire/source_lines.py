@@ -1,0 +1,99 @@
+"""The source lines of a remote traceback. A message has no source, only a digest of each file after its frame:
+
+    File "shop/stock.py", line 19, in take [source 9f3c51d2a07b44e1]
+
+The receiver shows a line if a module that it has imported has the same digest. So no message can choose another file.
+Releases before 0.5.0 show the text as it is. Like `traceback`, this module reads source only through `linecache`.
+"""
+
+from __future__ import annotations
+
+import linecache
+import re
+import sys
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from functools import lru_cache
+from hashlib import blake2b
+from itertools import islice
+from types import CodeType
+from typing import Final
+
+FRAMES_MAX: Final = 8
+
+SOURCE_CHARS_MAX: Final = 256 << 10
+"""A longer file gets no digest, because compiling it would keep the node busy for too long."""
+
+FILES_MAX: Final = 64
+FUNCTIONS_MAX: Final = 1_024
+"""The digests of so many files and functions are kept."""
+
+CANDIDATES_MAX: Final = 8
+"""The receiver tries this many of its modules whose path ends like that of a frame."""
+
+_MARK: Final = re.compile(r" \[source ([0-9a-f]{16})\]$", re.MULTILINE)
+_FRAME: Final = re.compile(r'  File "([^"]{1,1000})", line ([1-9][0-9]{0,8}), in ')
+
+
+def mark_of(code: CodeType) -> str:
+    """The text that follows a frame of this code. Empty: its source is not known."""
+    try:
+        return _mark(code.co_filename, code)
+    except Exception:  # For example, the stack is nearly full. That must not replace the error of the user.
+        return ""
+
+
+@lru_cache(maxsize=FUNCTIONS_MAX)
+def _mark(file: str, code: CodeType) -> str:
+    """A deploy may have replaced the file since it was imported. So it counts only if it compiles to the code that ran."""
+    digest, codes = _compiled(file)
+    return f" [source {digest}]" if code in codes else ""
+
+
+@lru_cache(maxsize=FILES_MAX)
+def _compiled(file: str) -> tuple[str, Sequence[CodeType]]:
+    lines = linecache.getlines(file)
+    codes: list[CodeType] = []
+    if sum(map(len, lines)) <= SOURCE_CHARS_MAX:
+        with suppress(SyntaxError, ValueError):
+            codes.append(compile("".join(lines), file, "exec", dont_inherit=True))
+    for code in codes:
+        codes += (each for each in code.co_consts if isinstance(each, CodeType))
+    return _digest(lines), codes
+
+
+def _digest(lines: Sequence[str]) -> str:
+    return blake2b("".join(lines).encode(errors="replace"), digest_size=8).hexdigest()
+
+
+def without_marks(frames: str) -> str:
+    return _MARK.sub("", frames)
+
+
+def with_source(frames: str) -> str:
+    """The frames as Python prints them: each is followed by its line, if this process has the same file."""
+    shown = frames.split("\n", FRAMES_MAX)
+    for position, frame in enumerate(shown[:FRAMES_MAX]):
+        if (mark := _MARK.search(frame)) and (place := _FRAME.match(frame)):
+            line = _line(place[1], int(place[2]), mark[1])
+            shown[position] = frame[: mark.start()] + (f"\n    {line}" if line else "")
+    return "\n".join(shown)
+
+
+def _line(path: str, number: int, digest: str) -> str:
+    for file in islice(_imported_files(path), CANDIDATES_MAX):
+        with suppress(Exception):  # The traceback is useful without it.
+            if _digest(lines := linecache.getlines(file)) == digest:
+                return lines[number - 1].strip()
+    return ""
+
+
+def _imported_files(path: str) -> Iterator[str]:
+    """The name of a module would not do, because one of the two processes may run it as `__main__`."""
+    for module in list(sys.modules.values()):
+        try:
+            file = object.__getattribute__(module, "__dict__")["__file__"]  # A lazy module must not load.
+        except (AttributeError, KeyError):
+            continue
+        if type(file) is str and ("/" + file.replace("\\", "/")).endswith(f"/{path}"):
+            yield file
