@@ -223,9 +223,8 @@ def test_misuse_is_refused_and_leaves_nothing(program):
     for how, error in errors.items():
         with pytest.raises(error):
             program.alarms.misuse.wait(how)
-    for outside in program.alarms.now.wait, lambda: Context(program.alarms):
-        with pytest.raises(ConfigurationError, match="only within a command"):
-            outside()
+    with pytest.raises(ConfigurationError, match="only within a command"):
+        Context(program.alarms)
     program.service.advance(HOUR)
     position = program.alarms.ring.wait("first")
     assert program.labels() == ["FIRST"]

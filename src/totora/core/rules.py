@@ -95,6 +95,8 @@ class Rule(IntEnum):
     """Rows, jobs, events and the arguments of timers are stored unchanged at each depth, or refused."""
     OWN_VIEWS = 7
     """A transaction keeps each value that it reads, and refuses the changes that its rows would lose."""
+    QUERY_TIME = 7
+    """A query that a transactional command calls can read the time of that command."""
     EFFECTS = 7
     """The leader alone executes the commands of transactional classes, and the log has their effects."""
     PROGRESS_REPORTS = 7

@@ -1,4 +1,4 @@
-"""`Context`: the time, IDs, random numbers and timers of the current command."""
+"""`Context`: the time, IDs, random numbers and timers of the current command, and the time of a query."""
 
 from __future__ import annotations
 
@@ -8,14 +8,15 @@ from functools import cached_property
 from typing import Any, Final, ParamSpec, cast
 from uuid import UUID
 
+from ..core.rules import Rule
 from ..errors import ConfigurationError
 from .names import object_here, object_to_change
 from .parameters import require_arguments
 from .randomness import Random
 from .replicated import Call, Replicated, moment_of
-from .running import running_here
+from .running import Moment, follows, running_here
 from .timers import TIMERS, Timers
-from .transaction import writing
+from .transaction import current, writing
 from .wrapper import refuse_options
 
 P = ParamSpec("P")
@@ -38,8 +39,8 @@ class Context:
     If every node executes commands, they use `now`, `uuid` and `random` in place of the clock, `uuid4` and `random`,
     because these are equal on all replicas and in every replay.
 
-    Create it in each command or migration that needs it, and do not keep it. Raises ConfigurationError in other
-    places, such as queries. In a unit test without a cluster, it is 1 January 2000, and timers never run.
+    Create it in each command, migration or query that needs it, and do not keep it. A query can use only `now`.
+    Raises ConfigurationError in other places. In a unit test without a cluster, it is 1 January 2000, and timers never run.
     """
 
     def __init__(self, replica: Replicated) -> None:
@@ -48,11 +49,22 @@ class Context:
                 f"Context takes the replicated object, as in Context(self), not {type(replica).__name__}"
             )
         replica = object_to_change(replica, "a Context")
-        self._moment: Final = moment_of(replica, "Context")
-        writing("a Context")
+        running, transaction = running_here(), current()
+        self._query_ns: Final = None if running is None else running.query_time_ns()
+        """The time of a query that a node executes by itself. One within a command has the time of that command."""
+        self._moment: Final = moment_of(replica, "Context") if self._query_ns is None else None
+        if not follows(Rule.QUERY_TIME):
+            writing("a Context")
+        self._is_query: Final = self._moment is None or (transaction is not None and not transaction.writes)
         self._is_builtin: Final = type(replica).__module__.startswith(f"{__package__}.builtin.")
         self._own: Final = replica.__totora__
-        self._group: Final = None if self._moment.is_unit_test else self._own.group
+        self._group: Final = None if self._moment is None or self._moment.is_unit_test else self._own.group
+
+    def _command(self, what: str) -> Moment:
+        """The moment of the command. Raises ConfigurationError in a query."""
+        if self._is_query or self._moment is None:
+            raise ConfigurationError(f"a query can use only `now` of its Context, not {what}: use @command")
+        return self._moment
 
     @property
     def _timers(self) -> Timers:
@@ -69,17 +81,25 @@ class Context:
     @cached_property
     def _now_ns(self) -> int:
         """Reading the time changes the state. So a command that does not need it must not read it."""
-        return self._timers.read_time(self._moment)
+        if self._moment is None:
+            return cast(int, self._query_ns)
+        now_ns = self._timers.read_time(self._moment)
+        if self._is_query and self._group is None and self._own.group is not None:  # As after `state_at`.
+            return max(now_ns, cast(Timers, self._own.group.objects[TIMERS]).now_ns)
+        return now_ns
 
     @property
     def now(self) -> datetime:
-        """The time of this command, in UTC. It does not change during a command, and never decreases."""
+        """The time of this command, in UTC. It does not change during a command, and never decreases.
+
+        That of a query does not change during it either, and is not before that of any command whose changes it sees.
+        """
         return _EPOCH + self._now_ns // 1_000 * _MICROSECOND
 
     @property
     def random(self) -> Random:
         """Random numbers. They are not fit for secrets."""
-        return Random(self._moment)
+        return Random(self._command("random numbers"))
 
     def uuid(self) -> UUID:
         """A new UUID of version 4. It does not repeat, even after a restore. It is not fit for secrets."""
@@ -106,9 +126,11 @@ class Context:
 
     def cancel(self, timer: int) -> bool:
         """Cancel the timer with this ID. Returns False if it has run or was cancelled."""
+        self._command("timers")
         return self._timers.cancel(timer)
 
     def _add(self, due_ns: int, command: object, args: Sequence[Any], kwargs: Mapping[str, Any]) -> int:
+        moment = self._command("timers")
         if not isinstance(command, Call) or not command._method.changes:
             raise ConfigurationError(
                 "a timer calls a method with @command, as in ctx.after(600, self.release, seat)"
@@ -117,11 +139,11 @@ class Context:
         refuse_options(command, self._group, f"a timer for {method.name}")
         if self._group is None:
             require_arguments(method.name, method.function, replica, *args, **kwargs)
-            return self._timers.add(self._moment, due_ns, b"")
+            return self._timers.add(moment, due_ns, b"")
         call = self._group.stored.encode(replica, method.name, args, kwargs)
         if due_ns < self._now_ns:
-            return self._timers.add_late(self._moment, due_ns, call)
-        return self._timers.add(self._moment, due_ns, call, is_own=self._is_builtin)
+            return self._timers.add_late(moment, due_ns, call)
+        return self._timers.add(moment, due_ns, call, is_own=self._is_builtin)
 
 
 def _is_aware(when: object) -> bool:

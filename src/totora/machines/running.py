@@ -57,6 +57,10 @@ class Running(Protocol):
         """Whether the current thread is that thread."""
         ...
 
+    def query_time_ns(self) -> int | None:
+        """The time of the query that it executes, since the epoch. It is the same for each call. None: it executes none."""
+        ...
+
     def unsaved(self, attribute: str) -> None:
         """Report that a command has changed this attribute although no snapshot contains it."""
         ...

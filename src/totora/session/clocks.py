@@ -60,6 +60,8 @@ class Clocks:
         """When this node has last noticed that a clock was set ahead."""
         self._unsure_ns: int | None = None
         """Since when there are too few recent readings; None: there are enough."""
+        self._epoch_ns = self._last_ns[1] - self._last_ns[0]
+        """The latest estimate minus the monotonic time."""
         self._ask_ns = 0
         self.due_ns = FAR_NS
         self.skipped_ns = 0
@@ -156,7 +158,12 @@ class Clocks:
                 self._unsure_ns = now
             earliest_ns = min(self._offsets_ns(voters, -FAR_NS), default=self._set_by_ns)
             offset_ns = earliest_ns if self._estimate is None else self._estimate.offset_ns
+        self._epoch_ns = steady_ns + offset_ns - now
         return steady_ns + offset_ns + self.skipped_ns
+
+    def latest_utc_ns(self) -> int:
+        """The last result of `utc_ns`, plus the time since then. This changes nothing, so any thread may call it."""
+        return self._clock.now_ns() + self._epoch_ns + self.skipped_ns
 
     def _offsets_ns(self, voters: Collection[NodeId], since_ns: int) -> list[int]:
         """The clocks of the voters that were read since this time, the latest first."""

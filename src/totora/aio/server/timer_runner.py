@@ -78,6 +78,14 @@ class TimerRunner:
             return None
         return self.timers.time_at(raft.role.utc_ns(now), age_ns, raft.log.summary.rules)
 
+    def query_time_ns(self) -> int:
+        """The time for a query: on any node, and never before that of an applied command. Any thread may call this."""
+        role, clocks = self.context.raft.role, self.context.engine.clocks
+        utc_ns = (
+            role.utc_ns(self.context.clock.now_ns()) if isinstance(role, Leader) else clocks.latest_utc_ns()
+        )
+        return max(utc_ns, self.timers.now_ns)
+
     def check(self) -> None:
         """Append the entries that are due, or wait for the next timer."""
         self._stop_waiting()

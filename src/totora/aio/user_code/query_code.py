@@ -31,6 +31,7 @@ from typing import Any, Final
 from ...errors import NotYet
 from ...machines.bytecode import instructions
 from ...machines.call_types import CallType
+from ...machines.context import Context
 from ...machines.encoding.state import declarations_of, state_of
 from ...machines.indexes.declaration import declarations_in, table_of
 from ...machines.replicated import Call, Replicated
@@ -168,6 +169,8 @@ class _ShortCode:
                 events in declarations_of(type(self._replica))
             ):
                 pass
+            case ast.Attribute(ast.Call(ast.Name(kind), [ast.Name(name)], []), "now") if name == own:
+                _require(_global(function, kind) is Context)
             case ast.Attribute(ast.Name(name), attribute, ast.Load()) if name == own:
                 self._add_attribute(attribute)
             case ast.Call(ast.Name(name), arguments, keywords):

@@ -135,6 +135,7 @@ class Surroundings:
         it stops the node instead of being skipped.
     may_have_older_members: see `machines.running.Running`.
     threads: None: all queries run on the event loop.
+    read_time: returns the time for a query, in any thread; None: there are no queries.
     """
 
     reader: LogReader
@@ -147,6 +148,7 @@ class Surroundings:
     must_decode: Callable[[], bool] = lambda: False
     may_have_older_members: Callable[[], bool] = lambda: False
     threads: CallThreads | None = None
+    read_time: Callable[[], int] | None = None
 
 
 class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
@@ -201,7 +203,13 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         self.calls = Calls(lambda name: self.warn("wake_missed", object=name))
         self.long_calls: Final = LongCalls(local, self._clock, lambda: self.applied_index)
         host = Host(
-            self._clock, around.guard, around.log, self._readable_index, self.wake, self._report_if_slow
+            self._clock,
+            around.guard,
+            around.log,
+            self._readable_index,
+            self.wake,
+            self._report_if_slow,
+            around.read_time,
         )
         self.queries: Final = QueryScheduler(
             local, self.calls, around.threads, host, self._slice_steps, SLICE_NS, self.long_calls

@@ -17,6 +17,7 @@ class QueryRunner:
     """Runs queries in the thread that creates it.
 
     on_end: gets the name of each query that has ended or was dropped, and when it began.
+    read_time: returns the time for a query.
     unfinished: a query, its remaining steps, and when it began. It must be dropped before the state changes.
     """
 
@@ -26,6 +27,7 @@ class QueryRunner:
         signature: Signature,
         clock: Clock,
         on_end: Callable[[str, int], None],
+        read_time: Callable[[], int] | None,
         long_calls: LongCalls,
     ) -> None:
         self._has_objects: Final = signature.has_objects
@@ -33,7 +35,7 @@ class QueryRunner:
         self._start: Final[Callable[[Any], object]] = getattr(objects, "start_query", machine.query)
         self._clock, self._on_end, self._long_calls = clock, on_end, long_calls
         self._run: Final = Execution()
-        self._run.group = objects
+        self._run.group, self._run.read_time = objects, read_time
         self.unfinished: tuple[object, Steps[object], int] | None = None
 
     def ask(self, query: object) -> object:
@@ -41,7 +43,7 @@ class QueryRunner:
         if self.unfinished and self.unfinished[0] is not query:
             self.drop()
         _, steps, began_ns = self.unfinished or (query, None, self._clock.now_ns())
-        self.unfinished = None
+        self.unfinished = self._run.query_ns = None
         if self._has_objects:
             RUNNING[self._run] = None
         long_calls = self._long_calls

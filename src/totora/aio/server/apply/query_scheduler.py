@@ -40,7 +40,9 @@ class QueryScheduler:
     ) -> None:
         self._calls, self._clock = calls, host.clock
         self._slice_steps, self._slice_ns = slice_steps, slice_ns
-        self.runner: Final = QueryRunner(local.machine, local.signature, host.clock, host.on_end, long_calls)
+        self.runner: Final = QueryRunner(
+            local.machine, local.signature, host.clock, host.on_end, host.read_time, long_calls
+        )
         self.threaded: ThreadedQueries | None = None
         if threads is not None and local.signature.has_objects:
             self.threaded = ThreadedQueries(cast("Objects", local.machine), calls, threads, host)

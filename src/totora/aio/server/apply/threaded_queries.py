@@ -100,8 +100,8 @@ def _is_unwanted(query: Query) -> bool:
 class _Group:
     """The job of a thread. It takes queries from the left of `rest`, and the event loop takes them back from the right."""
 
-    def __init__(self, objects: Objects, queries: list[Query], clock: Clock) -> None:
-        self._objects, self._clock = objects, clock
+    def __init__(self, objects: Objects, queries: list[Query], host: Host) -> None:
+        self._objects, self._clock, self._read_time = objects, host.clock, host.read_time
         self._version: Final = StateVersion.of(objects)
         for query in queries:
             threaded = _threaded(query)
@@ -113,11 +113,12 @@ class _Group:
     def __call__(self) -> None:
         until_ns, query = self._clock.awake_ns() + WAIT_NS // 2, self._first
         self.execution = execution = Execution()
-        execution.group = self._objects
+        execution.group, execution.read_time = self._objects, self._read_time
         RUNNING[execution] = None
         try:
             with nullcontext() if self._version is None else reading(self._version):
                 while True:
+                    execution.query_ns = None
                     self._execute(query)
                     if not self.rest or self._clock.awake_ns() >= until_ns:
                         return
@@ -177,6 +178,7 @@ class Host:
 
     readable_index: the entry after which the state is; 0: another thread uses the state machine.
     wake: runs a slice soon. on_end: gets the name of each slow query, and when it began.
+    read_time: see `Surroundings`.
     """
 
     clock: Clock
@@ -185,6 +187,7 @@ class Host:
     readable_index: Callable[[], LogIndex]
     wake: Callable[[], None]
     on_end: Callable[[str, int], None]
+    read_time: Callable[[], int] | None
 
 
 class ThreadedQueries:
@@ -250,7 +253,7 @@ class ThreadedQueries:
         for caller in callers:
             caller.flush()
         thread = self._idle.pop() if self._idle else self._threads.new()
-        group, began_ns = _Group(self._objects, queries, self._clock), self._clock.now_ns()
+        group, began_ns = _Group(self._objects, queries, self._host), self._clock.now_ns()
         has_ended = thread.run(group, WAIT_NS, partial(self._thread_ended, thread, group))
         with suppress(IndexError):
             while group.rest:
