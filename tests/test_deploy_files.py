@@ -16,6 +16,7 @@ import yaml  # type: ignore[import-untyped]
 
 from support.ports import free_addresses
 from tests.pages import ROOT
+from tests.records.shop import objects
 from totora import Node
 from totora.cli.commands.node import serve
 from totora.cli.commands.run import run
@@ -40,7 +41,8 @@ def options(arguments: list[str]) -> dict[str, Any]:
 
 def metrics() -> str:
     async def scenario() -> str:
-        async with Node(1, free_addresses(1), entry_type=str) as node:
+        async with Node(1, free_addresses(1), objects=(made := objects())) as node:
+            await made[0].balances()
             return to_text(Monitor(node).metrics())
 
     return asyncio.run(scenario())
@@ -142,6 +144,8 @@ SITUATIONS = [
     ("SlowDisk", "shop", [RUNNING | SLOW_WRITES]),
     ("SlowEventLoop", "shop", [RUNNING | {'totora_slow part="event_loop"': "1x30"}]),
     ("ManyElections", "shop", [RUNNING | {"totora_leader_changes_total": "0+1x30"}]),
+    ("DeadLetters", "shop", [RUNNING | {'totora_dead_letters queue="mails"': "0x9 2x20"}] * 3),
+    (None, "shop", [RUNNING | {'totora_dead_letters queue="mails"': "2x9 0x20"}]),
     ("RequestsRefused", "shop", [RUNNING | {'totora_failed_requests_total error="Overloaded"': "0+1x30"}]),
 ]
 """The only alert that fires, the job, and the values of each node by minute, in promtool's notation."""

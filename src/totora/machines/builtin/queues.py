@@ -96,6 +96,11 @@ class Queue(LeaseHolder):
         self._ready, self._returned, self._workers = Fifo(self.ready), Fifo(self.returned), Fifo(self.workers)
         self._ids = SortedKeys(self.jobs)
 
+    @property
+    def fifos(self) -> tuple[Fifo[None], Fifo[None]]:
+        """The jobs that wait, for metrics: `ready` and `returned`."""
+        return self._ready, self._returned
+
     @command
     def put(self, value: bytes) -> int:
         """Add a job at the end of the queue. Returns its ID."""

@@ -15,11 +15,16 @@ OUTDATED_MAX: Final = 64
 
 
 class Fifo(Generic[V]):
-    """A first-in, first-out queue. items: part of the caller's state, which is changed in place."""
+    """A first-in, first-out queue.
+
+    items: part of the caller's state, which is changed in place.
+    popped: counts the calls of `popleft`, for metrics. It differs between replicas.
+    """
 
     def __init__(self, items: dict[int, V]) -> None:
         self._items = items
         self._order = deque(items)
+        self.popped = 0
 
     def __reduce__(self) -> tuple[type[Self], tuple[dict[int, V]]]:
         """Copy and compare only the items."""
@@ -35,6 +40,7 @@ class Fifo(Generic[V]):
     def popleft(self) -> tuple[int, V]:
         while (key := self._order.popleft()) not in self._items:
             pass
+        self.popped += 1
         return key, self._items.pop(key)
 
     def discard(self, key: int) -> None:

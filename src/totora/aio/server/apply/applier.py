@@ -266,6 +266,11 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         return not (is_unfinished or self._suspended or self.migrator.tried)
 
     @property
+    def is_in_replay(self) -> bool:
+        """Whether it executes the commands of a batch that is older than this start of the node."""
+        return self.replayed_index >= self._first_index
+
+    @property
     def is_restoring(self) -> bool:
         """Whether another thread uses the state machine."""
         return self._suspended > 0
