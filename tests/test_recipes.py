@@ -144,7 +144,8 @@ def test_data_is_called_corrected_and_inspected(terminal, tmp_path):
 
     for _ in range(2):
         assert terminal.run(block(data, "sh", "totora call")) == "null\n200\n"
-    terminal.run(block(data, "sh", "totora export"))
+    terminal.run(block(data, "sh", "records.jsonl"))
+    terminal.run(block(data, "sh", "--sqlite"))
     records = tmp_path / "records.jsonl"
     records.write_text(records.read_text().replace('"cents":800', '"cents":950'))
     terminal.run(check_output(data, "import").removesuffix(" --dry-run"))
