@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import TYPE_CHECKING, cast
 
 import msgspec
@@ -10,10 +11,9 @@ from ...core.roles import Leader
 from ...machines.records.records import RECORDS, Records
 from ...session.engine import Engine
 from ...session.explain import explain
-from ...types import NodeStatus, PeerStatus, UpgradeStatus, format_address
+from ...types import NodeId, NodeStatus, PeerStatus, UpgradeStatus, format_address
 from ..api.members import lease_s_of, role_of
 from .health.delays import Delays
-from .peers import Peers
 from .replica.opening import Opened
 from .replica.replica import Replica
 
@@ -24,7 +24,8 @@ if TYPE_CHECKING:
 def describe(
     engine: Engine,
     opened: Opened,
-    known: Peers,
+    refusals: Mapping[NodeId, str],
+    disputed: Mapping[NodeId, int],
     now: int,
     replica: Replica | None,
     delays: Delays,
@@ -45,9 +46,9 @@ def describe(
                 member=role_of(configuration, member.id) or "leaving",
                 match_index=None if progress is None else progress.match_index,
                 silent_s=None if progress is None else (now - progress.contact_ns) / 1e9,
-                refused=known.refusals.get(member.id),
+                refused=refusals.get(member.id),
                 version=raft.machine_versions.get(member.id, 0),
-                disputed_version=known.disputed.get(member.id, 0),
+                disputed_version=disputed.get(member.id, 0),
             )
         )
     cluster_id = raft.cluster_id
