@@ -2,6 +2,7 @@
 
 import pytest
 
+from tests import probe
 from tests.upgrades.deployment import WINDOW_S
 from tests.upgrades.shop import OLD, changed, run
 from totora import DecodeFailed
@@ -81,7 +82,7 @@ def test_checksums_cover_the_bytes_of_events():
         await cluster.start(OLD, 2)
         shop = cluster.shop(2)
         await shop.view()
-        kept = type(shop).sold.kept(cluster.hosts[2].running._local_machine.objects.objects["Shop"])
+        kept = type(shop).sold.kept(probe.applier(cluster.hosts[2].running).local.objects.objects["Shop"])
         assert isinstance(kept, EncodedEvents)
         kept[0] = kept[0][:-1] + b"\x09"
         await cluster.shop(1).sell(2)
