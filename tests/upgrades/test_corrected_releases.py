@@ -67,11 +67,35 @@ CORRECTIONS = {
 }
 
 
-def run(scenario, **settings):
+def row(declaration):
+    """The rows of `ROWS` get a field."""
+    name = declaration.partition(":")[0]
+    marked = ROWS.replace("@dataclass", f"@evolved(added={{'{name}': 2}})\n@dataclass")
+    return marked.replace("    count: int\n", f"    count: int\n    {declaration}\n")
+
+
+ROWS = (
+    FIRST.replace("class Shop", "@dataclass\nclass Row:\n    count: int\n\nclass Shop")
+    .replace("Table[str, int]", "Table[str, Row]")
+    .replace("self.stock[sku] = self.stock.get(sku, 0) + 1", "self.stock.setdefault(sku, Row(0)).count += 1")
+    .replace("self.stock.values()", "row.count for row in self.stock.values()")
+)
+
+STORED_TYPES = {
+    "another type of a field": (row("note: str = ''"), row("note: int = 0")),
+    "another name of a field": (row("note: str = ''"), row("remark: str = ''")),
+    "another type of an attribute": tuple(
+        row("note: str = ''").replace("    stock:", f"    limit: {each}\n    stock:")
+        for each in ("str = ''", "int = 0")
+    ),
+}
+
+
+def run(scenario, first=FIRST, **settings):
     site = Site(settings=replace(SETTINGS, **settings))
 
     async def main(world):
-        await site.start(FIRST, 1, 2, 3)
+        await site.start(first, 1, 2, 3)
         await world.elected()
         await site.objects[1][0].add("pear")
         await scenario(site)
@@ -104,6 +128,28 @@ def test_held_release_is_corrected_one_node_at_a_time(correction, execute_on):
         assert not any(each.diverged for each in site.statuses())
 
     run(scenario, execute_on=execute_on)
+
+
+@pytest.mark.parametrize("execute_on", ["leader", "all"])
+@pytest.mark.parametrize("correction", STORED_TYPES)
+def test_stored_types_of_a_held_release_are_corrected(correction, execute_on):
+    """Another type under the same name is refused, because rows and snapshots have the former one. Going back removes it."""
+    wrong, corrected = STORED_TYPES[correction]
+
+    async def scenario(site):
+        sources = [wrong, ROWS, corrected] if "another type" in correction else [wrong, corrected]
+        for source in sources:
+            if source is ROWS:
+                with pytest.raises(ConfigurationError, match=r"was str and is now int.*go back to version 1"):
+                    await site.start(corrected, 1, hold=True)
+            for id in 1, 2, 3:
+                await site.roll(source, id, hold=True)
+                await site.objects[id][0].add("pear")
+        await site.finalize()
+        assert [await site.objects[id][0].total() for id in (1, 2, 3)] == [1 + 3 * len(sources)] * 3
+        assert in_force(site) == {2}
+
+    run(scenario, ROWS, execute_on=execute_on)
 
 
 @pytest.mark.parametrize("transport", ["tcp", "udp"])

@@ -144,7 +144,7 @@ def conflicts_in(
                 found[_gone(replica, stored, attribute, next_version)] = None
         if (name, stored) not in adapters:
             adapters[name, stored] = (
-                _Adapter(schema, attribute, version, next_version, found.setdefault)
+                _Adapter(schema, attribute, version, next_version, found.setdefault, writer=former.version)
                 if attribute is not None and attribute.schema != schema
                 else None
             )
@@ -301,7 +301,15 @@ def _adapters(
             if stored in attributes and schema != attributes[stored].schema:
                 yield (
                     (name, stored),
-                    _Adapter(schema, attributes[stored], version, next_version, _refuse, is_later=is_later),
+                    _Adapter(
+                        schema,
+                        attributes[stored],
+                        version,
+                        next_version,
+                        _refuse,
+                        writer=former.version,
+                        is_later=is_later,
+                    ),
                 )
 
 
@@ -318,7 +326,7 @@ class _Adapter(Rewriter):
     is_later: a program with a later version has written the values. Its new fields are discarded, like its new attributes.
     keeps_removed: removed fields stay until their version is in force, because a leader writes rows for all members.
 
-    version: the one that was in force. next_version: the one to suggest.
+    version: the one that was in force. next_version: the one to suggest. writer: that of the program that wrote the values.
     report: gets each change that the values do not allow.
     """
 
@@ -330,8 +338,10 @@ class _Adapter(Rewriter):
         next_version: int,
         report: Callable[[Conflict], object],
         *,
+        writer: int,
         is_later: bool = False,
     ) -> None:
+        self._writer = writer
         self.is_later, self.keeps_removed, self._version = is_later, False, version
         self._pending = {
             name for each in attribute.schema.records for name, at in each.removed if at > version
@@ -375,6 +385,11 @@ class _Adapter(Rewriter):
         remedy = (
             f"keep the former type, and fill a new field or attribute in a @migration({self._next_version})"
         )
+        if self._writer > self._version > 0:
+            remedy += (
+                f"; if version {self._writer} has added it, go back to version {self._version} on all members, "
+                "and then start this release"
+            )
         self._report(found.conflict(self._label, remedy))
 
     def _selects(self, kind: Record | Compound | str) -> bool:
