@@ -32,6 +32,7 @@ from totora.core import versions
 from totora.core.rules import Rule
 from totora.core.version_numbers import library_of
 from totora.machines import Objects
+from totora.machines.tables.codec import RowCodec
 from totora.objects import Queue
 from totora.sim import Cluster
 
@@ -187,6 +188,52 @@ def extended_twice(ledger):
     ledger.admins += ["other"]
 
 
+def assigned_after_other_reads(ledger):
+    admins = ledger.admins
+    for name in "root", "guest", "other":
+        if name not in ledger.admins:
+            admins.append(name)
+    ledger.admins = admins
+
+
+def assigned_as_a_new_value(ledger):
+    (admins := ledger.admins).append("guest")
+    assert "root" in ledger.admins
+    ledger.admins = sorted(admins)
+
+
+def assigned_after_a_read_of_all_rows(ledger):
+    for name, account in ledger.accounts.items():
+        account.cents += 1
+        assert all(each.cents for each in ledger.accounts.values())
+        ledger.accounts[name] = account
+
+
+def invalid_in_between(ledger):
+    ledger.admins.append(1)
+    ledger.admins[-1] = "guest"
+
+
+def dropped_after_another_row_got_it(ledger):
+    ledger.accounts["ann"].cents = 1
+    ledger.accounts["eve"] = ledger.accounts["ann"]
+    del ledger.accounts["ann"]
+
+
+ASSIGNED = [assigned_after_other_reads, assigned_as_a_new_value, assigned_after_a_read_of_all_rows]
+NOT_ASSIGNED = [
+    second_read,
+    after_assignment,
+    after_a_call,
+    many_rows,
+    to_another_row,
+    replaced_with_the_stored_value,
+    extended_twice,
+    invalid_in_between,
+    dropped_after_another_row_got_it,
+]
+
+
 @pytest.mark.parametrize("use", [lambda ledger: ledger.state.direct(), started])
 @pytest.mark.parametrize(
     "change",
@@ -194,13 +241,8 @@ def extended_twice(ledger):
         lambda ledger: ledger.admins.append("guest"),
         lambda ledger: setattr(ledger.accounts["ann"], "cents", 1),
         lambda ledger: setattr(ledger.accounts.setdefault("eve", Account()), "cents", 1),
-        second_read,
-        after_assignment,
-        after_a_call,
-        many_rows,
-        to_another_row,
-        replaced_with_the_stored_value,
-        extended_twice,
+        *ASSIGNED,
+        *NOT_ASSIGNED,
     ],
 )
 def test_change_in_place_before_the_first_use_acts_as_in_plain_python(change, use):
@@ -211,7 +253,23 @@ def test_change_in_place_before_the_first_use_acts_as_in_plain_python(change, us
     assert use(ledger) == ({name: each.cents for name, each in accounts.items()}, plain.admins, 3) != SET_UP
 
 
-@pytest.mark.parametrize("change", [second_read, extended_twice, to_another_row])
+def test_changes_in_place_before_the_first_use_are_not_encoded_one_by_one(monkeypatch):
+    ledger, encoded, content_of = Ledger(), [], RowCodec.content_of
+    monkeypatch.setattr(RowCodec, "content_of", lambda *values: encoded.append(1) or content_of(*values))
+    for n in range(100):
+        ledger.admins.append(str(n))
+    assert len(ledger.state.direct()[1]) == 100
+    assert len(encoded) < 10
+
+
+@pytest.mark.parametrize("change", ASSIGNED)
+def test_log_of_earlier_rules_is_replayed_if_each_change_was_assigned(change, monkeypatch):
+    change(ledger := set_up())
+    monkeypatch.setattr(versions, "RULES", EARLIER)
+    assert started(ledger) != SET_UP
+
+
+@pytest.mark.parametrize("change", NOT_ASSIGNED)
 def test_log_of_earlier_rules_is_not_replayed_from_another_first_state(change, monkeypatch, tmp_path):
     change(ledger := set_up())
     monkeypatch.setattr(versions, "RULES", EARLIER)

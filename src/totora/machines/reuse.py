@@ -57,6 +57,7 @@ def require_former_set_up(replicas: Iterable[Replicated]) -> None:
             store.end_set_up()
         if name := replica.__totora__.set_up_in_place:
             raise ConfigurationError(
-                f"{name} was changed in place before the node started. That had no effect in the release of totora that "
-                "began this log: remove that statement, or make the change with a command"
+                f"{name} was changed in place before the node started. In the release of totora that began this log, each "
+                "read gave a copy, and only assignments had an effect. The log needs the same first state: print that state "
+                "with that release, assign it directly, and make any other change with a command"
             )

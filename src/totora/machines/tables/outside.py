@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from itertools import islice
+from sys import getrefcount
 from typing import Any, Final, NamedTuple
 
 from ..containers.rows import Rows
@@ -22,25 +23,34 @@ class _Read(NamedTuple):
     content: bytes | None
     row: bytes | None
 
+    def is_held(self) -> bool:
+        """Whether anything refers to the value, other than this tuple and the argument of `getrefcount`."""
+        return getrefcount(self.value) > 2
+
 
 class Attached:
     """The values that were read before the object is in use, so that `ledger.admins.append("root")` has its usual effect.
 
-    A value is attached until its row is replaced. Its changes are stored before anything reads that row again.
+    A value is attached until its row is replaced. An assignment stores it, and so does the next call or the start.
 
-    on_change: gets the name of each row that is stored in this way.
+    on_change: gets the name of a row with a change that no assignment has stored. Release 0.4.0 lost such a change.
     """
 
     def __init__(self, store: RowStore, on_change: Callable[[str], None]) -> None:
         self._store, self._on_change = store, on_change
         self._reads: Final[dict[Any, _Read]] = {}
+        self._has_reported = False
 
     def get(self, key: Any, row: bytes) -> Any:
-        """The value of a row. The same row gives the same object. Raises InvalidRequest."""
-        if key in self._reads:
-            self._store_change(key)
-        if key not in self._reads:
+        """The value of a row. The same row gives the same object."""
+        read = self._reads.get(key)
+        if read is None or read.row is not row:
+            self._reads.pop(key, None)
             self._attach(key, self._store.codec.decode(row))
+        elif not self._has_reported and not read.is_held() and self._is_changed(read):
+            # In 0.4.0 each read gave a copy. The program has dropped the changed one, so no later assignment stored it.
+            self._has_reported = True
+            self._on_change(self._store.name_of(key))
         return self._reads[key].value
 
     def assigned(self, key: Any, value: Any) -> None:
@@ -60,7 +70,7 @@ class Attached:
         store, read = self._store, self._reads.pop(key)  # A value that cannot be stored fails once.
         if store.rows.get(key) is not read.row:
             return
-        if store.codec.content_of(read.value) == read.content:
+        if not self._is_changed(read):
             self._reads[key] = read
             return
         row = store.encode(key, read.value, Checks.EITHER)
@@ -68,6 +78,9 @@ class Attached:
         store.rows.put(key, row)
         self._attach(key, read.value)
         self._on_change(store.name_of(key))
+
+    def _is_changed(self, read: _Read) -> bool:
+        return self._store.codec.content_of(read.value) != read.content
 
     def _attach(self, key: Any, value: Any) -> None:
         self._reads[key] = _Read(value, self._store.codec.content_of(value), self._store.rows.get(key))
