@@ -7,7 +7,7 @@ import pytest
 from totora.config import Settings
 from totora.core import effects as fx
 from totora.core import events as ev
-from totora.core.batch import Kind
+from totora.core.batch import Batch, Kind
 from totora.core.rules import Rule
 from totora.core.version_numbers import library_of, program_of
 from totora.core.versions import may_have_older_members
@@ -137,16 +137,24 @@ def test_leader_that_hands_over_begins_no_upgrade() -> None:
     assert c.leader(1).upgrade is None
 
 
-def test_unreachable_member_may_be_older_until_the_version_is_in_force() -> None:
-    c = redeployed()
-    state = c.nodes[1].state
-    assert not may_have_older_members(state)
-    c.disconnect(1, 3)
-    assert may_have_older_members(state)
-    c.connect(1, 3)
-    c.step(1, SUCCESS)
-    c.disconnect(1, 3)
-    assert not may_have_older_members(state)
+@pytest.mark.parametrize(
+    ("rules", "ahead", "latest_version", "may_be_older"),
+    [
+        (Rule.EFFECTS, 2, 1, False),
+        (Rule.EFFECTS, 1, 1, True),
+        (Rule.EFFECTS, 0, 3, True),
+        (Rule.TRANSACTIONS, 2, 1, False),
+        (Rule.TRANSACTIONS, 0, 2, True),
+        (Rule.TRANSACTIONS, 0, 3, False),
+    ],
+)
+def test_log_says_whether_all_members_had_a_version(
+    rules: int, ahead: int, latest_version: int, may_be_older: bool
+) -> None:
+    built = Batch.build(Kind.ENTRIES, 1, 1, 1, b"", machine_version=1, rules=rules, versions_ahead=ahead)
+    batch = Batch.parse(built.with_payloads([b"x"]).data)
+    assert batch.rules == rules
+    assert may_have_older_members(batch, 3, latest_version) == may_be_older
 
 
 def migrating(*, hold: bool = False) -> Cluster:

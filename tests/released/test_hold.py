@@ -155,3 +155,73 @@ def test_class_that_is_converted_during_a_hold_of_the_rules_goes_back(tmp_path):
     for checkpoint in tmp_path.glob("data/*.checkpoint"):  # So only the snapshot has the state.
         checkpoint.unlink()
     assert python("bank.py", port, "0", cwd=tmp_path, source=released).endswith(total)
+
+
+REFUSAL = """
+import os, sys
+import totora
+from totora import Node, RaftError, Replicated, Settings, command, query
+
+port, *words = sys.argv[1:]
+is_new = "converted" in words
+
+class Stock(totora.Transactional if is_new else Replicated, **({"converted": 2} if is_new else {})):
+    count: int
+
+    @command
+    def add(self, count: int) -> None:
+        self.count += count
+
+    @query
+    def left(self) -> int:
+        return self.count
+
+settings = Settings(request_timeout_s=60, hold="held" in words)
+try:
+    with Node(1, {1: ("127.0.0.1", int(port))}, objects=[stock := Stock()], data_dir="data", settings=settings):
+        try:
+            if "add" in words:
+                stock.add.wait(2**63 if "much" in words else 1)
+        except totora.InvalidRequest:
+            print("refused")
+        print(stock.left.wait(), flush=True)
+        if "crash" in words:
+            os._exit(0)
+except RaftError as error:
+    print(error)
+"""
+
+
+@pytest.fixture
+def stock(tmp_path):
+    """Runs that program. Its plain class has begun the log with release 0.4.0, and has added 2**63."""
+    released, port = programs(tmp_path / "released", "3341ce1") / "src", str(free_addresses(1)[1][1])
+    (tmp_path / "stock.py").write_text(REFUSAL)
+
+    def run(words):
+        source = {"source": released} if "0.4.0" in words else {}
+        return python("stock.py", port, *words.split(), cwd=tmp_path, **source)
+
+    assert run("0.4.0 add much").endswith(f"{2**63}\n")
+    return run
+
+
+@pytest.mark.parametrize("last", ["0.4.0 converted crash", "converted held"])
+def test_command_that_a_conversion_of_the_previous_release_has_refused_stays_failed(stock, last):
+    """The log has the version of the conversion, or a checkpoint follows the command."""
+    crash = " crash" if "crash" in last else ""
+    assert stock("0.4.0 converted held add much" + crash).endswith(f"refused\n{2**63}\n")
+    assert stock(last).endswith(f"{2**63}\n")
+    assert stock("converted").endswith(f"{2**63}\n")
+
+
+def test_write_of_the_previous_release_survives_an_attempt_to_convert_it(stock):
+    assert stock("0.4.0 add much crash").endswith(f"{2**64}\n")
+    assert "cannot follow them" in stock("converted")
+    assert stock("0.4.0").endswith(f"{2**64}\n")
+
+
+def test_previous_release_replays_the_commands_of_a_held_conversion(stock):
+    assert stock("converted held add crash").endswith(f"{2**63 + 1}\n")
+    assert stock("0.4.0 add").endswith(f"{2**63 + 2}\n")
+    assert stock("converted").endswith(f"{2**63 + 2}\n")

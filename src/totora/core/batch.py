@@ -7,7 +7,8 @@ truncations always start at the beginning of a batch. The header, version 1, has
     0       4     checksum         zlib.crc32 of all bytes after it, including the body
     4       1     version          1
     5       1     kind             `Kind`; later releases may add kinds, and a node stops if it does not know one
-    6       2     rules            rules for the execution of the entries, see `rules.RULES`; 0: those of release 0.1.0
+    6       1     rules            rules for the execution of the entries, see `rules.RULES`; 0: those of release 0.1.0
+    7       1     versions_ahead   see `versions.versions_ahead`; releases before 0.5.0 read it as the upper byte of the rules
     8       4     body_bytes       length of the body
     12      4     count            number of entries, at least 1
     16      8     term
@@ -36,11 +37,13 @@ from ..types import LogIndex, Term
 UNCOMMITTED_BYTES_MAX: Final = 64 << 20
 """The maximum size of the uncommitted entries. The leader refuses proposals that exceed it."""
 
-_HEADER: Final = struct.Struct("<IBBHIIQQQQQIi")
+_HEADER: Final = struct.Struct("<IBBBBIIQQQQQIi")
 _CHECKSUM: Final = struct.Struct("<I")
 _LENGTH: Final = struct.Struct("<I")
 HEADER_BYTES: Final = _HEADER.size
 VERSION: Final = 1
+BYTE_MAX: Final = 0xFF
+"""The limit of `Batch.rules` and `Batch.versions_ahead`."""
 
 
 class Kind(IntEnum):
@@ -122,11 +125,26 @@ class Batch:
         "session",
         "size_bytes",
         "term",
+        "versions_ahead",
     )
 
     def __init__(self, data: bytes, fields: tuple[int, ...]) -> None:
-        _, _, self.kind, self.rules, body_bytes, self.count, self.term, self.first_index = fields[:8]
-        self.session, self.sequence, self.leader_time_ns, self.machine_version, self.correction_s = fields[8:]
+        (
+            _,
+            _,
+            self.kind,
+            self.rules,
+            self.versions_ahead,
+            body_bytes,
+            self.count,
+            self.term,
+            self.first_index,
+            self.session,
+            self.sequence,
+            self.leader_time_ns,
+            self.machine_version,
+            self.correction_s,
+        ) = fields
         self.last_index: LogIndex = self.first_index + self.count - 1
         self.data = data
         self.size_bytes = HEADER_BYTES + body_bytes
@@ -145,6 +163,7 @@ class Batch:
         leader_time_ns: int = 0,
         machine_version: int = 0,
         rules: int = 0,
+        versions_ahead: int = 0,
         correction_s: int = 0,
     ) -> Batch:
         """Encode a new batch. All new batches are created here."""
@@ -153,6 +172,7 @@ class Batch:
             VERSION,
             kind,
             rules,
+            versions_ahead,
             len(body),
             count,
             term,
@@ -180,6 +200,7 @@ class Batch:
             leader_time_ns=self.leader_time_ns,
             machine_version=self.machine_version,
             rules=self.rules,
+            versions_ahead=self.versions_ahead,
             correction_s=self.correction_s,
         )
 
@@ -195,7 +216,7 @@ class Batch:
         if size_bytes < HEADER_BYTES:
             raise ProtocolError("batch", f"{size_bytes} bytes are less than a header")
         fields = _HEADER.unpack_from(data)
-        checksum, version, _, _, body_bytes, count, term, first_index = fields[:8]
+        checksum, version, _, _, _, body_bytes, count, term, first_index = fields[:9]
         if version != VERSION:
             raise ProtocolError("batch", f"version {version} is not known here (only {VERSION} is)")
         if size_bytes != HEADER_BYTES + body_bytes:

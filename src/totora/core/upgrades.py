@@ -1,4 +1,4 @@
-"""An upgrade that the leader prepares before it appends it: after a hold, and if the version has migrations.
+"""An upgrade that the leader prepares before it appends it: after a hold, and if the version has migrations or conversions.
 
     begin: build the entry, and append no commands -> the node runs the migrations -> end: append it, or the failure
 

@@ -6,7 +6,7 @@ every member and all of them know the later version (docs/design/rules.md).
 `Batch.rules` contains the version of this library's rules, by which nodes execute the entries of the batch. The rules change when
 a release corrects the result of a state machine (docs/design/rules.md).
 
-Neither rises by itself while a member holds upgrades. A version with migrations rises only after a trial (`upgrades`).
+Neither rises by itself while a member holds upgrades. The leader prepares a version with migrations or conversions (`upgrades`).
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from ..errors import ConfigurationError
+from .batch import BYTE_MAX, Batch
 from .rules import RULES, Rule
 from .version_numbers import is_undecided, joined, library_of, library_version, program_of
 
@@ -50,9 +51,35 @@ def awaits_first_version(state: State) -> bool:
     return is_undecided(summary.machine_version) and not summary.last_user_index
 
 
-def may_have_older_members(state: State) -> bool:
-    """Whether a member may run an earlier version of the program than this server. An unreachable one may."""
-    return (program_of(final_version(state)) or 1) < program_of(state.machine_versions[state.id])
+def versions_ahead(state: State) -> int:
+    """Return by how many versions of the program all members are ahead of the one in force, for the next batch of commands.
+
+    Only a conversion needs this (docs/design/transactions.md#conversion), so it is 0 at other times. Earlier releases take any
+    other number for later rules. That changes no entry under rules 6, but it would confuse their clients.
+    """
+    if not state.conversion_versions:
+        return 0
+    summary, version = state.log.summary, final_version(state)
+    if not converts(state, version) or summary.rules < Rule.TRANSACTIONS or final_rules(state) < Rule.EFFECTS:
+        return 0
+    return min(program_of(version) - (program_of(summary.machine_version) or 1), BYTE_MAX)
+
+
+def may_have_older_members(batch: Batch, version: int, latest_version: int) -> bool:
+    """Whether a member may have had an earlier version of the program than this one when the batch was appended.
+
+    latest_version: the one at the end of the log. Release 0.4.0 did not record its members, but its conversions are complete
+        once their version is in force. Since then, no leader raises that version before it has passed all entries.
+    """
+    if batch.rules < Rule.EFFECTS and version <= program_of(latest_version):
+        return False
+    return version > (program_of(batch.machine_version) or 1) + batch.versions_ahead
+
+
+def converts(state: State, version: int) -> bool:
+    """Whether the conversion of a plain class lies between the version in force and this one."""
+    in_force = program_of(state.log.summary.machine_version)
+    return any(in_force < each <= program_of(version) for each in state.conversion_versions)
 
 
 def needs_trial(state: State, version: int) -> bool:
@@ -61,9 +88,14 @@ def needs_trial(state: State, version: int) -> bool:
     return any(in_force < each <= program_of(version) for each in state.migration_versions)
 
 
-def is_trial_due(state: State) -> bool:
-    """Whether only its migrations keep a version from coming into force."""
-    return needs_trial(state, final_version(state)) and (awaits_first_version(state) or not is_held(state))
+def must_prepare(state: State, version: int) -> bool:
+    """Whether the leader must execute its whole log before it raises the version to this one."""
+    return needs_trial(state, version) or converts(state, version)
+
+
+def is_upgrade_due(state: State) -> bool:
+    """Whether only its preparation keeps a version from coming into force."""
+    return must_prepare(state, final_version(state)) and (awaits_first_version(state) or not is_held(state))
 
 
 def next_version(state: State) -> int:
@@ -77,7 +109,7 @@ def next_version(state: State) -> int:
         is_later = state.migrates_alone and needs_trial(state, version) and final_rules(state) >= Rule.EFFECTS
         return library_version(Rule.EFFECTS) if is_later else version
     version = final_version(state)
-    is_kept = (is_held(state) and not awaits_first_version(state)) or needs_trial(state, version)
+    is_kept = (is_held(state) and not awaits_first_version(state)) or must_prepare(state, version)
     return state.log.summary.machine_version if is_kept else version
 
 

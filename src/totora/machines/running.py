@@ -73,8 +73,8 @@ class Running(Protocol):
         """Report that a command reads this index so often that its time grows quadratically."""
         ...
 
-    def may_have_older_members(self) -> bool:
-        """Whether a member may execute this entry with an earlier version of the program. No result may depend on it."""
+    def may_have_older_members(self, version: int) -> bool:
+        """Whether a member may have had an earlier version of the program when the current entry was appended."""
         ...
 
     def omit_result(self) -> None:

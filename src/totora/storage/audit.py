@@ -1,7 +1,7 @@
 """What a node has found out about its own state, in the file `AUDIT`. It has the format of `IDENTITY`.
 
-The file exists only after a difference, a repair or a conversion. Earlier releases ignore it. A checkpoint's label has some of
-the same facts, but a checkpoint may take minutes or find no space, and a crash may leave it ahead of the log.
+The file exists only after a difference or a repair. Earlier releases ignore it. A checkpoint's label has some of the same
+facts, but a checkpoint may take minutes or find no space, and a crash may leave it ahead of the log.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ import msgspec
 from ..core.summary import Snapshot
 from ..errors import ConfigurationError
 from ..ports import Disk
-from ..types import LogIndex, Term
+from ..types import LogIndex
 from .identity import NEED_BYTES, read_checked, write_checked
 from .segment import named
 
@@ -32,18 +32,6 @@ class Download(msgspec.Struct, frozen=True):
         return tuple(each for each in snapshots if self.kept_index < each.last_included_index <= last_index)
 
 
-class Converted(msgspec.Struct, frozen=True):
-    """All members had the conversions of this version of the program when the log ended with this entry.
-
-    open_in: the start of this node during which they still have, so that later entries count too; 0: none.
-    """
-
-    version: int = 0
-    last_index: LogIndex = 0
-    last_term: Term = 0
-    open_in: int = 0
-
-
 class Audit(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The content of the file.
 
@@ -58,7 +46,6 @@ class Audit(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     is_disputed: bool = False
     rejected: tuple[Snapshot, ...] = ()
     download: Download | None = None
-    converted: Converted = Converted()
 
 
 class AuditFile:

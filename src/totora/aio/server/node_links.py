@@ -33,8 +33,6 @@ class LinkedNode(Protocol):
 
     def fail(self, cause: BaseException) -> None: ...
 
-    def links_changed(self) -> None: ...
-
     def rolled_back(self, peer: NodeId, why: str) -> None: ...
 
 
@@ -100,14 +98,12 @@ class NodeLinks:
             handshake.wall_ns,
             handshake.held_version is not None,
         )
-        self._node.guard(self._node.links_changed)
 
     def link_lost(self, peer: NodeId) -> None:
         self.peers.programs.pop(peer, None)
         self.peers.disputed.pop(peer, None)
         self._log("info", "link_lost", peer=peer)
         self._node.guard(self._engine.link_lost, peer)
-        self._node.guard(self._node.links_changed)
 
     def client_refusal(self, client: Client) -> str | None:
         return self._clients().refusal(client)

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from typing import Any, Protocol, runtime_checkable
 
 from ...core.version_numbers import includes, library_of, library_version, program_of
-from ...core.versions import is_held, needs_trial
+from ...core.versions import is_held, must_prepare
 from ...session.engine import Engine
 from ...types import LogIndex
 
@@ -36,7 +36,7 @@ class Requirements:
         # During an upgrade, the state depends only on the rules that are in force.
         version = library_version(min(library_of(needed), summary.rules))
         state = self._engine.raft.state
-        if not (is_held(state) or needs_trial(state, needed)):
+        if not (is_held(state) or must_prepare(state, needed)):
             version |= program_of(needed)
         if not includes(summary.machine_version, version):
             self._guard(lambda: self._engine.keep_time(machine_version=version))

@@ -18,10 +18,11 @@ from ...core.rules import Rule
 from ...core.version_numbers import includes, program_of
 from ...core.versions import (
     awaits_first_version,
+    converts,
     final_rules,
     final_version,
     is_held,
-    is_trial_due,
+    is_upgrade_due,
     needs_trial,
 )
 from ...errors import ConfigurationError, RaftError, Unavailable
@@ -254,7 +255,7 @@ class Upgrader:
             self._answer()
         elif (
             isinstance(leader, Leader)
-            and is_trial_due(raft.state)
+            and is_upgrade_due(raft.state)
             and not self._is_forbidden
             and self._is_fit
         ):
@@ -279,11 +280,13 @@ class Upgrader:
         )
 
     def _prepare(self, batch: Batch) -> None:
-        self._outcome = None
+        self._outcome, state = None, self._engine.raft.state
         if not (self._is_wanted(batch) and self._is_fit):
             self._engine.upgrade(UpgradeEnded())
-        elif self._replica is None or not needs_trial(self._engine.raft.state, batch.machine_version):
-            self._decide(batch, None, None)
+        elif self._replica is None or not needs_trial(state, batch.machine_version):
+            # An entry may stop a converted class, and the plain one can return only before its version is in force.
+            if self._applied_index >= batch.first_index - 1 or not converts(state, batch.machine_version):
+                self._decide(batch, None, None)
         elif self._is_alone(batch):
             applier = self._replica.context.applier
             is_in_doubt = applier.is_restoring or applier.calls.is_held  # All members would get its errors.

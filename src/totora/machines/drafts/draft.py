@@ -44,6 +44,7 @@ class RowStore(Protocol):
     """The stored rows of one attribute (`tables.store.Store`)."""
 
     rows: Rows
+    replica: Any
 
     @property
     def label(self) -> str: ...

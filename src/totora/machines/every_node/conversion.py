@@ -106,11 +106,11 @@ class _PlainCommand(Transaction):
     def _store(self, *, has_failed: bool) -> None:
         try:
             if self._refusal is not None:
-                _stop_if_members_differ(self._refusal)
+                self._stop_if_members_differ(self._refusal)
             try:
                 self.commit(self._checked())
             except InvalidRequest as error:
-                _stop_if_members_differ(error)
+                self._stop_if_members_differ(error)
                 if not has_failed:
                     raise
                 self.drop()
@@ -126,7 +126,7 @@ class _PlainCommand(Transaction):
             for key, value in draft.written.items():
                 for each in store.codec.mutable_objects(value):
                     if id(each) in seen:
-                        _stop_if_members_differ(
+                        self._stop_if_members_differ(
                             InvalidRequest(
                                 f"{store.name_of(key)} has an object that is also in another place"
                             )
@@ -135,17 +135,17 @@ class _PlainCommand(Transaction):
                     seen.add(id(each))
         return encoded
 
+    def _stop_if_members_differ(self, refusal: Exception) -> None:
+        """Raises LocalFailure if a member with the plain class may acknowledge what rows have refused.
 
-def _stop_if_members_differ(refusal: Exception) -> None:
-    """Raises LocalFailure if a member with the plain class may acknowledge what rows have refused.
-
-    Any outcome would be wrong then, and a majority of converted members would make that member discard the write.
-    """
-    if (running := running_here()) is not None and running.may_have_older_members():
-        raise LocalFailure(
-            f"{refusal}. Members with the plain class accept this, so this node cannot follow them: start the previous "
-            "release here, and correct the command and its data before you convert the class"
-        ) from refusal
+        Any outcome would be wrong then, and a majority of converted members would make that member discard the write.
+        """
+        used = (store.replica.__totora_converted__ for store in self.drafts)
+        if (running := running_here()) is not None and running.may_have_older_members(max(used, default=1)):
+            raise LocalFailure(
+                f"{refusal}. Members with the plain class accept this, so this node cannot follow them: start the previous "
+                "release here, correct the command and its data, and take a snapshot on each node before you convert the class"
+            ) from refusal
 
 
 class _OrderedRows(Rows):

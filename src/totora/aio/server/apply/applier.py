@@ -22,6 +22,7 @@ from ....config import Settings
 from ....core.batch import Batch, Kind
 from ....core.rules import Rule
 from ....core.skipping import skips_to
+from ....core.version_numbers import PROGRAM_VERSION_MAX
 from ....errors import (
     CommandFailed,
     ConfigurationError,
@@ -133,7 +134,7 @@ class Surroundings:
     on_slow: gets the name and the duration of a slow command or query.
     must_decode: true if nothing has verified our entry type. An entry that does not decode may be our fault then, so
         it stops the node instead of being skipped.
-    may_have_older_members: see `machines.running.Running`.
+    latest_version: the version at the end of the log, see `core.versions.may_have_older_members`.
     threads: None: all queries run on the event loop.
     read_time: returns the time for a query, in any thread; None: there are no queries.
     """
@@ -146,7 +147,7 @@ class Surroundings:
     on_slow: Callable[[str, int], None] = _ignore
     log: Callable[..., None] = _ignore
     must_decode: Callable[[], bool] = lambda: False
-    may_have_older_members: Callable[[], bool] = lambda: False
+    latest_version: Callable[[], int] = lambda: PROGRAM_VERSION_MAX
     threads: CallThreads | None = None
     read_time: Callable[[], int] | None = None
 
@@ -197,7 +198,7 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         self._apply_effects: Final = (
             _ignore if local.objects is None else _effects_applier(local, local.objects)
         )
-        self._run = Execution(self.warn, around.may_have_older_members)
+        self._run = Execution(self.warn, around.latest_version)
         self._run.group = local.objects
         self._turn = partial(around.guard, self._slice)
         self.calls = Calls(lambda name: self.warn("wake_missed", object=name))

@@ -54,6 +54,12 @@ class LocalMachine(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         versions = {version for each in self.signature.objects.values() for version in each.migrations}
         return tuple(sorted(versions))
 
+    @property
+    def conversion_versions(self) -> tuple[int, ...]:
+        """The versions with which plain classes become transactional."""
+        replicas = () if self.objects is None else self.objects.objects.values()
+        return tuple(sorted({each.__totora_converted__ for each in replicas} - {1}))
+
     def duplicate(self) -> AnyLocalMachine:
         """The same state machine, with its own time and kept results."""
         return LocalMachine(self.machine, self.codec, self.signature)

@@ -316,7 +316,7 @@ class Executor:
         """The time for the next commands, and an index that is not above theirs."""
         state, now = self._state, self._context.clock.now_ns()
         summary = state.log.summary
-        place = Kind.ENTRIES, summary.rules, 0, 1, state.current_term, state.log.last_index + 1, 0, 0
+        place = Kind.ENTRIES, summary.rules, 0, 0, 1, state.current_term, state.log.last_index + 1, 0, 0
         batch = Batch(
             b"", (0, 0, *place, now + leader.epoch_ns, summary.machine_version, leader.correction_s)
         )

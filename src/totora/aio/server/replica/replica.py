@@ -20,7 +20,6 @@ from ..apply.notes import note_in
 from .checkpoints import Checkpoints
 from .context import Context
 from .divergence import Auditor
-from .every_node.converted_members import ConvertedMembers
 from .every_node.skipped import SkippedCheckpoint
 from .note_writer import NoteWriter
 from .opening import Opened
@@ -42,7 +41,6 @@ class Replica:
         self.checkpoints = Checkpoints(context, opened, self._may_save)
         self.auditor = Auditor(context, self.checkpoints, opened, send)
         self._writer = NoteWriter(context, self.checkpoints, self.auditor.comparer)
-        self.converted: Final = ConvertedMembers(context, opened)
         self._timer: Timer | None = None
         self._is_expedited = self._is_stopped = False
 
@@ -66,7 +64,6 @@ class Replica:
             self._refuse_plain_classes()
         context.guard(self.auditor.audit.discard_rejected)
         self.auditor.audit.write()
-        self.converted.review()
         self._arm()
         if self.auditor.quarantine is not None:
             context.log("error", "diverged", index=self._applier.applied_index, why=self.auditor.quarantine)
@@ -176,7 +173,6 @@ class Replica:
     def _tick(self) -> None:
         self.auditor.tick()
         self.checkpoints.tick()
-        self.converted.review()
         self._writer.tick()
         if self.context.raft.role_name == "leader":
             self._writer.request_mark(self.auditor.unconfirmed_index)

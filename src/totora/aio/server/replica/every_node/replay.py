@@ -100,7 +100,9 @@ async def _execute(
             done.set_result(None)
 
     reader = LogReader(RaftLog(opened.recovered), opened.store, ports.reader, ports.clock, fail, _ignore)
-    applier = Applier(local, Surroundings(reader, ports.clock, guard, on_applied=on_applied), settings)
+    version = opened.recovered.summary.machine_version
+    around = Surroundings(reader, ports.clock, guard, on_applied=on_applied, latest_version=lambda: version)
+    applier = Applier(local, around, settings)
     applier.long_calls.start(ports.calls, log)
     applier.start(plan.base_index)
     applier.committed(plan.last_index)
