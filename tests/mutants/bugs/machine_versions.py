@@ -96,7 +96,7 @@ BUGS: Final = (
         "version_raised_without_a_trial",
         "A version with migrations rises only after they have succeeded.",
         "design/rules.md",
-        [(versions.next_version, " or needs_trial(state, version)", "")],
+        [(versions.next_version, " or must_prepare(state, version)", "")],
         tests=["test_failed_migration_changes_nothing"],
         unlikely=ONE,
     ),
