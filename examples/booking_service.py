@@ -49,19 +49,18 @@ class NoBooking(Exception): ...
 
 
 class Bookings(totora.Transactional):
-    by_id: totora.Table[UUID, Booking]
-    by_seat: totora.Table[str, UUID]  # An index is a second table.
+    by_id: totora.Table[UUID, Booking] = totora.Table()
+    by_seat = by_id.unique(lambda booking: booking.seat)
     changes = totora.Events(Booking)
 
     @totora.command
     def hold(self, order: Order) -> Booking:
-        if order.seat in self.by_seat:
+        if self.by_seat.where(order.seat):  # NotUnique would tell the caller the ID of the other booking.
             raise SeatTaken(f"seat {order.seat} is taken")
         ctx = totora.Context(self)  # Timers run by its time.
         booking = Booking(id=uuid4(), seat=order.seat, confirm_by=ctx.now + timedelta(seconds=order.hold_s))
         ctx.at(booking.confirm_by, self.expire, booking.id)
         self.by_id[booking.id] = booking
-        self.by_seat[booking.seat] = booking.id
         self.changes.emit(booking)
         return booking
 
@@ -80,7 +79,6 @@ class Bookings(totora.Transactional):
     def expire(self, id: UUID) -> None:
         if self.by_id[id].status == "held":
             booking = self.by_id.pop(id)
-            del self.by_seat[booking.seat]
             booking.status = "expired"
             self.changes.emit(booking)
 

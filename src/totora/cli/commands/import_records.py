@@ -48,7 +48,7 @@ def import_records(
     are written through the log, in batches that take effect completely or not at all. After an interruption, run the same
     command again.
 
-    An import deletes nothing, and runs no command of yours: it updates no index table, and emits no event.
+    An import deletes nothing, and runs no command of yours: it updates no total, and emits no event.
 
     --json: an object with the number of lines for add, change, unchanged, not_edited and conflict, and with written. In a dry
     run, an object for each difference comes first, with line, action, object, attribute, key, before and after.
