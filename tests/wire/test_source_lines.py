@@ -82,11 +82,13 @@ def test_long_file_gives_no_lines(tmp_path, monkeypatch):
 def test_file_that_is_not_imported_is_not_read(tmp_path, monkeypatch):
     module, read = imported(tmp_path / "node"), []
     raised = raised_in(module)
+    monkeypatch.setitem(sys.modules, "compiled", compiled := ModuleType("compiled"))
+    compiled.__file__ = str(tmp_path / "compiled.so")
     monkeypatch.chdir(tmp_path / "node")
     monkeypatch.syspath_prepend(tmp_path / "node")
     with monkeypatch.context() as patch:
         patch.setattr(linecache, "getlines", read.append)
-        for path in "stock.py", module.__file__, "../node/stock.py":
+        for path in "stock.py", module.__file__, "../node/stock.py", "compiled.so":
             frames = raised.frames.replace("stock.py", path)
             assert shown(replace(raised, frames=frames)) == PLAIN.replace("stock.py", path)
     assert read == []

@@ -32,7 +32,7 @@ CANDIDATES_MAX: Final = 8
 """The receiver tries this many of its modules whose path ends like that of a frame."""
 
 _MARK: Final = re.compile(r" \[source ([0-9a-f]{16})\]$", re.MULTILINE)
-_FRAME: Final = re.compile(r'  File "([^"]{1,1000})", line ([1-9][0-9]{0,8}), in ')
+_FRAME: Final = re.compile(r'  File "([^"]{1,1000}\.py)", line ([1-9][0-9]{0,8}), in ')
 
 
 def mark_of(code: CodeType) -> str:
@@ -74,8 +74,8 @@ def with_source(frames: str) -> str:
     """The frames as Python prints them: each is followed by its line, if this process has the same file."""
     shown = frames.split("\n", FRAMES_MAX)
     for position, frame in enumerate(shown[:FRAMES_MAX]):
-        if (mark := _MARK.search(frame)) and (place := _FRAME.match(frame)):
-            line = _line(place[1], int(place[2]), mark[1])
+        if mark := _MARK.search(frame):
+            line = _line(place[1], int(place[2]), mark[1]) if (place := _FRAME.match(frame)) else ""
             shown[position] = frame[: mark.start()] + (f"\n    {line}" if line else "")
     return "\n".join(shown)
 
