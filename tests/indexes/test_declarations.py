@@ -82,6 +82,9 @@ def test_values_are_in_their_order_after_none(hint, values):
     machine.change(fill)
     machine.ask(verify)
     Running(indexed(record)).restore(machine).ask(verify)
+    for key, value in zip(keys, values, strict=True):  # A restore packs the usual values in another way.
+        (single := indexed(record)).rows[key] = record(value)
+        assert Running(indexed(record)).restore(Running(single)).replica.index.where(value).keys() == [key]
 
 
 @pytest.mark.parametrize(("hint", "keys"), [each for each in ASCENDING if each[0] in (str, int, UUID)])

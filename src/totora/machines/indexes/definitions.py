@@ -94,7 +94,6 @@ class Definitions:
         }
         self.all: Final = tuple(self.by_name.values())
         self.unique: Final = tuple(each for each in self.all if each.is_unique)
-        self.values_of: Final[Callable[[Any], object]] = attrgetter(*self.orders)
         self.pack_key: Final = key_packer(type_info(key_hint))
         decode = msgspec.msgpack.Decoder(_projection(record, self.orders)).decode
         from_stored = FromStored(schema_of(row_hint, allows_custom=True))

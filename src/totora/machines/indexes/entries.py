@@ -9,6 +9,7 @@ from typing import Any, Final
 
 from ..containers.rows import Rows
 from .definitions import UNREADABLE, Definition, Definitions
+from .ordering import pack_all
 from .sorting import Sorter
 
 
@@ -74,9 +75,9 @@ class Entries:
                 is_read = [each is not None for each in found]
                 unreadable += is_read.count(False) - stored.count(b"")
                 keys, found = list(compress(keys, is_read)), list(compress(found, is_read))
-            tails = list(map(definitions.pack_key, keys))
+            tails = pack_all(definitions.pack_key, keys)
             columns = {
-                name: list(map(order.pack, map(attrgetter(name), found)))
+                name: pack_all(order.pack, list(map(attrgetter(name), found)))
                 for name, order in definitions.orders.items()
             }
             for index, sorter in zip(definitions.all, sorters, strict=True):

@@ -5,8 +5,11 @@ from __future__ import annotations
 import math
 import struct
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from datetime import UTC, date, datetime, timedelta
 from enum import Enum
+from itertools import repeat
+from operator import add, attrgetter
 from typing import Any, Final, NamedTuple, TypeAlias
 from uuid import UUID
 
@@ -84,6 +87,22 @@ _CLASSES: Final[dict[type, type]] = {
     mi.DateTimeType: datetime,
     mi.DateType: date,
 }
+
+
+def pack_all(pack: Pack, values: list[Any]) -> list[bytes]:
+    """The same as `pack` for each value. The usual ones need no call of Python code, which would dominate a start."""
+    with suppress(TypeError, AttributeError):  # A value is None.
+        if pack is _text and "\0" not in "".join(values):
+            return list(map(b"\1%b\0\0".__mod__, map(str.encode, values)))
+        if pack is _integer:
+            return _bytes_of(values, _SOME_INTEGER + _ZERO, 10)
+        if pack is _uuid:
+            return _bytes_of(map(attrgetter("int"), values), _SOME_UUID, 17)
+    return list(map(pack, values))
+
+
+def _bytes_of(numbers: Iterable[int], offset: int, size_bytes: int) -> list[bytes]:
+    return list(map(int.to_bytes, map(add, numbers, repeat(offset)), repeat(size_bytes)))
 
 
 class Order(NamedTuple):

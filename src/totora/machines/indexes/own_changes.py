@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from itertools import compress
-from operator import ne
+from operator import attrgetter, is_not
 from typing import Any, Final
 
 from ..containers.rows import Rows
@@ -42,17 +43,14 @@ class OwnChanges:
         """Its rows stay as they are, while its entries follow the command."""
         self._heads: Final[dict[Any, list[bytes]]] = {}
         """Those of each key whose entries differ from its row there. Empty: it has none."""
-        self._records: Final[dict[Any, Any]] = {}
-        self._values: Final[dict[Any, object]] = {}
-        """The mutable records, and their indexed fields at the last read, in the same order."""
+        self._watched: Final = _Watched(self._definitions.orders)
         self._comparisons = 0
 
     def follow(self, draft: Draft, index: Definition) -> Rows:
-        touched, records = self.touched, self._records
-        if records:
-            now = map(self._definitions.values_of, records.values())
-            touched.extend(compress(records, map(ne, now, self._values.values())))
-            self._count(len(records), index)
+        touched, watched = self.touched, self._watched
+        if watched.keys:
+            touched.extend(watched.changed_keys())
+            self._count(len(watched.keys), index)
         while touched:  # A key stays there if its record is refused, because the command may catch the error.
             self._update(draft, touched[-1])
             touched.pop()
@@ -73,9 +71,9 @@ class OwnChanges:
         if old != new:
             self._move(draft, key, old, new)
         if type(record) in draft.store.codec.mutable:
-            self._records[key], self._values[key] = record, self._definitions.values_of(record)
-        elif key in self._records:
-            del self._records[key], self._values[key]
+            self._watched.put(key, record)
+        else:
+            self._watched.discard(key)
 
     def _heads_of(self, draft: Draft, key: Any, record: object) -> list[bytes]:
         try:
@@ -96,3 +94,38 @@ class OwnChanges:
                 if new:
                     entries.put(new[at] + tail, key)
         self._heads[key] = new
+
+
+class _Watched:
+    """Mutable records with the values of their indexed fields. A list for each field makes the comparison fastest."""
+
+    def __init__(self, fields: Iterable[str]) -> None:
+        self.keys: Final[list[Any]] = []
+        self._records: Final[list[Any]] = []
+        self._columns: Final[list[tuple[attrgetter[Any], list[Any]]]] = [
+            (attrgetter(each), []) for each in fields
+        ]
+        self._lists: Final = self.keys, self._records, *(column for _, column in self._columns)
+        self._positions: Final[dict[Any, int]] = {}
+
+    def changed_keys(self) -> list[Any]:
+        changed: list[Any] = []
+        for get, column in self._columns:
+            if (now := list(map(get, self._records))) != column:
+                changed += compress(self.keys, map(is_not, now, column))
+        return changed
+
+    def put(self, key: Any, record: object) -> None:
+        at = self._positions.setdefault(key, len(self.keys))
+        values = key, record, *(get(record) for get, _ in self._columns)
+        for items, value in zip(self._lists, values, strict=True):
+            items[at : at + 1] = (value,)
+
+    def discard(self, key: Any) -> None:
+        """The last record takes its position."""
+        if key in self._positions:
+            at = self._positions[self.keys[-1]] = self._positions[key]
+            del self._positions[key]
+            for items in self._lists:
+                items[at] = items[-1]
+                items.pop()

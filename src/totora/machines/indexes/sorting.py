@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Iterable
+from operator import itemgetter
 from typing import Any, Final, TypeAlias
 
 from ..containers.rows import Rows
@@ -54,5 +55,7 @@ class Sorter:
 
 
 def _sorted(entries: list[bytes], keys: list[Any]) -> _Run:
-    order = sorted(range(len(entries)), key=entries.__getitem__)
-    return list(map(entries.__getitem__, order)), list(map(keys.__getitem__, order))
+    if len(entries) < 2:  # `itemgetter` gives a tuple only for several positions.
+        return entries, keys
+    in_order = itemgetter(*sorted(range(len(entries)), key=entries.__getitem__))
+    return list(in_order(entries)), list(in_order(keys))
