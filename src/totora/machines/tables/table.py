@@ -182,7 +182,7 @@ class Table(TableView[K, V], MutableMapping[K, V]):
         return cast(Self, DeclaredTable())
 
     @overload
-    def index(self, fields: Callable[[V], tuple[*Fields]]) -> Index[K, V, *Fields]: ...
+    def index(self, fields: Callable[[V], tuple[*Fields]]) -> Index[K, V, *Fields]: ...  # pyright: ignore[reportOverlappingOverload]
 
     @overload
     def index(self, fields: Callable[[V], F]) -> Index[K, V, F]: ...
@@ -198,7 +198,7 @@ class Table(TableView[K, V], MutableMapping[K, V]):
         raise ConfigurationError(_ONLY_IN_CLASS)
 
     @overload
-    def unique(self, fields: Callable[[V], tuple[*Fields]]) -> Index[K, V, *Fields]: ...
+    def unique(self, fields: Callable[[V], tuple[*Fields]]) -> Index[K, V, *Fields]: ...  # pyright: ignore[reportOverlappingOverload]
 
     @overload
     def unique(self, fields: Callable[[V], F]) -> Index[K, V, F]: ...
