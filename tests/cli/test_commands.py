@@ -230,6 +230,22 @@ def test_status_detects_swapped_addresses(cluster: Cluster) -> None:
     assert f"node 2, not node 1, answers at {host}:{two}: --nodes is wrong" in mixed.lines
 
 
+@pytest.mark.parametrize("form", [[], ["--json"], ["--explain"]])
+def test_status_check_fails_if_there_is_a_problem(cluster: Cluster, form: list[str]) -> None:
+    cluster.wait_until_replicated()
+    (host, one), (_, two) = cluster.addresses[1], cluster.addresses[2]
+    mixed = totora("status", "--check", *form, "--nodes", f"1={host}:{two},2={host}:{one}")
+    assert (mixed.code, bool(mixed.lines), mixed.err.count("\n")) == (1, True, 1)
+
+
+def test_healthy_cluster_passes_the_check_and_has_nothing_to_acknowledge(cluster: Cluster) -> None:
+    cluster.wait_until_replicated()
+    checked = cluster("status", "--check")
+    # A loaded host may be reported as slow, below the table.
+    assert checked.code == int(len(checked.lines) > 4)
+    assert cluster("acknowledge", "--id", "2").lines == ["node 2 has nothing to acknowledge"]
+
+
 # -- output to a closed pipe
 
 

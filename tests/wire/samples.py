@@ -142,6 +142,8 @@ SAMPLES: Final[tuple[WireMessage, ...]] = (
     ),
     c.RepairState(89, 2),
     c.RepairReport(89, RepairStatus(source=2, index=9, copy="data/9.replaced")),
+    c.Acknowledge(89),
+    c.Acknowledged(89, ("entry 5 has another result",)),
     c.Finalize(89, True),
     c.Finalized(
         89,

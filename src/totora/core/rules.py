@@ -101,6 +101,8 @@ class Rule(IntEnum):
     """The leader alone executes the commands of transactional classes, and the log has their effects."""
     PROGRESS_REPORTS = 7
     """A node sends `Receiving` and `QueryState` to clients that know these rules."""
+    FULL_COMPARISONS = 7
+    """A `StateReport` says how far the node has executed the log, and whether it could compute its checksums."""
 
 
 RULES: Final[int] = max(Rule).value

@@ -1,6 +1,9 @@
-"""An upgrade that the leader prepares before it appends it: after a hold, and if the version has migrations or conversions.
+"""An upgrade that the leader prepares before it appends it: after a hold, and if the version of the program rises.
 
     begin: build the entry, and append no commands -> the node runs the migrations -> end: append it, or the failure
+
+The node compares the replicas before it begins. A new leader lets the commands wait for that too (`Leader.is_comparing`), and
+begins again afterwards, because the notes of the comparison have taken the index of the entry.
 
 If the leader alone runs the migrations, their effects come directly before the entry. Otherwise the entry directly follows the
 state on which they have succeeded, and has the time with which they ran. So they succeed on every replica (docs/design/rules.md).
@@ -25,12 +28,14 @@ def upgrade_changed(state: State, event: UpgradeBegun | UpgradeEnded | Migration
     leader = state.role
     if not isinstance(leader, Leader):
         return
-    if leader.upgrade is None:
-        if isinstance(event, UpgradeBegun) and not leader.is_leaving:
+    if isinstance(event, UpgradeBegun):
+        if (leader.upgrade is None or leader.is_comparing) and not leader.is_leaving:
             begin_upgrade(state, leader)
+    elif leader.upgrade is None:
+        return
     elif isinstance(event, UpgradeEnded):
         _end(state, leader, leader.upgrade, event)
-    elif isinstance(event, MigrationProposed):
+    else:
         _append_effects(state, leader, leader.upgrade, event)
 
 
@@ -41,7 +46,7 @@ def _is_possible(state: State, leader: Leader, batch: Batch) -> bool:
 
 
 def _end(state: State, leader: Leader, batch: Batch, event: UpgradeEnded) -> None:
-    leader.upgrade = None
+    leader.upgrade, leader.is_comparing = None, False
     is_next = batch.first_index == state.log.last_index + 1
     has_pieces = leader.upgrade_index > batch.first_index
     if event.has_succeeded and is_next and _is_possible(state, leader, batch):

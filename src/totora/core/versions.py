@@ -6,7 +6,8 @@ every member and all of them know the later version (docs/design/rules.md).
 `Batch.rules` contains the version of this library's rules, by which nodes execute the entries of the batch. The rules change when
 a release corrects the result of a state machine (docs/design/rules.md).
 
-Neither rises by itself while a member holds upgrades. The leader prepares a version with migrations or conversions (`upgrades`).
+Neither rises by itself while a member holds upgrades. The leader prepares a version with migrations or conversions, and
+compares the replicas before any version (`upgrades`).
 """
 
 from __future__ import annotations
@@ -90,12 +91,25 @@ def needs_trial(state: State, version: int) -> bool:
 
 def must_prepare(state: State, version: int) -> bool:
     """Whether the leader must execute its whole log before it raises the version to this one."""
-    return needs_trial(state, version) or converts(state, version)
+    return needs_trial(state, version) or converts(state, version) or needs_comparison(state, version)
 
 
 def is_upgrade_due(state: State) -> bool:
     """Whether only its preparation keeps a version from coming into force."""
     return must_prepare(state, final_version(state)) and (awaits_first_version(state) or not is_held(state))
+
+
+def needs_comparison(state: State, version: int) -> bool:
+    """Whether the replicas must be compared before this version comes into force. They cannot differ before the first command."""
+    summary = state.log.summary
+    is_later = program_of(version) > max(1, program_of(summary.machine_version))
+    has_replicas = state.compares_replicas and len(state.configuration.members) > 1
+    return is_later and has_replicas and summary.last_user_index > 0
+
+
+def is_comparison_due(state: State) -> bool:
+    """Whether a version can come into force after a comparison of the replicas, without an operator."""
+    return needs_comparison(state, final_version(state)) and not is_held(state)
 
 
 def next_version(state: State) -> int:

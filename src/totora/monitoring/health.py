@@ -7,6 +7,7 @@ from typing import Any, Final
 
 from ..aio.node import Node
 from ..errors import NodeStopped, RaftError
+from ..session.differences import describe_unacknowledged
 from ..types import LogIndex
 
 POLL_INTERVAL_S: Final = 0.01
@@ -20,7 +21,7 @@ class Readiness:
 
     A node stays ready during an election, and while it cannot reach the others. After a start, it becomes ready once a leader has
     answered and the node has caught up. It is not ready while its state is being verified, or differs from a majority, nor
-    once it knows that it was removed from the cluster.
+    while it knows that its code disagrees, nor once it knows that it was removed from the cluster.
 
     ask_s: how long the leader may take to answer.
     """
@@ -53,5 +54,7 @@ class Readiness:
             return status.why or "this node is not a member of the cluster"
         if status.quarantined or status.verifying:
             return status.diverged or "the state is being compared with that of the other members"
+        if status.code_disagrees:
+            return status.diverged or describe_unacknowledged(status.id, status.unacknowledged[-1])
         missing = (self._index or 0) - status.applied_index
         return f"{missing:,} entries are not executed yet" if missing > 0 else None

@@ -10,7 +10,7 @@ from ..core.quorum import has_quorum
 from ..core.raft import Raft
 from ..core.roles import Candidate, Leader, PreCandidate
 from ..core.version_numbers import program_of
-from ..core.versions import final_version, is_held, needs_trial
+from ..core.versions import final_version, is_comparison_due, is_held, needs_trial
 from ..types import BEHIND, NodeId
 
 LATE_S: Final = 1.0
@@ -90,6 +90,8 @@ def explain_version(raft: Raft) -> str:
         return "the release is held until `totora finalize`"
     if not reasons and needs_trial(raft.state, final_version(raft.state)):
         return "its migrations have not succeeded yet, see `totora status`"
+    if not reasons and is_comparison_due(raft.state):
+        return "the members have not confirmed yet that their states agree, see `totora status`"
     return ", ".join(reasons) or f"all members know version {latest}"
 
 

@@ -32,6 +32,18 @@ class Download(msgspec.Struct, frozen=True):
         return tuple(each for each in snapshots if self.kept_index < each.last_included_index <= last_index)
 
 
+class Found(msgspec.Struct, frozen=True):
+    """A difference that no operator has seen yet.
+
+    program: the fingerprint of the program that is its likely cause; None: the node blames none of its own.
+    is_dispute: no majority agreed, so the state of this node may have been right.
+    """
+
+    difference: str
+    program: int | None = None
+    is_dispute: bool = False
+
+
 class Audit(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The content of the file.
 
@@ -46,6 +58,7 @@ class Audit(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     is_disputed: bool = False
     rejected: tuple[Snapshot, ...] = ()
     download: Download | None = None
+    found: tuple[Found, ...] = ()
 
 
 class AuditFile:

@@ -159,6 +159,17 @@ class RepairReport(msgspec.Struct, frozen=True, array_like=True, tag=61):
     status: RepairStatus
 
 
+class Acknowledge(msgspec.Struct, frozen=True, array_like=True, tag=58):
+    """Forget the differences that this node has found. Only sent if its status has some, so never to an earlier release."""
+
+    request_id: int
+
+
+class Acknowledged(msgspec.Struct, frozen=True, array_like=True, tag=59):
+    request_id: int
+    differences: tuple[str, ...]
+
+
 class Finalize(msgspec.Struct, frozen=True, array_like=True, tag=62):
     """Put the release of all members in force. Only the leader accepts it. force: see `Client.finalize`."""
 
@@ -342,6 +353,8 @@ ClientMessage: TypeAlias = (
     | SnapshotReport
     | RepairState
     | RepairReport
+    | Acknowledge
+    | Acknowledged
     | Finalize
     | Finalized
     | BeginBackup

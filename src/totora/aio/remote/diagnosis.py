@@ -7,6 +7,7 @@ from collections.abc import Iterator, Mapping
 from typing import Final, TypeAlias
 
 from ...errors import RaftError, Unavailable
+from ...session.differences import CHOOSE_A_STATE, NO_MAJORITY, describe_unacknowledged
 from ...types import BEHIND, Address, NodeId, NodeStatus, format_address
 
 Statuses: TypeAlias = Mapping[NodeId, NodeStatus | RaftError]
@@ -80,6 +81,12 @@ def diagnose(found: Statuses, nodes: Mapping[NodeId, Address] | None = None) -> 
     if leader is not None:
         lines += _stopped_voters(found, leader)
     lines += _failed_migration(answered)
+    if leader is not None and leader.upgrade is not None and leader.upgrade.obstacle is not None:
+        lines.append(
+            f"version {leader.upgrade.version_in_force} stays in force, because {leader.upgrade.obstacle}"
+        )
+    if any(NO_MAJORITY in (status.diverged or "") for status in answered):
+        lines.append(CHOOSE_A_STATE)
     if nodes is not None:
         lines += _list_errors(found, nodes)
     # `node 3: ended ...` and `node 3 ended ...` say the same: this host or another node got the answer.
@@ -89,6 +96,9 @@ def diagnose(found: Statuses, nodes: Mapping[NodeId, Address] | None = None) -> 
 def _problems_of(status: NodeStatus) -> Iterator[str]:
     if status.why is not None:
         yield _about([status.id], status.why)
+    for difference in status.unacknowledged:
+        if difference not in (status.diverged or ""):
+            yield describe_unacknowledged(status.id, difference)
     yield from status.slow
     for peer in status.peers:
         if peer.refused:
@@ -127,9 +137,10 @@ def describe_release(found: Statuses) -> list[str]:
     targets = [f"version {version}"] if any(each.version > version for each in upgrades) else []
     targets += ["the previous totora"] if any(each.rules > rules for each in upgrades) else []
     if targets:
-        until = (
-            "`totora finalize`" if is_held or upgrades[-1].failed_migration else "all members are upgraded"
-        )
+        is_final = is_held or upgrades[-1].failed_migration
+        until = "`totora finalize`" if is_final else "all members are upgraded"
+        if not is_final and any(each.obstacle for each in upgrades):
+            until = "the members agree"
         return [
             f"{in_force}: going back to {' and '.join(targets)} is possible until {until}",
             *_disputed_versions(found),

@@ -100,4 +100,6 @@ def _with_state(status: NodeStatus, replica: Replica) -> NodeStatus:
         diverged=auditor.diverged,
         quarantined=auditor.quarantine is not None,
         verifying=auditor.is_verifying,
+        unacknowledged=tuple(each.difference for each in auditor.audit.found),
+        code_disagrees=any(each.program == replica.context.program for each in auditor.audit.found),
     )

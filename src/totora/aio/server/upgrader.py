@@ -1,6 +1,6 @@
-"""`Upgrader`: finalizes a held release, and runs migrations before their version comes into force, while this node leads.
+"""`Upgrader`: finalizes a held release, and compares the replicas and runs the migrations before a version comes into force.
 
-The core keeps the log still meanwhile (`core.upgrades`). See docs/design/rules.md.
+It works while this node leads. The core keeps the log still during migrations (`core.upgrades`). See docs/design/rules.md.
 """
 
 from __future__ import annotations
@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING, Final, NamedTuple, cast
 
 from ...core.batch import HEADER_BYTES, Batch, join_payloads
 from ...core.events import UpgradeBegun, UpgradeEnded
-from ...core.messages import StateReport
 from ...core.roles import Leader
 from ...core.rules import Rule
 from ...core.version_numbers import includes, program_of
@@ -21,12 +20,14 @@ from ...core.versions import (
     converts,
     final_rules,
     final_version,
+    is_comparison_due,
     is_held,
     is_upgrade_due,
     needs_trial,
 )
 from ...errors import ConfigurationError, RaftError, Unavailable
 from ...machines.migrations import MigrationFailed
+from ...ports import Timer
 from ...session.engine import Engine
 from ...types import LogIndex, NodeId, Term, UpgradeStatus
 from ...wire.texts import escaped
@@ -34,6 +35,7 @@ from .apply.notes import Note
 from .execution.migration import LeaderMigration
 from .replica.context import Context
 from .replica.every_node.trial import Trial
+from .replica.full_comparison import PAUSE_NS, FullComparison
 from .replica.replica import Replica
 
 if TYPE_CHECKING:
@@ -44,6 +46,15 @@ FAILURE_BYTES_MAX: Final = 1_000
 
 ATTEMPTS_MAX: Final = 3
 """A node tries a version this often by itself. Calls wait during an attempt, so interrupted ones must not go on for ever."""
+
+ANSWER_NS: Final = 800_000_000
+"""An operator's request waits this long for the comparison. So none can take effect after its client has given up."""
+
+KEEP_NS: Final = 3_000_000_000
+"""A comparison goes on this long without an operator's request, because a client repeats that until its timeout."""
+
+SLOW_NS: Final = 10_000_000_000
+"""After this time, the status names the members that have not confirmed a comparison."""
 
 _NOTE_BYTES: Final = HEADER_BYTES + len(join_payloads([b""])) + 32
 """The size of a batch with a note, without that description."""
@@ -58,7 +69,7 @@ class _Outcome(NamedTuple):
 
 
 class _Poll(NamedTuple):
-    """An operator's request while the members are asked about their states, at most until `deadline_ns`."""
+    """An operator's request while the replicas are compared, at most until `deadline_ns`."""
 
     resolve: Callable[[UpgradeStatus | RaftError], None]
     force: bool
@@ -88,6 +99,11 @@ class Upgrader:
         self._resolve: Callable[[UpgradeStatus | RaftError], None] | None = None
         self._outcome: _Outcome | None = None
         self._poll: _Poll | None = None
+        self._comparison: FullComparison | None = None
+        self._compared: object = None
+        """What that comparison is valid for."""
+        self._keep_ns = self._pause_ns = 0
+        self._timer: Timer | None = None
 
     @property
     def is_trying(self) -> bool:
@@ -114,7 +130,16 @@ class Upgrader:
             held=is_held(raft.state),
             can_go_back=version > in_force or raft.rules > summary.rules,
             failed_migration=self._failure,
+            obstacle=self._obstacle,
         )
+
+    @property
+    def _obstacle(self) -> str | None:
+        comparison = self._comparison
+        if comparison is None or self._replica is None or not self._wants_comparison:
+            return None
+        is_slow = self._replica.context.clock.now_ns() >= comparison.began_ns + SLOW_NS
+        return comparison.difference or (_unconfirmed(comparison) if is_slow else None)
 
     # -- the operator
 
@@ -137,8 +162,8 @@ class Upgrader:
             self._begin(resolve)
         else:
             context = self._replica.context
-            self._poll = _Poll(resolve, force, context.clock.now_ns() + context.settings.election_max_ns)
-            self._replica.auditor.poll()
+            self._poll = _Poll(resolve, force, context.clock.now_ns() + ANSWER_NS)
+            self.review()
 
     def _begin(self, resolve: Callable[[UpgradeStatus | RaftError], None]) -> None:
         self._resolve = resolve
@@ -146,14 +171,21 @@ class Upgrader:
         self.review()
 
     def _review_poll(self, replica: Replica, poll: _Poll) -> None:
-        """The new release may be the cause of a difference, and going back the remedy. So none may be known."""
-        reports = replica.auditor.polled()
-        if None in reports.values() and replica.context.clock.now_ns() < poll.deadline_ns:
+        """The new release may be the cause of a difference, and going back the remedy. So there must be none."""
+        now = replica.context.clock.now_ns()
+        self._keep_ns = now + KEEP_NS
+        comparison = self._compare(replica)
+        if not (comparison.is_confirmed or comparison.difference or now >= poll.deadline_ns):
             return
         self._poll = None
+        if comparison.is_confirmed or comparison.difference:
+            self._comparison = None
         try:
+            if comparison.difference:
+                raise ConfigurationError(f"finalizing cannot be undone, and {comparison.difference}")
             self._require_ready(force=poll.force)
-            _require_agreement(reports)
+            if not comparison.is_confirmed:
+                raise Unavailable(f"{_unconfirmed(comparison)}; a large state needs a longer timeout")
         except (ConfigurationError, Unavailable) as error:
             poll.resolve(error)
         else:
@@ -212,6 +244,40 @@ class Upgrader:
         if resolve is not None:
             resolve(answer)
 
+    # -- the comparison
+
+    @property
+    def _wants_comparison(self) -> bool:
+        """Whether the version rises without an operator as soon as all members agree."""
+        leader = self._engine.raft.role
+        if not isinstance(leader, Leader) or leader.is_leaving:
+            return False
+        return is_comparison_due(self._engine.raft.state) and not self._is_forbidden
+
+    def _compare(self, replica: Replica) -> FullComparison:
+        """Take the next step of the comparison for the present members and their release, or begin one."""
+        raft, context = self._engine.raft, replica.context
+        ids = [member.id for member in raft.configuration.members]
+        releases = [(id, raft.machine_versions.get(id), self._programs.get(id)) for id in ids]
+        subject = raft.current_term, raft.role_name, final_rules(raft.state), releases
+        if self._comparison is None or subject != self._compared:
+            self._comparison, self._compared = FullComparison(replica), subject
+            self._pause_ns = context.clock.now_ns() + PAUSE_NS
+        if self._timer is not None:
+            self._timer.cancel()
+        self._comparison.step()
+        self._timer = context.clock.call_at(self._comparison.due_ns, partial(context.guard, self.review))
+        return self._comparison
+
+    def _review_comparison(self, replica: Replica, leader: Leader) -> None:
+        comparison, now = self._compare(replica), replica.context.clock.now_ns()
+        if comparison.is_confirmed and self._is_fit:
+            self._comparison = None
+            self._engine.upgrade(UpgradeBegun())
+            self.review()
+        elif leader.is_comparing and (comparison.difference or now >= self._pause_ns):
+            self._engine.upgrade(UpgradeEnded())
+
     # -- the attempt
 
     @property
@@ -249,14 +315,25 @@ class Upgrader:
             if self._outcome is None:
                 self._engine.upgrade(UpgradeEnded())
         leader = raft.role
-        if isinstance(leader, Leader) and leader.upgrade is not None:
+        if (
+            not self._wants_comparison
+            and self._replica
+            and self._replica.context.clock.now_ns() >= self._keep_ns
+        ):
+            self._comparison = None
+        if isinstance(leader, Leader) and leader.upgrade is not None and not leader.is_comparing:
             self._prepare(leader.upgrade)
         elif self._resolve is not None:
             self._answer()
+        elif not isinstance(leader, Leader):
+            return
+        elif self._wants_comparison and self._replica is not None:
+            self._review_comparison(self._replica, leader)
+        elif leader.is_comparing:
+            self._engine.upgrade(UpgradeEnded())
         elif (
-            isinstance(leader, Leader)
-            and is_upgrade_due(raft.state)
-            and not self._is_forbidden
+            is_upgrade_due(raft.state)
+            and not (is_comparison_due(raft.state) or self._is_forbidden)
             and self._is_fit
         ):
             self._engine.upgrade(UpgradeBegun())
@@ -387,17 +464,14 @@ class Upgrader:
 
     def stop(self) -> None:
         """The node stops."""
+        if self._timer is not None:
+            self._timer.cancel()
         if self._poll is not None:
             self._resolve, self._poll = self._poll.resolve, None
         self._respond(Unavailable("the leader has stopped"))
 
 
-def _require_agreement(reports: Mapping[NodeId, StateReport | None]) -> None:
-    for id, report in sorted(reports.items()):
-        if report is not None and report.diverged:
-            raise ConfigurationError(
-                f"finalizing cannot be undone, so first resolve the difference that node {id} reports: {report.diverged}"
-            )
-    for id, report in sorted(reports.items()):
-        if report is None or not report.is_trusted:
-            raise Unavailable(f"node {id} has not confirmed its state yet")
+def _unconfirmed(comparison: FullComparison) -> str:
+    ids = ", ".join(map(str, comparison.missing))
+    nodes = f"node {ids} has" if len(comparison.missing) == 1 else f"nodes {ids} have"
+    return f"{nodes} not confirmed yet that the states agree"

@@ -43,6 +43,7 @@ GROUPS: Final = {
         "restore": "Make a new cluster from a backup.",
         "verify": "Check the data directory of a stopped node.",
         "repair": "Replace the state of a node that has diverged.",
+        "acknowledge": "Confirm that you have seen a difference.",
         "recover": "Recover a cluster that lost a majority for good.",
     },
     "Use keys, locks and jobs without a program": {

@@ -20,10 +20,10 @@ from ..support.text import to_json
 @cluster_options(30.0, "How long to wait. A migration that has begun continues after that.")
 def finalize(options: ClusterOptions, force: bool) -> None:
     """Put the release that all members run in force, after a hold or a failed migration. Afterwards the previous release no
-    longer starts. It is refused while a member reports a difference between the replicas. If a migration fails, nothing
-    changes. The command can be repeated.
+    longer starts. All members compare their states first, and it is refused while one reports a difference, or has one that
+    is not acknowledged. If a migration fails, nothing changes. The command can be repeated.
 
-    --json: an object with version, version_in_force, rules, rules_in_force, held, can_go_back and failed_migration.
+    --json: an object with version, version_in_force, rules, rules_in_force, held, can_go_back, failed_migration and obstacle.
     """
 
     async def finalizing(client: Client[Any]) -> None:

@@ -29,7 +29,8 @@ from ..support.text import escape, to_json
 @cluster_options(600.0, "How long to wait. The repair continues after that.")
 def repair(options: ClusterOptions, node_id: NodeId, source: NodeId | None) -> None:
     """Replace the state of a running node with that of another member. Its log stays, and a copy of its former state is
-    kept in its data directory. Without --from, this only works on a node that differs from a majority.
+    kept in its data directory. Without --from, this only works on a node that differs from a majority, and only while that
+    majority agrees.
 
     --json: an object with id, source, index and copy.
     """

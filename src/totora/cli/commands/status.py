@@ -51,18 +51,19 @@ STYLES: Final[Mapping[str, str]] = {
 
 @click.command()
 @click.option("--explain", is_flag=True, help="Describe the cluster and its problems in sentences.")
+@click.option("--check", is_flag=True, help="Exit with 1 if the status names a problem.")
 @cluster_options(2.0, "Timeout for the answer of each node.")
-def status(options: ClusterOptions, explain: bool) -> None:
+def status(options: ClusterOptions, explain: bool, check: bool) -> None:
     """Print the role, term, and last, commit and applied index of each node, and below them the problems of the cluster, for
     example why it has no leader. If there are snapshots, also the last entry in the newest one and the first entry that is kept.
     With a hold or after an upgrade, also the version of each node, the one in force, and whether going back is possible.
 
-    Fails only if no node answers.
+    Without --check, it fails only if no node answers.
 
     --json: an object for each node, with id, address and either error or role, term, leader, last_index, commit_index,
-    applied_index, durable_index, cluster_id, store_id, incarnation, volatile, peers, why, slow, member, upgrade, first_index
-    (the first entry that is kept) and snapshot_index (the last entry in the newest snapshot; 0: there is none). With --explain
-    one object with sentences.
+    applied_index, durable_index, cluster_id, store_id, incarnation, volatile, peers, why, slow, member, upgrade, diverged,
+    unacknowledged, first_index (the first entry that is kept) and snapshot_index (the last entry in the newest snapshot; 0: there
+    is none). With --explain one object with sentences.
     """
     nodes, as_json = options.nodes, options.as_json
     found: Statuses = ask(options, lambda client: client.statuses(timeout_s=options.timeout_s))
@@ -81,6 +82,8 @@ def status(options: ClusterOptions, explain: bool) -> None:
             print(line)
     if all(isinstance(status, RaftError) for status in found.values()):
         raise Failed("no node answers")
+    if check and (problems := diagnose(found, nodes)):
+        raise Failed(problems[0] if len(problems) == 1 else f"{len(problems)} problems, first: {problems[0]}")
 
 
 def _as_json(id: NodeId, address: Address, status: NodeStatus | RaftError) -> str:

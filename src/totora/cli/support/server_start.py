@@ -39,8 +39,9 @@ async def until_ready(node: Node[Any]) -> None:
     with handling_signals(for_server, lambda _: None):
         while (problem := await readiness.check()) is not None:
             status = node.status()
-            if status.quarantined and status.leader is not None:
-                return  # That lasts until a repair, and clients use the other members meanwhile.
+            is_suspect = status.quarantined or (status.code_disagrees and not status.verifying)
+            if is_suspect and status.leader is not None:
+                return  # That lasts until an operator acts, and clients are served meanwhile.
             why = f"{status.why or problem}; the command starts when this node is ready"
             if why != logged and time.monotonic() >= next_line_s:
                 log_event(logging.INFO, "waiting", {"node": status.id, "why": why})

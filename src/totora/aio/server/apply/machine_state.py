@@ -18,6 +18,7 @@ from ....core.version_numbers import program_of
 from ....core.versions import known_here, require_known
 from ....errors import ConfigurationError
 from ....machines.signature import Signature
+from ....machines.snapshots.capture import Capture
 from ....machines.snapshots.comparison import recorded_checksums
 from ....machines.snapshots.footer import check_restored
 from ....ports import SnapshotMachine, StateMachine
@@ -90,13 +91,20 @@ class MachineState:
             tuple(getattr(self._machine, "unmarked_conversions", ())) if self._signature.has_objects else ()
         )
 
-    def capture(self, results_after: LogIndex = 0) -> StateParts:
-        """Begin a snapshot of the current state. Raises the errors of the state machine."""
+    def capture(self, results_after: LogIndex = 0, *, is_temporary: bool = False) -> StateParts:
+        """Begin a snapshot of the current state. Raises the errors of the state machine.
+
+        is_temporary: no other program reads it, so a removal that is not in force does not prevent it.
+        """
         machine = self._machine
         assert isinstance(machine, SnapshotMachine), "the state machine supports snapshots"
-        capture = (
-            cast("Objects", machine).capture() if self._signature.has_objects else CustomCapture(machine)
-        )
+        capture: Capture | CustomCapture
+        if not self._signature.has_objects:
+            capture = CustomCapture(machine)
+        elif is_temporary and program_of(self._time.version) < self._signature.saves_since:
+            capture = cast("Objects", machine).capture_for_trial()
+        else:
+            capture = cast("Objects", machine).capture()
         head = chain((self._time.part(),), self.kept.parts(results_after), (_BETWEEN,))
         return StateParts(head, capture, self._program)
 

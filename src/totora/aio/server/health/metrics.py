@@ -112,6 +112,11 @@ def _node(status: NodeStatus, measures: Measures) -> Iterator[Metric]:
         status.diverged is not None,
     )
     yield gauge(
+        "totora_unacknowledged_differences",
+        "The differences that the node has found, and that no operator has acknowledged.",
+        len(status.unacknowledged),
+    )
+    yield gauge(
         "totora_quarantined",
         "Whether the node differs from a majority, and answers no calls.",
         status.quarantined,

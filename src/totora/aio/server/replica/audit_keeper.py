@@ -7,7 +7,8 @@ from functools import partial
 from typing import Final
 
 from ....core.summary import Snapshot
-from ....storage.audit import Download
+from ....errors import RaftError, Unavailable
+from ....storage.audit import Download, Found
 from ...system.rate_limit import RateLimiter
 from .checkpoints import Checkpoints
 from .context import Context
@@ -16,12 +17,16 @@ from .restoring import index_of
 
 WARN_EVERY_NS: Final = 60_000_000_000
 
+FOUND_MAX: Final = 4
+"""A node remembers this many differences: the first ones, and the last."""
+
 
 class AuditKeeper:
     """Keeps the audit file of one node equal to what its `Checkpoints` say about the state.
 
     on_written: called after each write, also after one that has failed.
     rejected: the snapshots that must reach no member and no backup.
+    found: the differences that no operator has seen. Neither a restart nor an automatic repair removes one.
     """
 
     def __init__(
@@ -30,6 +35,7 @@ class AuditKeeper:
         self._context, self._checkpoints, self._on_written = context, checkpoints, on_written
         self._file, self._snapshots = opened.audit, opened.snapshots
         self.rejected = opened.origin.rejected
+        self.found = opened.audit.stored.found
         self._durable = checkpoints.quarantine, checkpoints.mismatch
         self._is_writing = False
         self._warning_limit = RateLimiter(WARN_EVERY_NS)
@@ -53,12 +59,14 @@ class AuditKeeper:
         """Update the file if it is outdated. Call this regularly, because a write may fail."""
         context, checkpoints, stored = self._context, self._checkpoints, self._file.stored
         # A repair writes the file during its restore, and these values would undo that.
-        if self._is_writing or context.applier.is_restoring or not checkpoints.is_enabled:
+        if self._is_writing or context.applier.is_restoring:
             return
         quarantine, mismatch = checkpoints.quarantine, checkpoints.mismatch if self._is_kept else None
         wanted = quarantine, mismatch, checkpoints.is_disputed and self._is_kept, self.rejected
-        is_current = wanted == (stored.quarantine, stored.mismatch, stored.is_disputed, stored.rejected)
-        if is_current and self.is_durable and not self._file.has_failed:
+        current = stored.quarantine, stored.mismatch, stored.is_disputed, stored.rejected
+        if not checkpoints.is_enabled:  # A restart executes the whole log, and judges the state again.
+            wanted = current
+        if wanted == current and self.found == stored.found and self.is_durable and not self._file.has_failed:
             return
 
         def written(error: BaseException | None) -> None:
@@ -78,18 +86,47 @@ class AuditKeeper:
         update = partial(
             self._file.update,
             program=context.program,
-            quarantine=quarantine,
-            mismatch=mismatch,
+            quarantine=wanted[0],
+            mismatch=wanted[1],
             is_disputed=wanted[2],
-            rejected=self.rejected,
+            rejected=wanted[3],
+            found=self.found,
         )
         context.keeper.submit(update, lambda _, error: context.guard(written, error))
+
+    # -- differences
+
+    def remember(self, found: Found) -> None:
+        """Keep this until an operator has seen it."""
+        if found not in self.found:
+            others = [each for each in self.found if each.difference != found.difference]
+            self.found = (*others[: FOUND_MAX - 1], found)
+            self.write()
+
+    def forget(self, *, only_disputes: bool) -> None:
+        """An operator has repaired this node, or another member."""
+        self.found = tuple(each for each in self.found if only_disputes and not each.is_dispute)
+        self.write()
+
+    def acknowledge(self, resolve: Callable[[tuple[str, ...] | RaftError], None]) -> None:
+        """Forget all differences. resolve: gets them when that is durable."""
+        seen, self.found = self.found, ()
+
+        def written(error: BaseException | None) -> None:
+            if error is None:
+                resolve(tuple(each.difference for each in seen))
+            else:
+                self.found = (*seen[: FOUND_MAX - len(self.found)], *self.found)
+                resolve(Unavailable(f"the acknowledgement cannot be saved: {error}"))
+
+        update = partial(self._file.update, found=())
+        self._context.keeper.submit(update, lambda _, error: self._context.guard(written, error))
 
     # -- repairs
 
     def record_download(self, download: Download) -> None:
         """Call this on the keeper before the checkpoint gets its name. Raises StorageError."""
-        self._file.update(download=download)
+        self._file.update(download=download, found=self.found)  # That checkpoint ends all other evidence.
 
     def record_repair(self, download: Download) -> None:
         """Call this on the keeper when the checkpoint is restored, and `repaired` afterwards. Raises StorageError."""

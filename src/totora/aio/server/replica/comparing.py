@@ -44,6 +44,7 @@ class Comparer:
     is_changed: the node has started with a state of another program, or has replayed its commands.
     mark_index: the last mark. checksums: of the state there, until the leader's have arrived.
     has_loss: that state allows no checkpoints.
+    failed_mark_index: the last mark at which the state could not be encoded.
     confirmed_index: the last entry at which the state was equal to the leader's.
     """
 
@@ -64,6 +65,9 @@ class Comparer:
         self.confirmed_index: LogIndex = 0
         self.checksums: dict[str, int] = {}
         self.has_loss = False
+        self.failed_mark_index: LogIndex = 0
+        self._has_failed = False
+        """Whether the last mark got no checksums because of an error. The next one does not depend on a checkpoint then."""
         self._recorded: tuple[LogIndex, Note] | None = None
 
     @property
@@ -117,9 +121,14 @@ class Comparer:
         if is_outdated or is_occupied or not applier.takes_snapshots:
             return
 
+        may_save = not (must_wait or self._has_failed or self._checkpoints.awaits_removal)
+
         def taken(job: SaveJob) -> None:
             if must_wait:
                 applier.resume()
+            self._has_failed = job.failure is not None and not job.checksums
+            if self._has_failed and not may_save:
+                self.failed_mark_index = index
             if self.mark_index == index:
                 self.checksums, self.has_loss = job.checksums, self._context.saver.loss is not None
                 self._context.guard(self._compare_states)
@@ -127,9 +136,10 @@ class Comparer:
 
         if must_wait:  # The result of a replay is neither read nor saved before this comparison.
             applier.pause()
-            self._context.saver.start(SaveJob(None, taken))
-        else:
+        if may_save:
             self._checkpoints.take(taken)
+        else:
+            self._context.saver.start(SaveJob(None, taken))
 
     def _compare_states(self) -> None:
         if self._recorded is None or not self.checksums:

@@ -7,6 +7,7 @@ only strict checksums differ after a replay -> take the state of a member -> the
 other differences -> the members exchange reports (`verdict`) -> a minority is quarantined until it is repaired
 a state that allows no checkpoints cannot be repaired: its quarantine ends if all its checksums are the leader's after a restart
 no majority agrees -> each member keeps its state, also across restarts, until an operator chooses one
+each difference is remembered until an operator repairs the node or acknowledges it, also if the node has repaired itself
 """
 
 from __future__ import annotations
@@ -15,10 +16,14 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Final
 
+from msgspec.structs import replace
+
 from ....core.messages import Message, StateReport, StateView
 from ....core.quorum import has_quorum
 from ....core.rules import Rule
 from ....errors import ConfigurationError, RaftError, RepairFailed, ReplayMismatch
+from ....session.differences import CHOOSE_A_STATE, NO_MAJORITY, describe_unacknowledged
+from ....storage.audit import Found
 from ....types import LogIndex, NodeId, RepairStatus
 from ...user_code.program import LIBRARY_ONLY
 from .audit_keeper import AuditKeeper
@@ -32,6 +37,9 @@ from .verdict import decide
 
 RETRY_NS: Final = 60_000_000_000
 """The time after a failed repair until the node tries again by itself."""
+
+COMPARE_NS: Final = 60_000_000_000
+"""The longest time that a repair waits for a comparison of the other members. Then their known differences decide."""
 
 _DISPUTED: Final = "the members have differed, and no comparison has shown since that they agree"
 
@@ -73,13 +81,19 @@ class _Mismatch:
     deadline_ns: int | None
     error: ConfigurationError | None = None
     asked: list[NodeId] = field(default_factory=list[NodeId])
+    is_remembered: bool = False
 
 
 @dataclass(slots=True)
 class _Request:
-    """An operator waits for a repair. A source must be found before `deadline_ns`."""
+    """An operator waits for a repair. A source must be found before `deadline_ns`.
+
+    index: without a source, the members are compared after this entry first, at most until `compared_ns`.
+    """
 
     source: NodeId | None
+    index: LogIndex
+    compared_ns: int
     deadline_ns: int
     resolve: Callable[[RepairStatus | RaftError], None]
 
@@ -118,6 +132,9 @@ class Auditor:
         """A later program has saved a state since this one ran, so this one counts as changed."""
         self._is_unchanged = context.program in (last_program, LIBRARY_ONLY) and not self._has_gone_back
         is_changed = last_program is not None and not self._is_unchanged
+        self._changed_index = context.raft.log.last_index if is_changed else 0
+        self.last_comparison: tuple[LogIndex, LogIndex] = 0, 0
+        """The last mark at which the states were compared, and the entry with the leader's checksums."""
         self.awaits_skipped = self._has_gone_back
         """Whether the replay is still to be compared with the checkpoint of that program."""
         self.comparer = Comparer(
@@ -127,7 +144,9 @@ class Auditor:
         self._reports = Reports(context, checkpoints, self.repair, send)
         self._check: _Check | None = None
         self._mismatch = (
-            None if checkpoints.mismatch is None else _Mismatch(checkpoints.mismatch, False, None)
+            None
+            if checkpoints.mismatch is None
+            else _Mismatch(checkpoints.mismatch, False, None, is_remembered=True)
         )
         self._request: _Request | None = None
         self._difference = self._undecided = self._unranked = ""
@@ -167,9 +186,16 @@ class Auditor:
         remedy = f"run `totora repair --id {id}`"
         if len(self._context.raft.configuration.members) == 1:  # As after a recovery.
             remedy = "move its *.checkpoint files and AUDIT elsewhere while it is stopped, because it is the only member"
-        elif self._leader_has_loss or not self._has_checkpoints:
+        elif self._leader_has_loss or not self._has_checkpoints or self._checkpoints.awaits_removal:
             remedy = "restart it; if the difference remains, replace it by a new node"
+        elif self._others_differ:
+            remedy = "choose a state, because the other members differ too"
         return f"node {id} differs from a majority: {self._checkpoints.quarantine}: remove the cause, and {remedy}"
+
+    @property
+    def _others_differ(self) -> bool:
+        reports = self._reports
+        return bool(reports.in_service) and not reports.majority(None)
 
     @property
     def diverged(self) -> str | None:
@@ -184,7 +210,7 @@ class Auditor:
         if self._mismatch is not None:
             return f"the replay of the log differs from what was acknowledged: {self._mismatch.difference}"
         if self._undecided:
-            return f"the members differ, and no majority agrees: {self._undecided}"
+            return f"the members differ, and {NO_MAJORITY}: {self._undecided}"
         return f"this node differs from a leader: {self._unranked}" if self._unranked else None
 
     @property
@@ -364,6 +390,7 @@ class Auditor:
             # No declaration lets a program read the state of a later one, although the error of the restore suggests that.
             refusal = self._refusal(mismatch) if self._has_gone_back and mismatch.error is None else None
             may_stop = mismatch.is_fatal and not was_served
+            self._remember_mismatch(mismatch)
             self.repair.start(source, was_served=was_served, may_stop=may_stop, refusal=refusal)
         elif mismatch.deadline_ns is not None and now >= mismatch.deadline_ns:
             if mismatch.error is not None:
@@ -372,8 +399,20 @@ class Auditor:
                 self._context.fail(self._refusal(mismatch))
             else:
                 mismatch.deadline_ns, self._checkpoints.mismatch = None, mismatch.difference
+                self._remember_mismatch(mismatch)
                 self.audit.write()
                 self._gate_calls()
+
+    def _remember_mismatch(self, mismatch: _Mismatch) -> None:
+        """Called when the node goes on. A refusal needs no record, because the operator sees it, and a restart repeats it."""
+        if (
+            mismatch.error is None and not mismatch.is_remembered
+        ):  # An entry that cannot be executed is no difference.
+            mismatch.is_remembered = True
+            program, has_peers = self._context.program, bool(self._context.raft.link_peers)
+            # The only node stays ready, because no other one could serve instead.
+            is_blamed = has_peers and program != LIBRARY_ONLY
+            self.audit.remember(Found(mismatch.difference, program if is_blamed else None))
 
     def _refusal(self, mismatch: _Mismatch) -> ReplayMismatch:
         return ReplayMismatch(mismatch.difference, self._context.raft.log.last_index)
@@ -390,16 +429,19 @@ class Auditor:
         self._leader_has_loss = bool(finding.note.has_loss)
         if 0 < self._retrial_index <= finding.note.mark_index:
             self._retrial_index = 0
-            if finding.is_identical and (self._leader_has_loss or self.comparer.has_loss):
+            has_loss = self._leader_has_loss or self.comparer.has_loss
+            if finding.is_identical and (has_loss or self._checkpoints.awaits_removal):
                 self._checkpoints.quarantine = None
                 self._reset()
         self._state_view = finding.view
+        self.last_comparison = finding.note.mark_index, finding.view.index
 
     def _found(self, finding: Finding) -> None:
         note, view, difference = finding.note, finding.view, finding.difference
         if not note.program:
             if difference is not None and not self._unranked:
                 self._unranked = difference
+                self.audit.remember(Found(difference, is_dispute=True))
                 self._context.log("error", "diverged", index=view.index, why=self.diverged)
             return
         if note.mark_index:
@@ -435,6 +477,7 @@ class Auditor:
 
     def _report(self) -> StateReport:
         views, can_save = self._reports.views, self._has_checkpoints and not self._checkpoints.awaits_removal
+        id, found = self._context.raft.id, self.audit.found
         return StateReport(
             views=tuple(views[index] for index in sorted(views)),
             difference=self._difference,
@@ -443,12 +486,16 @@ class Auditor:
             can_supply=can_save and not self.is_wrong and self.repair.source is None,
             unconfirmed_index=self.unconfirmed_index,
             diverged=self.difference or (_DISPUTED if self._checkpoints.is_disputed else ""),
+            unacknowledged=describe_unacknowledged(id, found[0].difference) if found else "",
+            applied_index=self._applier.applied_index,
+            failed_mark_index=self.comparer.failed_mark_index,
+            program=self._context.program,
+            changed_index=self._changed_index,
         )
 
-    def poll(self) -> None:
-        """Ask all members for their reports. Those that they sent by themselves may be outdated, or still to come."""
+    def forget_answers(self) -> None:
+        """Begin a poll. The reports that the members have sent so far may be outdated."""
         self._reports.polled.clear()
-        self.ask_members()
 
     def ask_members(self) -> None:
         self._reports.ask_all(self._report())
@@ -467,11 +514,13 @@ class Auditor:
         return has_quorum(raft.configuration, agreeing.__contains__)
 
     def polled(self) -> dict[NodeId, StateReport | None]:
-        """The reports of this node and the connected members since `poll`. None: it has not answered."""
+        """The reports of this node and the connected members since `forget_answers`. None: it has not answered."""
         reports = self._reports
         return {self._context.raft.id: self._report(), **{id: reports.polled.get(id) for id in reports.peers}}
 
     def received(self, peer: NodeId, report: StateReport) -> None:
+        if report.was_repaired:
+            self.audit.forget(only_disputes=True)
         self._reports.received(peer, report, self._report())
         self._decide()
         self.review_check()
@@ -502,6 +551,7 @@ class Auditor:
         elif verdict.kind == "outvoted":
             self._checkpoints.quarantine, self._check = difference, None
             self._unannounced_index = verdict.index
+            self.audit.remember(Found(difference))
             self.audit.write()
             if self.audit.is_durable:
                 self._announce()
@@ -533,10 +583,19 @@ class Auditor:
         report = self._reports.latest.get(peer)
         return report is not None and any(view.index >= self._reports.disputed_index for view in report.views)
 
+    @property
+    def _has_newest_program(self) -> bool:
+        """Whether the members run different programs, and that of this node came last, as in a rolling upgrade."""
+        reports = self._reports.in_service.values()
+        others = [each.changed_index for each in reports if each.program != self._context.program]
+        return bool(others) and self._changed_index > 0 and self._changed_index >= max(others)
+
     def _log_undecided(self) -> None:
         """Called after a while, because the deciding report usually follows at once."""
         if self._undecided and not self._is_outvoted:
             self._checkpoints.is_disputed |= self._applier.takes_snapshots and not self.comparer.is_replayed
+            program = self._context.program if self._has_newest_program else None
+            self.audit.remember(Found(self._undecided, program, is_dispute=True))
             self.audit.write()
             self._context.log("error", "diverged", index=self._reports.disputed_index, why=self.diverged)
 
@@ -573,12 +632,31 @@ class Auditor:
         if source is not None and source not in self._reports.peers:
             raise RepairFailed(f"node {source} is not another member that is connected and runs this release")
         self._reports.forget()
-        self._request = _Request(source, self._after(1), resolve)
+        index, wait_ns = self._context.raft.commit_index, 0
+        if source is None and self._reports.peers:
+            wait_ns = min(self._checkpoints.interval_ns, COMPARE_NS)
+            self.compare_after(index)
+        compared_ns = self._context.clock.now_ns() + wait_ns
+        self._request = _Request(source, index, compared_ns, self._after(1) + wait_ns, resolve)
 
     def _review_request(self, request: _Request) -> None:
-        if (source := request.source or self._reports.best_source()) is not None:
+        """The members may have begun to differ since they outvoted this node. A repair would then decide between them."""
+        if request.source is not None:
+            self.repair.start(request.source, was_served=True)
+            return
+        reports, now = self._reports, self._context.clock.now_ns()
+        mark_index, note_index = self.last_comparison
+        is_fresh = mark_index >= request.index and reports.have_compared(note_index)
+        majority = reports.majority(note_index if is_fresh else None)
+        if is_fresh:  # A member may still report a dispute that this comparison ends.
+            request.compared_ns = min(request.compared_ns, self._after(1))
+        if not (is_fresh and majority) and now < request.compared_ns:
+            return
+        if (source := reports.best_source(without=reports.latest.keys() - majority)) is not None:
             self.repair.start(source, was_served=True)
-        elif self._context.clock.now_ns() >= request.deadline_ns:
+        elif not majority and reports.in_service:
+            self.repair.give_up(f"the other members differ, and {NO_MAJORITY}: {CHOOSE_A_STATE}")
+        elif now >= request.deadline_ns:
             self.repair.give_up("no member of the majority can supply its state")
 
     def _repaired(self, outcome: RepairStatus | RaftError) -> None:
@@ -593,6 +671,9 @@ class Auditor:
                 )
         else:
             self._reset()
+            if self._request is not None:
+                self.audit.forget(only_disputes=False)
+                self._reports.ask_all(replace(self._report(), was_repaired=True))
         self.end_request(outcome)
 
     def _reset(self) -> None:

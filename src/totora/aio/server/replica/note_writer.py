@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from functools import partial
 from typing import Final
 
@@ -19,9 +20,12 @@ QUIET_NS: Final = 4_500_000_000
 
 
 class NoteWriter:
-    """The notes of one node."""
+    """The notes of one node. on_due: calls `write`, if the node may write notes."""
 
-    def __init__(self, context: Context, checkpoints: Checkpoints, comparer: Comparer) -> None:
+    def __init__(
+        self, context: Context, checkpoints: Checkpoints, comparer: Comparer, on_due: Callable[[], None]
+    ) -> None:
+        self._on_due = on_due
         self._context, self._applier = context, context.applier
         self._checkpoints = checkpoints
         self._comparer = comparer
@@ -62,6 +66,11 @@ class NoteWriter:
         """Have all replicas compare their states after this committed entry."""
         if self._applier.takes_snapshots:
             self._mark_index = max(self._mark_index, min(index, self._context.raft.commit_index))
+
+    def request_new_mark(self) -> None:
+        """Have all replicas compare their states, even if nothing has changed since the last mark."""
+        self._mark_index = max(self._mark_index, self._comparer.mark_index + 1)
+        self._context.clock.call_soon(partial(self._context.guard, self._on_due))
 
     def write(self) -> None:
         """Append the next note that is due, if this node leads and has executed the previous one."""

@@ -40,7 +40,7 @@ class Replica:
         self._opened = opened
         self.checkpoints = Checkpoints(context, opened, self._may_save)
         self.auditor = Auditor(context, self.checkpoints, opened, send)
-        self._writer = NoteWriter(context, self.checkpoints, self.auditor.comparer)
+        self.writer = NoteWriter(context, self.checkpoints, self.auditor.comparer, self._write_note)
         self._timer: Timer | None = None
         self._is_expedited = self._is_stopped = False
 
@@ -148,13 +148,13 @@ class Replica:
     def received(self, peer: NodeId, report: StateReport) -> None:
         self.auditor.received(peer, report)
         if self.context.raft.role_name == "leader":
-            self._writer.request_mark(report.unconfirmed_index)
+            self.writer.request_mark(report.unconfirmed_index)
             self._write_note()
         self.expedite()
 
     def _write_note(self) -> None:
         if not self.auditor.is_wrong and not self._is_stopped:
-            self._writer.write()
+            self.writer.write()
 
     def expedite(self) -> None:
         """Tick more often if the auditor has begun to wait for something."""
@@ -173,9 +173,9 @@ class Replica:
     def _tick(self) -> None:
         self.auditor.tick()
         self.checkpoints.tick()
-        self._writer.tick()
+        self.writer.tick()
         if self.context.raft.role_name == "leader":
-            self._writer.request_mark(self.auditor.unconfirmed_index)
+            self.writer.request_mark(self.auditor.unconfirmed_index)
         self._write_note()
         self._arm()
 
@@ -219,7 +219,7 @@ class Replica:
         context, raft = self.context, self.context.raft
         if context.program != LIBRARY_ONLY and not self._opened.volatile:
             last_index = raft.log.last_index
-            self._writer.request_results()
+            self.writer.request_results()
             context.guard(self._write_note)
             if raft.log.last_index > last_index and (context.engine.may_hand_over or not raft.link_peers):
                 await context.wait(partial(self._applier.at, raft.log.last_index), self._answer_ns)

@@ -1,4 +1,4 @@
-"""`Reports`: what the members know about their states. They are only sent while one is in doubt, and before `finalize`."""
+"""`Reports`: what the members know about their states. They are only sent while one is in doubt, and before a version rises."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from typing import Final
 import msgspec
 
 from ....core.messages import Message, StateReport, StateView
+from ....core.quorum import has_quorum
 from ....core.rules import Rule
 from ....core.summary import Snapshot
 from ....types import LogIndex, NodeId
@@ -40,7 +41,7 @@ class Reports:
         self.views: dict[LogIndex, StateView] = {}
         self.disputed_index: LogIndex = 0
         self.polled: dict[NodeId, StateReport] = {}
-        """The reports that have arrived since the last `Auditor.poll`."""
+        """The reports that have arrived since `Auditor.forget_answers`."""
 
     def add_view(self, view: StateView) -> None:
         self.views[view.index] = view
@@ -74,6 +75,34 @@ class Reports:
             peer for peer, report in self.latest.items() if report.is_trusted and self.can_supply(peer)
         ]
         return min((peer for peer in trusted if peer not in without), key=rank, default=None)
+
+    @property
+    def in_service(self) -> dict[NodeId, StateReport]:
+        """The last reports of the other members that are connected and not quarantined."""
+        peers = self.peers
+        return {peer: each for peer, each in self.latest.items() if peer in peers and not each.is_quarantined}
+
+    def have_compared(self, index: LogIndex) -> bool:
+        """Whether all connected members have reported their views of this note, or a quarantine."""
+        has_all = all(peer in self._received for peer in self.peers)
+        return has_all and all(self.view_of(peer, index) for peer in self.in_service)
+
+    def majority(self, index: LogIndex | None) -> set[NodeId]:
+        """The other members that may stand for the majority that has outvoted this node. Empty: they differ among themselves.
+
+        index: of a note that all of them `have_compared`. None: there is none, so only known differences count.
+        """
+        members = self.in_service
+        groups: dict[int, set[NodeId]] = {}
+        for peer, report in members.items():
+            view = None if index is None else self.view_of(peer, index)
+            if not report.diverged:
+                groups.setdefault(0 if view is None else view.checksum, set()).add(peer)
+        configuration = self._context.raft.configuration
+        for group in groups.values():
+            if group == members.keys() or has_quorum(configuration, group.__contains__):
+                return group
+        return set()
 
     def can_supply(self, peer: NodeId) -> bool:
         """Whether the member is connected, and has not said that it supplies no state."""

@@ -36,12 +36,12 @@ TURN_NS: Final = 2_000_000
 class SaveJob:
     """One file that is being written. Its writer belongs to the worker.
 
-    create: opens the file; None: only the checksums are wanted.
+    create: opens the file; None: only the checksums are wanted, so nothing that prevents a file counts.
     done: called once, at the end.
     must_be_exact: write no file if it would not restore every value.
     must_be_complete: nor if a restore would drop a detail of one (`Capture.changes`).
     must_be_compatible: fail if an earlier release could not read the file.
-    is_temporary: only this process reads the file, so the rules in force do not limit its values.
+    is_temporary: only this process reads the file, so the version and the rules in force do not limit its content.
     results_after: see `KeptResults.parts`.
 
     snapshot: the finished file. failure: why there is none; None: it was not wanted, or the job was cancelled.
@@ -65,7 +65,7 @@ class SaveJob:
         self.must_be_exact = must_be_exact
         self.must_be_complete = must_be_complete
         self.must_be_compatible = must_be_compatible
-        self.is_temporary = is_temporary
+        self.is_temporary = is_temporary or create is None
         self.results_after = results_after
         self.snapshot: Snapshot | None = None
         self.failure: str | None = None
@@ -190,7 +190,7 @@ class StateSaver:
     def _capture(self, job: SaveJob) -> None:
         assert self._applier is not None, "only a state machine is captured"
         if job.state is None:
-            job.state = self._applier.state.capture(job.results_after)
+            job.state = self._applier.state.capture(job.results_after, is_temporary=job.is_temporary)
         if not job.state.capture.step():
             if job.must_be_compatible and job.state.capture.needs_new_release:
                 raise SnapshotFailed(

@@ -17,7 +17,15 @@ from ....machines.objects import Objects
 from ....ports import Clock
 from ....session.requests import LINEARIZABLE, Level
 from ....types import LogIndex
-from ....wire.client import AskMachine, ReadRanges, RepairState, RequestStatus, SubscribeResults, failure
+from ....wire.client import (
+    Acknowledge,
+    AskMachine,
+    ReadRanges,
+    RepairState,
+    RequestStatus,
+    SubscribeResults,
+    failure,
+)
 from ....wire.codec import WireMessage
 from ...links.interface import Client
 from ..apply.applier import Applier
@@ -78,7 +86,9 @@ class ClientAccess:
             self._catch_up(timeout_s, _level_of(message), partial(self._resume, client, message))
 
     def _needs_no_read(self, message: WireMessage) -> bool:
-        if isinstance(message, RepairState):  # A quarantined node refuses reads until it is repaired.
+        if isinstance(
+            message, RepairState | Acknowledge
+        ):  # A quarantined node refuses reads until it is repaired.
             return self._applier is not None and self._applier.refusal is not None
         return isinstance(message, RequestStatus | SubscribeResults)
 

@@ -18,7 +18,16 @@ from ....core.configuration import Change
 from ....core.messages import Propose, ProposeAccepted, ProposeRejected
 from ....core.summary import Snapshot
 from ....core.version_numbers import program_of
-from ....errors import ConfigurationError, Overloaded, RaftError, RepairFailed, SnapshotFailed, Unavailable
+from ....core.versions import is_comparison_due
+from ....errors import (
+    ConfigurationError,
+    NodeStopped,
+    Overloaded,
+    RaftError,
+    RepairFailed,
+    SnapshotFailed,
+    Unavailable,
+)
 from ....ports import Clock
 from ....schema.entry_types import NodeTypes
 from ....session.engine import Engine
@@ -46,6 +55,7 @@ from ...links.interface import Client, PeerLinks
 from ..apply.applier import Applier
 from ..apply.parked import Caller
 from ..apply.reading import Answered, LogReader, RangeReads
+from ..replica.full_comparison import PAUSE_NS, STEP_NS
 from ..replica.replica import Replica
 from ..replica.restoring import index_of
 from ..replica.snapshots import Snapshots
@@ -115,6 +125,8 @@ class Requests:
         self._snapshots = snapshots
         self._links = links
         self._replica = replica
+        self._version_wait_ns = 0
+        """Until then, questions for the version wait for the comparison of the replicas. 0: none has waited for it yet."""
         self._applier = None if replica is None else replica.context.applier
         self._types = types
         self._timeout_ns = settings.request_timeout_ns
@@ -212,8 +224,19 @@ class Requests:
         return self._engine.raft.log.summary.rules
 
     def ask_version(self, timeout_s: float | None, respond: Callable[[Any], None]) -> None:
+        """The answer waits a moment if the version is about to rise, so that the first new command of a deploy succeeds."""
+        deadline_ns = self.deadline_ns(timeout_s)
+        latest_ns = (self.clock.now_ns() + deadline_ns) // 2
+
         def confirmed(outcome: LogIndex | RaftError) -> None:
-            raft = self._engine.raft
+            raft, now = self._engine.raft, self.clock.now_ns()
+            if not is_comparison_due(raft.state):
+                self._version_wait_ns = 0
+            elif not isinstance(outcome, RaftError):
+                self._version_wait_ns = self._version_wait_ns or now + PAUSE_NS
+                if now + STEP_NS < min(self._version_wait_ns, latest_ns):
+                    self.clock.call_at(now + STEP_NS, ask_again)
+                    return
             summary = raft.log.summary
             version = program_of(summary.settled_version) or 1
             respond(
@@ -222,7 +245,13 @@ class Requests:
                 else VersionAnswer(version, explain_version(raft), summary.rules)
             )
 
-        self.confirm_read(timeout_s, confirmed)
+        def ask_again() -> None:
+            try:
+                self._confirm_read(deadline_ns, confirmed, LINEARIZABLE)
+            except NodeStopped as error:
+                respond(error)
+
+        self._confirm_read(deadline_ns, confirmed, LINEARIZABLE)
 
     def _machine(self) -> Applier[Any, Any, Any, Any]:
         """The state machine. Raises ConfigurationError if there is none."""
@@ -344,6 +373,14 @@ class Requests:
             raise RepairFailed("it has no state machine")
         self._replica.auditor.request_repair(source, resolve)
         self._replica.expedite()
+
+    def acknowledge(self, resolve: Callable[[tuple[str, ...] | RaftError], None]) -> None:
+        """Forget the differences that this node has found. resolve: gets them."""
+        self._lifecycle.check_open()
+        if self._replica is None:
+            resolve(())
+        else:
+            self._replica.auditor.audit.acknowledge(resolve)
 
     def begin_backup(
         self,

@@ -18,6 +18,8 @@ from ....session.requests import LINEARIZABLE, Level
 from ....types import LogIndex
 from ....wire.client import (
     PIECE_BYTES_MAX,
+    Acknowledge,
+    Acknowledged,
     AskMachine,
     AwaitCommit,
     BackupProgress,
@@ -75,6 +77,8 @@ def serve(node: Requests, client: Client, message: Message | ClientMessage) -> N
                 node.repair(source, _replying(node, client, request_id, partial(RepairReport, request_id)))
             except RaftError as error:
                 node.reply(client, failure(request_id, error))
+        case Acknowledge(request_id):
+            node.acknowledge(_replying(node, client, request_id, partial(Acknowledged, request_id)))
         case Finalize(request_id, force):
             node.finalize(_replying(node, client, request_id, partial(Finalized, request_id)), force=force)
         case TakeSnapshot():

@@ -1,0 +1,298 @@
+"""A version rises only after a fresh comparison, and no difference goes unseen (docs/design/divergence.md)."""
+
+from contextlib import asynccontextmanager
+from dataclasses import replace
+
+import pytest
+
+from tests import probe
+from tests.levels import by_level
+from tests.upgrades.deployment import SETTINGS, WINDOW_S, Deployment
+from totora import Client, ConfigurationError, RepairFailed, Unavailable, VersionTooNew
+from totora.aio.remote.diagnosis import diagnose
+from totora.aio.server.replica import checkpoints, note_writer
+from totora.aio.server.upgrader import SLOW_NS
+from totora.monitoring.health import Readiness
+
+SOURCE = """
+from dataclasses import dataclass
+from totora import Replicated, Table, Transactional, command, evolved, migration, query
+
+@dataclass
+class Account:
+    cents: int
+    fax: str = ""
+
+class Ledger({base}):
+    accounts: {table}[str, Account]
+    spare: int
+
+    @command
+    def pay(self, cents: int) -> None:
+        self.accounts.setdefault("ann", Account(0)).cents += cents
+
+    @query
+    def view(self) -> int:
+        return self.accounts["ann"].cents
+    # more
+
+def objects():
+    return [Ledger()]
+"""
+WAYS = {
+    "plain": (SOURCE.format(base="Replicated", table="dict"), None),
+    "all": (SOURCE.format(base="Transactional", table="Table"), "all"),
+    "leader": (SOURCE.format(base="Transactional", table="Table"), None),
+}
+EVERY_NODE = ["plain", "all"]
+
+RELEASES = {
+    "command": lambda text: text.replace("# more", "@command(since=2)\n    def close(self) -> None: ..."),
+    "migration": lambda text: text.replace(
+        "# more", "@migration(2)\n    def fill(self) -> None: self.spare = 1"
+    ),
+    "removed field": lambda text: text.replace('    fax: str = ""\n', "").replace(
+        "@dataclass", "@evolved(removed={'fax': 2})\n@dataclass"
+    ),
+    "removed attribute": lambda text: text.replace("    spare: int\n", "").replace(
+        "):\n    accounts", ", removed={'spare': 2}):\n    accounts"
+    ),
+}
+
+
+def unmarked(source, more=1):
+    return source.replace("+= cents", f"+= cents + {more}")
+
+
+class Site(Deployment):
+    def __init__(self, way):
+        self.first, execute_on = WAYS[way]
+        super().__init__(settings=replace(SETTINGS, execute_on=execute_on))
+
+    def run(self, scenario):
+        async def main(world):
+            await self.roll(self.first, 1, 2, 3, hold=True)
+            await self.pay(100)
+            await scenario()
+
+        self.world.run(main)
+
+    async def roll(self, source, *ids, hold=True):
+        await self.start(source, *ids, hold=hold)
+        await self.world.elected()
+        await self.world.sleep(3)
+
+    async def pay(self, cents, through=1):
+        await self.objects[through][0].pay(cents)
+        await self.world.sleep(1)
+
+    @asynccontextmanager
+    async def client(self):
+        ports = self.world.client_ports(self.world.fork())
+        async with Client(self.world.addresses, ports=lambda: ports) as client:
+            yield client
+
+    async def finalize(self, timeout_s=30):
+        async with self.client() as client:
+            return await client.finalize(timeout_s=timeout_s)
+
+    async def acknowledge(self, id):
+        async with self.client() as client:
+            return await client.acknowledge(id)
+
+    def problems(self):
+        return "\n".join(diagnose({status.id: status for status in self.statuses()}))
+
+    def in_force(self):
+        return {status.upgrade.version_in_force for status in self.statuses()}
+
+    async def unready(self):
+        return [id for id, host in self.hosts.items() if await Readiness(host.running).check() is not None]
+
+
+@pytest.fixture
+def large_state(monkeypatch):
+    """The next regular comparison is far away."""
+    monkeypatch.setattr(checkpoints, "INTERVAL_NS", 500_000_000_000)
+    monkeypatch.setattr(note_writer, "QUIET_NS", 500_000_000_000)
+
+
+@pytest.mark.usefixtures("large_state")
+@pytest.mark.parametrize("ending", ["finalize", "no hold"])
+@pytest.mark.parametrize("wrong", by_level(quick=[3], ci=[1, 2, 3]))
+@pytest.mark.parametrize("release", RELEASES)
+@pytest.mark.parametrize("way", EVERY_NODE)
+def test_difference_that_nobody_has_noticed_keeps_the_version(way, release, wrong, ending):
+    site = Site(way)
+    second = unmarked(RELEASES[release](site.first))
+    others = sorted({1, 2, 3} - {wrong})
+
+    async def scenario():
+        await site.roll(second, wrong)
+        await site.pay(10)
+        await site.roll(second, *others)
+        if ending == "finalize":
+            with pytest.raises(ConfigurationError, match=r"Ledger\.accounts"):
+                await site.finalize()
+        else:
+            await site.roll(second, 1, 2, 3, hold=False)
+            await site.world.sleep(WINDOW_S)
+            assert "version 1 stays in force, because node" in site.problems()
+            await site.pay(1, through=others[0])
+        assert site.in_force() == {1}
+        assert "Ledger.accounts" in site.problems()
+
+    site.run(scenario)
+
+
+@pytest.mark.usefixtures("large_state")
+@pytest.mark.parametrize("ending", ["finalize", "no hold"])
+@pytest.mark.parametrize("release", RELEASES)
+@pytest.mark.parametrize("way", WAYS)
+def test_equal_replicas_need_not_wait_for_a_regular_comparison(way, release, ending):
+    site = Site(way)
+    second = RELEASES[release](site.first)
+
+    async def scenario():
+        for id in 1, 2, 3:
+            await site.roll(second, id, hold=ending == "finalize")
+            await site.pay(10)
+        if ending == "finalize":
+            await site.finalize(timeout_s=8)
+        await site.world.sleep(2)
+        assert (site.in_force(), site.problems(), await site.unready()) == ({2}, "", [])
+
+    site.run(scenario)
+
+
+@pytest.mark.parametrize("way", WAYS)
+def test_first_call_after_a_restart_of_all_nodes_gets_the_new_version(way):
+    site = Site(way)
+
+    async def scenario():
+        await site.world.stop_all()
+        await site.start(RELEASES["command"](site.first), 1, 2, 3)
+        await site.world.elected()
+        await site.objects[1][0].close()
+
+    site.run(scenario)
+
+
+@pytest.mark.parametrize("hold", [True, False])
+@pytest.mark.parametrize("way", WAYS)
+def test_silent_member_has_not_confirmed(way, hold):
+    site = Site(way)
+
+    async def scenario():
+        await site.world.stop_all()
+        await site.start(RELEASES["command"](site.first), 1, 2, 3, hold=hold)
+        comparers = {id: probe.replica(site.hosts[id].running).auditor.comparer for id in site.hosts}
+        silent = min({1, 2, 3} - {(await site.world.elected()).id})
+        comparers[silent].compare = lambda *_: None
+        await site.pay(1)
+        if hold:
+            with pytest.raises(Unavailable, match=f"node {silent} has not confirmed"):
+                await site.finalize(timeout_s=8)
+        else:
+            await site.world.sleep(SLOW_NS / 1e9)
+            assert f"node {silent} has not confirmed" in site.problems()
+            with pytest.raises(VersionTooNew, match="not confirmed"):
+                await site.objects[1][0].close()
+        assert site.in_force() == {1}
+        del comparers[silent].compare
+        await site.world.sleep(2 * WINDOW_S)
+        assert site.in_force() == {1 if hold else 2}, "the operator has been told that nothing has changed"
+
+    site.run(scenario)
+
+
+def test_version_can_correct_a_state_that_no_member_can_encode():
+    site = Site("plain")
+    site.first = site.first.replace("+= cents", "+= cents; self.spare = 'text'")
+
+    async def scenario():
+        await site.roll(RELEASES["migration"](site.first), 1, 2, 3)
+        assert (await site.finalize()).version_in_force == 2
+
+    site.run(scenario)
+
+
+@pytest.mark.parametrize("release", ["removed field", "removed attribute"])
+@pytest.mark.parametrize("way", EVERY_NODE)
+def test_removal_switches_no_comparison_off(way, release):
+    site = Site(way)
+
+    async def scenario():
+        await site.roll(unmarked(RELEASES[release](site.first)), 3)
+        await site.hosts[3].running.transfer(3)
+        await site.pay(10)
+        await site.world.sleep(WINDOW_S)
+        assert [status.id for status in site.statuses() if status.quarantined] == [3]
+
+    site.run(scenario)
+
+
+@pytest.mark.parametrize("hold", [True, False])
+@pytest.mark.parametrize("way", EVERY_NODE)
+def test_difference_outlasts_an_automatic_repair_and_a_crash(way, hold):
+    site = Site(way)
+    second = unmarked(RELEASES["command"](site.first))
+
+    async def scenario():
+        await site.hosts[3].stop()
+        await site.world.elected()
+        await site.pay(10)
+        await site.world.sleep(WINDOW_S)
+        await site.roll(second, 1, 2, 3, hold=hold)
+        for _ in range(2):
+            await site.world.sleep(WINDOW_S)
+            assert await site.objects[3][0].view() == 110
+            assert "node 3 has found a difference" in site.problems()
+            assert (await site.unready(), site.in_force()) == ([3], {1})
+            with pytest.raises(ConfigurationError, match="totora acknowledge --id 3"):
+                await site.finalize()
+            site.hosts[3].lose_power()
+            await site.roll(second, 3, hold=hold)
+
+        await site.roll(second.replace("cents + 1", "cents + 0"), 3, hold=hold)
+        assert await site.unready() == [], "this code is not known to disagree"
+        (difference,) = await site.acknowledge(3)
+        assert "Ledger.pay" in difference
+        site.hosts[3].lose_power()
+        await site.roll(second, 3, hold=hold)
+        assert await site.acknowledge(3) == ()
+        if hold:
+            await site.finalize()
+        await site.world.sleep(WINDOW_S)
+        assert (site.in_force(), site.problems(), await site.unready()) == ({2}, "", [])
+
+    site.run(scenario)
+
+
+@pytest.mark.parametrize("is_noticed", [True, False])
+@pytest.mark.parametrize("way", EVERY_NODE)
+def test_repair_chooses_no_side(way, is_noticed):
+    site = Site(way)
+
+    async def scenario():
+        await site.roll(unmarked(site.first), 1)
+        await site.pay(10, through=3)
+        await site.world.sleep(WINDOW_S)
+        await site.roll(unmarked(site.first, 2), 2)
+        await site.pay(10, through=3)
+        if is_noticed:
+            await site.world.sleep(2 * WINDOW_S)
+            assert "--from" in site.problems()
+            assert "totora repair --id 1`" not in site.problems()
+            assert await site.unready() == [1, 2], "the node that was upgraded last stops the rollout"
+        with pytest.raises(RepairFailed, match=r"no majority agrees.*--from"):
+            await site.hosts[1].running.repair()
+        await site.world.sleep(WINDOW_S)
+        assert [status.id for status in site.statuses() if status.quarantined] == [1]
+
+        for id in 2, 1:
+            await site.hosts[id].running.repair(source=3)
+        await site.world.sleep(WINDOW_S)
+        assert (site.problems(), await site.unready()) == ("", [])
+
+    site.run(scenario)
