@@ -204,7 +204,9 @@ class Table(TableView[K, V], MutableMapping[K, V]):
     def unique(self, fields: Callable[[V], F]) -> Index[K, V, F]: ...
 
     def unique(self, fields: Callable[[V], Any]) -> Any:
-        """Like `index`. A command, an import or a migration fails with `NotUnique` if it ends with a new duplicate.
+        """Like `index`. A command, an import or a migration fails with `NotUnique` if it ends with a new duplicate::
+
+            by_name = checks.unique(lambda c: (c.account, c.name))
 
         A record with None or NaN in one of the fields is no duplicate. The program must execute its commands at the leader.
         """
