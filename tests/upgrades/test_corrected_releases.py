@@ -133,11 +133,12 @@ def test_held_release_is_corrected_one_node_at_a_time(correction, execute_on):
 @pytest.mark.parametrize("execute_on", ["leader", "all"])
 @pytest.mark.parametrize("correction", STORED_TYPES)
 def test_stored_types_of_a_held_release_are_corrected(correction, execute_on):
-    """Another type under the same name is refused, because rows and snapshots have the former one. Going back removes it."""
+    """Another type under the same name is refused if snapshots have the former one. Going back removes it."""
     wrong, corrected = STORED_TYPES[correction]
 
     async def scenario(site):
-        sources = [wrong, ROWS, corrected] if "another type" in correction else [wrong, corrected]
+        is_refused = "another type" in correction and (execute_on == "all" or "attribute" in correction)
+        sources = [wrong, ROWS, corrected] if is_refused else [wrong, corrected]
         for source in sources:
             if source is ROWS:
                 with pytest.raises(ConfigurationError, match=r"was str and is now int.*go back to version 1"):

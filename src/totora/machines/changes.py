@@ -121,11 +121,14 @@ class RecordsImported(_Change, tag=20):
 class Agreed(msgspec.Struct, frozen=True, array_like=True):
     """An agreed type (`snapshots.agreed_types`).
 
-    schema: that of the attribute, which is a dictionary for a table.
+    schema: that of the attribute, which is a dictionary for a table. A field has the default with which it was first recorded,
+        which is its value in the records that lack it.
     version: that of the program in force when a leader recorded it.
-    has_rows: False for events, which each node keeps decoded, and for jobs.
+    has_rows: False for events and jobs.
     is_table: effects have a row for each item. False: they have one row with the whole value.
-    earlier: other types with which leaders have written rows. Those may have fields that this one lacks.
+    earlier: former agreed types with fields that this one lacks, and that rows may still have.
+    common: the type that all members had last, if it has further fields. It gives those their first defaults in the same way.
+    writers: the types of leaders that have written further fields, each with its default.
     """
 
     schema: Schema
@@ -133,6 +136,8 @@ class Agreed(msgspec.Struct, frozen=True, array_like=True):
     has_rows: bool
     is_table: bool
     earlier: tuple[Schema, ...] = ()
+    common: Schema | None = None
+    writers: tuple[Schema, ...] = ()
 
 
 class TypeAgreed(_Change, tag=30):

@@ -21,6 +21,7 @@ from ..core.rules import Rule
 from ..errors import Compacted, EntryTooLarge, InvalidRequest
 from ..schema.depth import DEPTH_MAX
 from ..schema.models import encode
+from ..schema.schema import Schema
 from ..wire.entries import EntryCodec
 from .changes import EventEmitted
 from .containers.pages import page_of
@@ -98,15 +99,23 @@ _DECODE_STORED: Final = msgspec.msgpack.Decoder(tuple[list[msgspec.Raw], History
 
 
 class EncodedEvents(list[bytes]):
-    """The kept events in their stored form, which is the same in the log, in snapshots and in pages."""
+    """The kept events in their stored form, which is the same in the log, in snapshots and in pages.
+
+    reading: prepares an event for the decoder (`schema.reading`); None: no event needs that.
+    """
 
     def __init__(self, events: Iterable[bytes], decode: Callable[[bytes], Any]) -> None:
         super().__init__(events)
         self._decode: Final = decode
+        self.reading: Callable[[bytes], bytes] | None = None
+
+    def prepared(self, event: bytes) -> bytes:
+        """One of the events for a reader that has only their class."""
+        return event if self.reading is None else self.reading(event)
 
     def decoded(self) -> list[Any]:
         """The events for display. One that the class of this program rejects has builtin types."""
-        return list(map(self._decode, self))
+        return list(map(self._decode, map(self.prepared, self)))
 
 
 def decoded_events(kept: list[Any]) -> list[Any]:
@@ -306,7 +315,7 @@ class EventLog(Declaration):
         positions, index = next(run for run in runs if after < run[0][-1])
         start = max(after + 1, positions.start)
         events = map(kept.__getitem__, range(index + start - positions.start, index + len(positions)))
-        encoded = events if isinstance(kept, EncodedEvents) else map(self.codec.encode, events)
+        encoded = map(kept.prepared if isinstance(kept, EncodedEvents) else self.codec.encode, events)
         return start, tuple(page_of(encoded, len))
 
 
@@ -319,6 +328,11 @@ def event_log_at(replica: Replicated, stored: str) -> EventLog | None:
     """The events with this name in snapshots, if the class of the object declares them."""
     log = declarations_of(type(replica)).get(stored)
     return log if isinstance(log, EventLog) else None
+
+
+def event_schema(attribute: Schema) -> Schema:
+    """The type of the events in the attribute of an `EventLog`."""
+    return attribute.parameter(0).parameter(0)
 
 
 def skip_positions(replica: Replicated, next_position: int) -> None:

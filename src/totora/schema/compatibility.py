@@ -53,6 +53,15 @@ def difference(former: Schema, now: Schema) -> Difference | None:
     return SchemaComparison(former, now, Use.ENTRIES).conflict
 
 
+def paired_fields(former: Schema, now: Schema) -> Iterator[tuple[Record, Field, Field]]:
+    """Each field of the former type that the new one reads, whatever their types: the new record, and both fields."""
+    same = ((index, index) for index in range(len(now.records)))
+    for old, new in same if former == now else sorted(SchemaComparison(former, now, Use.STATE).compared):
+        record = now.records[new]
+        pairs = _paired(former.records[old], record)
+        yield from ((record, one, other) for one, other in pairs if one is not None and other is not None)
+
+
 class SchemaComparison:
     """The comparison of two schemas.
 
@@ -60,6 +69,7 @@ class SchemaComparison:
     baseline: declarations of additions up to this version may be left out.
     in_force: the version in force; None: the one before `next_version`.
 
+    compared: the indexes of each former record and the one that replaces it; empty: the types are equal.
     conflicts: the changes that are not allowed. Whether the following are allowed depends on the data:
     added: the paths of new fields.
     defaults: changed defaults, by path.
@@ -84,7 +94,7 @@ class SchemaComparison:
         self._next_version, self._baseline = next_version, baseline
         self._in_force = next_version - 1 if in_force is None else in_force
         self._is_exact = use in (Use.ENTRIES, Use.MEMBERS)
-        self._compared: set[tuple[int, int]] = set()
+        self.compared: Final[set[tuple[int, int]]] = set()
         self.added: Final[set[str]] = set()
         self.defaults: Final[dict[str, Difference]] = {}
         self.former_defaults: Final[dict[Record, set[Field]]] = {}
@@ -161,8 +171,8 @@ class SchemaComparison:
 
     def _member_fits(self, former: Kind, now: Kind, path: str) -> bool:
         if isinstance(former, int) and isinstance(now, int):
-            if (former, now) not in self._compared:
-                self._compared.add((former, now))
+            if (former, now) not in self.compared:
+                self.compared.add((former, now))
                 self._compare_records(self._former.records[former], self._now.records[now], path)
             return True
         old, new = _compound(former), _compound(now)

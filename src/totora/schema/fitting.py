@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from functools import cache, reduce
 from itertools import cycle
@@ -42,10 +43,19 @@ class Fitting:
 
     keeps_defaults: such a field is written, because the target ignores it, and a later program may have another default. If
         the target refuses unknown fields, the value does not fit.
+    tolerated: further fields whose defaults count for a field that the target lacks, by its record and name.
     is_needed: False: every value stays as it is.
     """
 
-    def __init__(self, source: Schema, target: Schema, *, keeps_defaults: bool = False) -> None:
+    def __init__(
+        self,
+        source: Schema,
+        target: Schema,
+        *,
+        keeps_defaults: bool = False,
+        tolerated: Mapping[tuple[Record, str], Sequence[Field]] | None = None,
+    ) -> None:
+        self._tolerated: Final = tolerated or {}
         self._source, self._target, self._keeps_defaults = source, target, keeps_defaults
         self._unchanged: Final[dict[tuple[Kind, Kind], bool]] = {}
         self._to_stored: Final = ToStored(source).rewrite
@@ -53,6 +63,13 @@ class Fitting:
 
     def __call__(self, data: bytes) -> bytes:
         return self._fit(self._source.kind, self._target.kind, data)
+
+    def keeps(self, source: Kind, target: Kind, data: bytes) -> bool:
+        """Whether one of the types in the target reads a value of one of those in the source as it is."""
+        try:
+            return self._fit(source, target, data) == data or data[0] in ARRAYS or data[0] in MAPS
+        except Unfit:
+            return False
 
     # -- types
 
@@ -141,12 +158,16 @@ class Fitting:
         rest = items[start + len(own.fields) :]
         return array_of((*items[:start], *self._fields(own, other, values).values(), *rest))
 
+    def _is_default(self, own: Record, field: Field, value: bytes) -> bool:
+        fields = (field, *self._tolerated.get((own, field.name), ())) if self._tolerated else (field,)
+        return any(is_default(each, value) or are_equal(value, each.default) for each in fields)
+
     def _fields(self, own: Record, other: Record, values: dict[str, bytes]) -> dict[str, bytes]:
         pairs = _paired(own, other)
         for field, paired in pairs:
             value = values.get(field.name)
             if paired is None:
-                if value is not None and not (is_default(field, value) or are_equal(value, field.default)):
+                if value is not None and not self._is_default(own, field, value):
                     raise Unfit(f".{field.attribute}")
                 if not self._keeps_defaults:
                     values.pop(field.name, None)

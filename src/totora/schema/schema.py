@@ -167,6 +167,14 @@ class Schema(msgspec.Struct, frozen=True, omit_defaults=True, dict=True):
             return known[0] if len(known) == 1 < len(of) else replace(kind, of=tuple(known))
         return replace(kind, of=tuple(of))
 
+    def parameter(self, position: int) -> Schema:
+        """One parameter of a collection. Any other type stands for anything."""
+        kind = self.kind
+        is_collection = isinstance(kind, Compound) and kind.kind != "union" and position < len(kind.of)
+        return Schema(
+            kind.of[position] if isinstance(kind, Compound) and is_collection else "any", self.records
+        )
+
     def format(self, kind: Kind) -> str:
         """One of the types in this schema as readable text."""
         return _format(self, kind)

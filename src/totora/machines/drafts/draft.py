@@ -39,6 +39,8 @@ class Codec(Protocol):
 
     def content_of(self, value: Any) -> bytes | None: ...
 
+    def prepared(self, row: bytes) -> bytes: ...
+
 
 class RowStore(Protocol):
     """The stored rows of one attribute (`tables.store.Store`)."""

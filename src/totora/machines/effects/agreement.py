@@ -11,16 +11,18 @@ from ...core.version_numbers import includes, program_of
 from ...errors import VersionTooNew
 from ...schema.compatibility import SchemaComparison, Use
 from ...schema.fitting import Fitting, Unfit
-from ...schema.schema import Compound, Schema
+from ...schema.reading import other_defaults, with_first_defaults
+from ...schema.schema import Schema
 from ..changes import Agreed, Change, EventEmitted, JobAdded, TypeAgreed
 from ..containers.rows import Rows
 from ..drafts.draft import Draft, Encoded
+from ..events import event_schema
 from ..objects import Objects
 from ..snapshots.agreed_types import JOBS, Place
 from .tables import tables_of
 
 EARLIER_MAX: Final = 16
-"""See `Agreed.earlier`. The latest ones are kept."""
+"""See `Agreed.earlier` and `Agreed.writers`. The latest ones are kept."""
 
 
 class _NotAgreed(Exception):
@@ -69,6 +71,12 @@ class Agreement:
         for place in self._present:
             self._adopt(place)
         return True
+
+    def note_common_types(self) -> None:
+        """Record the defaults of further fields that all members have, because each reader has seen them in the older rows."""
+        if self._do_members_agree():
+            for place, agreed in list(_with_common_types(self._own, self._agreed)):
+                self._record(place, agreed)
 
     def rows(self, place: Place, draft: Draft, encoded: Encoded) -> Encoded:
         """The rows of a transaction as they are to be stored. Raises VersionTooNew."""
@@ -120,29 +128,30 @@ class Agreement:
         return None if (found := self._checks[place]) is None else use(found)
 
     def _note_further_fields(self, place: Place) -> None:
-        """Rows get the fields that the agreed type lacks, with their defaults. So snapshots must describe those fields.
-
-        They do not if the previous release could not restore them then.
-        """
+        """Values get the fields that the agreed type lacks. A later release must know their types and defaults."""
         own, agreed = self._own[place], self._agreed[place]
-        if (
-            agreed.has_rows
-            and own not in agreed.earlier
-            and SchemaComparison(agreed.schema, own, Use.STATE).added
-            and not SchemaComparison(own, agreed.schema, Use.STATE).conflicts
-        ):
-            self._record(place, replace(agreed, earlier=(*agreed.earlier, own)[-EARLIER_MAX:]))
+        if place[1] != JOBS and own not in agreed.writers and _has_further_fields(own, agreed.schema):
+            self._record(place, replace(agreed, writers=(*agreed.writers, own)[-EARLIER_MAX:]))
 
     def _is_table(self, place: Place) -> bool:
         return place in self._stores and self._stores[place].keys is not None
 
     def _adopt(self, place: Place) -> None:
-        schema, before = self._own[place].at(self._version), self._agreed.get(place)
-        former = () if before is None else (*before.earlier, before.schema)
-        earlier = tuple(each for each in former if _loses_fields(each, schema, self._version))[-EARLIER_MAX:]
-        self._record(
-            place, Agreed(schema, self._version, place in self._stores, self._is_table(place), earlier)
-        )
+        own, is_table = self._own[place], self._is_table(place)
+        agreed = Agreed(own.at(self._version), self._version, place in self._stores, is_table)
+        if (before := self._agreed.get(place)) is not None:
+            schema = with_first_defaults(agreed.schema, before.schema, before.common)
+            former = (*before.earlier, before.schema)
+            agreed = replace(
+                agreed,
+                schema=schema,
+                earlier=tuple(each for each in former if _loses_fields(each, schema, self._version))[
+                    -EARLIER_MAX:
+                ],
+                common=before.common if _has_further_fields(own, schema) else None,
+                writers=tuple(each for each in before.writers if each != own),
+            )
+        self._record(place, agreed)
 
     def _record(self, place: Place, agreed: Agreed) -> None:
         self._agreed[place] = agreed
@@ -156,11 +165,15 @@ class _Check:
     def __init__(self, place: Place, own: Schema, agreed: Agreed, version: int) -> None:
         def of_values(schema: Schema) -> Schema:
             if agreed.is_table:
-                return _inner(schema, 1)
+                return schema.parameter(1)
             return schema if agreed.has_rows or place[1] == JOBS else event_schema(schema)
 
         values = of_values(own)
         self._write: Final = Fitting(values, of_values(agreed.schema), keeps_defaults=True)
+        others = other_defaults(own, filter(None, (agreed.common, *agreed.writers)))
+        self._rewrite: Final = Fitting(
+            values, of_values(agreed.schema), keeps_defaults=True, tolerated=others
+        )
         lossy = (each for each in (*agreed.earlier, agreed.schema) if _loses_fields(each, own, version))
         pending = _pending_removals(own, version)
         self._reads: Final = [
@@ -190,12 +203,21 @@ class _Check:
                 continue
             self._require_read(draft, former, (key,))
             try:
-                fitted.append((key, self._write(row)))
+                fitted.append((key, self._written(row, old and store.codec.prepared(old))))
             except Unfit as unfit:
                 raise _NotAgreed(
                     f"{store.name_of(key)}{unfit.path} cannot be stored with this value"
                 ) from None
         return fitted
+
+    def _written(self, row: bytes, old: bytes | None) -> bytes:
+        """A row that has the default of another release in a further field may keep it. Raises Unfit."""
+        try:
+            return self._write(row)
+        except Unfit:
+            if old is None or _fits(self._write, old):
+                raise
+        return self._rewrite(row)
 
     def _require_read(self, draft: Draft, former: Rows, keys: Iterable[Any]) -> None:
         """A row is neither replaced nor deleted if this program has ignored a part of it, which a command may have moved."""
@@ -214,6 +236,14 @@ class _Check:
                         self._awaited,
                         f"{name} has a value that the release of the leader would lose: {remedy}",
                     ) from None
+
+
+def _fits(fitting: Fitting, data: bytes) -> bool:
+    try:
+        fitting(data)
+    except Unfit:
+        return False
+    return True
 
 
 def _is_only_read(draft: Draft, old: bytes | None, new: bytes) -> bool:
@@ -247,25 +277,38 @@ def _may_adopt(
     return all(each.version < version for each in agreed.values()) and bool(do_members_agree())
 
 
-def are_types_due(objects: Objects, version: int, do_members_agree: Callable[[], bool | None]) -> bool:
-    """Whether `Agreement.adopt_version` would change the applied state."""
-    return _may_adopt(objects.agreed, program_of(version) or 1, do_members_agree) and any(
-        _places_at(objects, version)
-    )
+def _has_further_fields(own: Schema, agreed: Schema) -> bool:
+    return bool(SchemaComparison(agreed, own, Use.STATE).added)
 
 
-def _inner(schema: Schema, position: int) -> Schema:
-    """One parameter of a collection. Any other type stands for anything."""
-    kind = schema.kind
-    is_collection = isinstance(kind, Compound) and kind.kind != "union" and position < len(kind.of)
-    return Schema(
-        kind.of[position] if isinstance(kind, Compound) and is_collection else "any", schema.records
-    )
+def _with_common_types(
+    own: Mapping[Place, Schema], agreed: Mapping[Place, Agreed]
+) -> Iterator[tuple[Place, Agreed]]:
+    """The agreed types that change if all members have the types `own`."""
+    for place, each in agreed.items():
+        if place in own and place[1] != JOBS:
+            has_further = _has_further_fields(own[place], each.schema)
+            common = with_first_defaults(own[place], each.schema, each.common) if has_further else None
+            if common != each.common:
+                yield place, replace(each, common=common)
 
 
-def event_schema(attribute: Schema) -> Schema:
-    """The type of the events in the attribute of an `EventLog`."""
-    return _inner(_inner(attribute, 0), 0)
+class DueTypes:
+    """Tells whether `LeaderState.take_types` would change the applied state. That is cheap while the agreed types stay."""
+
+    def __init__(self, objects: Objects, do_members_agree: Callable[[], bool | None]) -> None:
+        self._objects, self._do_members_agree = objects, do_members_agree
+        self._compared: Mapping[Place, Agreed] | None = None
+        self._has_other_common = False
+
+    def are_due(self, version: int) -> bool:
+        objects, agreed = self._objects, self._objects.agreed
+        if _may_adopt(agreed, program_of(version) or 1, self._do_members_agree):
+            return any(_places_at(objects, version))
+        if agreed is not self._compared:
+            self._compared = agreed
+            self._has_other_common = any(_with_common_types(dict(_schemas_of(objects)), agreed))
+        return self._has_other_common and bool(self._do_members_agree())
 
 
 def _pending_removals(schema: Schema, version: int) -> dict[str, int]:

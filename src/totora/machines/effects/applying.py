@@ -34,12 +34,12 @@ from ..changes import (
 from ..encoding.pieces import collection_head
 from ..encoding.state import state_of
 from ..equal_rows import ALL
-from ..events import event_log_at
+from ..events import event_log_at, event_schema
 from ..local_failures import is_local
 from ..objects import Objects
 from ..steps import Steps, advance, drain, finish
 from ..tables.store import ONLY_KEY, Store
-from .agreement import event_schema, without_removed
+from .agreement import without_removed
 from .imports import apply_import
 from .recorder import may_run_commands
 from .records import Effects
@@ -102,10 +102,7 @@ class EffectsApplier:
             case EventEmitted():
                 self._emit(change)
             case TypeAgreed():
-                self._objects.agreed[change.owner, change.attribute] = change.agreed
-                replica = objects.get(change.owner)
-                if replica is not None and (log := event_log_at(replica, change.attribute)) is not None:
-                    log.keep_encoded(replica)
+                self._objects.agree(change)
             case TimerSet():
                 timers.insert(change.id, change.due_ns, change.call, change.lag_ns)
             case TimerCancelled():
@@ -191,7 +188,7 @@ class EffectsApplier:
 def end_agreement(objects: Objects, batch: Batch) -> None:
     """Every node executes this batch. If it may run a command of the user, the stored values may get other types."""
     if may_run_commands(objects, batch):
-        objects.agreed = {}
+        objects.end_agreement()
 
 
 def _unreadable(what: str) -> ConfigurationError:

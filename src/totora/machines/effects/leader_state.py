@@ -79,6 +79,7 @@ class LeaderState:
         """The changes of the agreed types that are due without a command. The caller must append them."""
         assert self._agreement is not None, "the types are checked"
         self._agreement.adopt_version()
+        self._agreement.note_common_types()
         taken = self._agreement.pending.copy()
         self._agreement.pending.clear()
         return taken

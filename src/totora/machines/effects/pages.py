@@ -68,7 +68,7 @@ def apply_pages(objects: Objects, pages: Iterable[Page | TypeAgreed]) -> None:
     for page in pages:
         name = page.owner, page.attribute
         if isinstance(page, TypeAgreed):
-            objects.agreed[name] = page.agreed
+            objects.agree(page)
             continue
         if (store := tables.get(name)) is not None:
             if page.is_table != (store.keys is not None):

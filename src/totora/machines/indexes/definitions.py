@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
+from copy import copy
 from operator import attrgetter
 from typing import Any, Final, TypeAlias
 from zlib import crc32
@@ -97,9 +98,15 @@ class Definitions:
         self.pack_key: Final = key_packer(type_info(key_hint))
         decode = msgspec.msgpack.Decoder(_projection(record, self.orders)).decode
         from_stored = FromStored(schema_of(row_hint, allows_custom=True))
-        self.decode: Final[Callable[[bytes], Fields]] = (
+        self.decode: Callable[[bytes], Fields] = (
             (lambda row: decode(from_stored(row))) if from_stored.is_needed else decode
         )
+
+    def with_reading(self, reading: Callable[[bytes], bytes]) -> Definitions:
+        """The definitions for one replica, whose rows need this step (`schema.reading`)."""
+        definitions, decode = copy(self), self.decode
+        definitions.decode = lambda row: decode(reading(row))
+        return definitions
 
     def fields_in(self, row: bytes | None) -> Fields | None:
         """None: there is no row, or this release cannot read its indexed fields."""

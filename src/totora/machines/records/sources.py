@@ -212,13 +212,16 @@ class RowSource(Source):
 
     def get(self, key: bytes) -> bytes | None:
         store, tables = self.store, ROWS_READ.get()
-        return (store.rows if tables is None else tables[store]).get(self.decode_key(key))
+        row = (store.rows if tables is None else tables[store]).get(self.decode_key(key))
+        return row and store.codec.prepared(row)
 
     def frozen(self) -> Steps[Iterator[Record]]:
         yield 1
         pack: Callable[[Any], bytes] = (lambda _: NO_KEY) if self.key_hint is None else encode
-        spans = self.store.rows.copy().spans()
-        return chain.from_iterable(zip(map(pack, keys), rows, repeat(0)) for keys, rows in spans)
+        spans, prepared = self.store.rows.copy().spans(), self.store.codec.prepared
+        return chain.from_iterable(
+            zip(map(pack, keys), map(prepared, rows), repeat(0)) for keys, rows in spans
+        )
 
     def prepared(self, record: Record, version: int) -> Callable[[], object]:
         return partial(self._put, *self.new_row(record, version))

@@ -32,15 +32,15 @@ Place: TypeAlias = tuple[str, str]
 _DECODE: Final = msgspec.msgpack.Decoder(list[tuple[Place, Agreed]]).decode
 
 
-def described(name: str, types: ObjectTypes, agreed: Mapping[Place, Agreed], version: int) -> ObjectTypes:
-    """The types for the catalog of a snapshot. Rows have the agreed ones, unless they may have further fields.
+def described(name: str, types: ObjectTypes, agreed: Mapping[Place, Agreed]) -> ObjectTypes:
+    """The types for the catalog of a snapshot. Rows and events have the agreed ones, unless this program lacks a part of them.
 
-    types: those of the object in this program. version: that of the program in force.
+    types: those of the object in this program.
     """
     attributes = dict(types.attributes)
     for stored, own in types.attributes.items():
         found = agreed.get((name, stored))
-        if found is not None and found.has_rows and found.version == version and not found.earlier:
+        if found is not None:
             comparison = SchemaComparison(found.schema, own, Use.STATE)
             if not (comparison.conflicts or comparison.dropped or comparison.lost):
                 attributes[stored] = found.schema

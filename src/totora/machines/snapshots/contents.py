@@ -28,6 +28,7 @@ from ..replicated import Replicated
 from ..tables.attribute import RowAttribute, row_attributes
 from ..tables.store import stores_of
 from .agreed_types import Place
+from .agreed_values import read_as
 from .capture import Capture
 from .corrections import PREFIX, Converted, Correction, Path, Shared, correct, decode_corrections
 from .cycles import MARKER
@@ -170,6 +171,9 @@ def restore(
             in_force = edits.version or program_of(newest)
             raise attribute_gone(kind.__name__, stored, max(in_force + 1, program_of(newest)))
     correct(objects, [each for each in corrections if _applies(objects, each)], first_parts, trees.unfilled)
+    for (name, stored), agreed in edits.agreed.items():
+        if name in objects:
+            read_as(objects[name], stored, agreed)
     for name, attribute in edits.extended:
         if attribute not in stores_of(objects[name]):
             set_added_fields(getattr(objects[name], attribute))

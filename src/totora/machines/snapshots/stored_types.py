@@ -98,7 +98,7 @@ def checked(
                 edits.extended.add((name, adapter.attribute))
             # Only members that execute a command themselves can have values that no other member needs.
             adapter.is_later &= (name, stored) not in edits.agreed
-            adapter.keeps_removed = (name, stored) in edits.agreed
+            adapter.is_agreed = (name, stored) in edits.agreed
             if (adapted := adapter.adapt(bytes(value))) != bytes(value):
                 edits.rewritten.add((name, stored))
             yield _ENCODE((name, stored, msgspec.Raw(adapted)))
@@ -324,7 +324,8 @@ class _Adapter(Rewriter):
     the snapshots of one that has added a field. If a default has changed or is gone, omitted fields get the former one.
 
     is_later: a program with a later version has written the values. Its new fields are discarded, like its new attributes.
-    keeps_removed: removed fields stay until their version is in force, because a leader writes rows for all members.
+    is_agreed: the values have an agreed type, which gives them their meaning. They are only checked, so that they keep the
+        bytes that all members have. The exception is a field whose removal is in force, which no member reads any more.
 
     version: the one that was in force. next_version: the one to suggest. writer: that of the program that wrote the values.
     report: gets each change that the values do not allow.
@@ -342,9 +343,9 @@ class _Adapter(Rewriter):
         is_later: bool = False,
     ) -> None:
         self._writer = writer
-        self.is_later, self.keeps_removed, self._version = is_later, False, version
-        self._pending = {
-            name for each in attribute.schema.records for name, at in each.removed if at > version
+        self.is_later, self.is_agreed, self._version = is_later, False, version
+        self._removed = {
+            name for each in attribute.schema.records for name, at in each.removed if at <= version
         }
         self._label, self._next_version, self._report = attribute.label, next_version, report
         self._comparison = SchemaComparison(
@@ -407,22 +408,21 @@ class _Adapter(Rewriter):
 
     def _edit(self, record: Record, values: dict[str, bytes]) -> dict[str, bytes]:
         dropped, outer = self._comparison.dropped.get(record, {}), self._rounding
-        for name, default in self._omitted.get(record, {}).items():
+        for name, default in () if self.is_agreed else self._omitted.get(record, {}).items():
             values.setdefault(name, default)
         for name, since in record.removed:
             if since <= self._version:
                 values.pop(name, None)
         for field in record.fields:
-            is_kept = (
-                self.keeps_removed and field.name in self._pending and dropped.get(field.name, True) is None
-            )
-            if field.name not in values or is_kept:
+            if field.name not in values:
                 continue
             if field.name not in dropped:
                 self._rounding = self._comparison.rounded.get(field)
                 values[field.name] = self.rewrite(field.kind, values[field.name])
                 continue
-            value, loss = values.pop(field.name), None if self.is_later else dropped[field.name]
+            value, loss = values[field.name], None if self.is_later else dropped[field.name]
+            if not self.is_agreed or (loss is None and field.name in self._removed):
+                del values[field.name]
             if loss is not None and not (is_default(field, value) or are_equal(value, field.default)):
                 self._refuse(loss)
         self._rounding = outer

@@ -14,6 +14,7 @@ import msgspec
 from ...errors import ConfigurationError, InvalidRequest
 from ...schema.decoding import decoder_of
 from ...schema.depth import DEPTH_MAX, is_too_deep
+from ...schema.reading import Reading
 from ..containers.buckets import Buckets
 from ..containers.rows import Rows
 from ..drafts.sharing import record_finder
@@ -94,7 +95,17 @@ class RowAttribute(Attribute):
 
     def reset(self, store: Store) -> None:
         """Give the attribute its initial value."""
+        store.codec = self.codec
         store.reset(self.initial_rows(store))
+
+    def read_with(self, store: Store, reading: Reading | None) -> None:
+        """Give the rows of one replica another meaning, also in their indexes. None: the one that this class gives them."""
+        before = store.codec.reading
+        if before is reading or (before is not None and reading is not None and before.is_like(reading)):
+            return
+        store.codec = self.codec if reading is None else self.codec.with_reading(reading)
+        if (indexes := self.indexes) is not None:
+            store.rows.derived = Entries(indexes if reading is None else indexes.with_reading(reading), None)
 
     def initial_rows(self, store: Store) -> Rows:
         rows = self._empty_rows()
@@ -150,11 +161,11 @@ class RowAttribute(Attribute):
 
     def require_readable(self, replica: object) -> None:
         """Decode all rows, because another type has written them. Raises ConfigurationError."""
-        store, decode = stores_of(replica)[self.name], self.codec.decode
+        store = stores_of(replica)[self.name]
         for keys, rows in store.rows.spans():
             for key, row in zip(keys, rows, strict=True):
                 try:
-                    decode(row)
+                    store.codec.decode(row)
                 except MemoryError:
                     raise
                 except Exception as error:  # `__post_init__` may raise anything.

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from collections.abc import Set as AbstractSet
-from copy import deepcopy
+from copy import copy, deepcopy
 from functools import cached_property, partial
 from typing import Any, Final
 
 from ...errors import LocalFailure
 from ...schema.decoding import decoder_of
 from ...schema.models import encode
+from ...schema.reading import Reading
 from ...schema.schema_reader import schema_of
 from ...schema.translation import FromStored, ToStored
 from ...schema.type_info import fields_of
@@ -32,6 +33,7 @@ class RowCodec:
     the order of sets, and so would the outcome of the command.
 
     decode: raises anything if `__post_init__` of the user does.
+    reading: prepares a row for the decoder, as a part of `decode`; None: no row needs that.
     from_stored: gives the renamed fields in a row their present names.
     mutable: the classes of values that can be changed in place.
     may_change: whether a value, or anything inside it, can be.
@@ -62,7 +64,18 @@ class RowCodec:
         self._has_sets: Final = any(each.kind in (set, frozenset) for each in self._layout.within())
         self.may_be_deep: Final = self._layout.is_recursive
         shared = {id(each) for default in _defaults(self._layout) for each in self._walk(default)}
-        self.decode: Final[Callable[[bytes], Any]] = partial(self._unshared, read, shared) if shared else read
+        self.decode: Callable[[bytes], Any] = partial(self._unshared, read, shared) if shared else read
+        self.reading: Reading | None = None
+
+    def with_reading(self, reading: Reading) -> RowCodec:
+        """The codec for one replica, whose rows need this step."""
+        codec, decode = copy(self), self.decode
+        codec.reading, codec.decode = reading, lambda row: decode(reading(row))
+        return codec
+
+    def prepared(self, row: bytes) -> bytes:
+        """A row for a reader that has only the class of the values."""
+        return row if self.reading is None else self.reading(row)
 
     def _unshared(self, read: Callable[[bytes], Any], shared: set[int], row: bytes) -> Any:
         """All rows that are older than a field would get one mutable object for it, which is that of the class."""

@@ -168,13 +168,17 @@ def _equal_rows_in(objects: Objects, name: Name, store: Store) -> _Values:
     """Other rows have checksums of their values, which a restore compares."""
     if objects.equal_rows.extents.get(name) == ALL:
         for keys, rows in store.rows.spans():
-            yield from (("key", key, row) for key, row in zip(keys, rows, strict=True))
+            yield from (("key", key, store.codec.prepared(row)) for key, row in zip(keys, rows, strict=True))
 
 
 def _events_in(replica: Replicated, log: EventLog) -> _Values:
     events, from_stored = log.kept(replica), FromStored(log.codec.schema)
     for position, event in enumerate(events, log.history(replica).last + 1 - len(events)):
-        yield "position", position, from_stored(event) if isinstance(events, EncodedEvents) else encode(event)
+        yield (
+            "position",
+            position,
+            from_stored(events.prepared(event)) if isinstance(events, EncodedEvents) else encode(event),
+        )
 
 
 def _calls_in(timers: Timers, command: str) -> _Values:

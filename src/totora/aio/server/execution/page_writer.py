@@ -6,7 +6,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final
 
-from ....machines.effects.agreement import are_types_due
+from ....machines.effects.agreement import DueTypes
 from ....machines.effects.leader_state import LeaderState
 from ....machines.effects.pages import next_pages, unequal_tables
 from ....machines.equal_rows import Name
@@ -40,7 +40,7 @@ class PageWriter:
         on_confirmed: Callable[[], None],
         do_members_agree: Callable[[], bool | None],
     ) -> None:
-        self._do_members_agree = do_members_agree
+        self._types = DueTypes(objects, do_members_agree)
         self._context, self._applier, self._raft = context, context.applier, context.raft
         self._objects, self._appender = objects, appender
         self._confirmation, self._on_confirmed = confirmation, on_confirmed
@@ -59,9 +59,7 @@ class PageWriter:
     def _are_types_due(self) -> bool:
         log, appender = self._raft.log, self._appender
         appended = min(max(appender.pages_index, appender.last_index), log.last_index)
-        return self._applier.applied_index >= appended and are_types_due(
-            self._objects, log.summary.machine_version, self._do_members_agree
-        )
+        return self._applier.applied_index >= appended and self._types.are_due(log.summary.machine_version)
 
     def _are_rows_due(self) -> bool:
         applier, equal, log = self._applier, self._objects.equal_rows, self._raft.log

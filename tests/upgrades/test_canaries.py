@@ -1,0 +1,135 @@
+"""Releases that add the same field with different defaults and types, and that are taken back, in any order."""
+
+import random
+
+import pytest
+
+from tests.levels import by_level
+from tests.upgrades.shop import LINES, OLD, run
+from tests.upgrades.transactional_edits import changed
+
+SOLD = "class Sold:\n    id: int\n"
+STRUCTS = {
+    "@dataclass\nclass Row:": "class Row(msgspec.Struct, omit_defaults=True):",
+    "field(default_factory=list)": "[]",
+}
+INDEXED = "all(id in self.by_note.where(row.note).keys() for id, row in self.rows.items())"
+NOTES = "def is_used(self) -> bool"
+
+
+def release(default, edit={}):  # noqa: B006
+    """Its query `is_used` returns the notes of all rows and events. default: None: it has no such field."""
+    if default is None:
+        return changed(OLD, edit)
+    line = f"    note: {type(default).__name__} = {default!r}\n"
+    notes = "{id: row.note for id, row in self.rows.items()}, [each.note for each in Shop.sold.events(self)]"
+    edits = {
+        LINES: LINES + line,
+        SOLD: SOLD + line,
+        "Table[int, Row]\n": "Table[int, Row] = Table()\n    by_note = rows.index(lambda row: row.note)\n",
+        "return bool(": f"assert {INDEXED}\n        return bool(",
+        NOTES: "def is_used(self) -> tuple[dict[int, int | str], list[int | str]]",
+        'bool("USED")': notes,
+        '"USE"': f"self.rows[0] = Row(1, note={default * 2!r}); self.sold.emit(Sold(0, {default * 2!r}))",
+    }
+    return changed(OLD, edits, edit)
+
+
+class Releases:
+    """A cluster, and what its nodes must answer.
+
+    rows, events: the acknowledged notes. None: a release without the field has written it.
+    """
+
+    def __init__(self, cluster, edit):
+        self.cluster, self.edit = cluster, edit
+        self.defaults = dict.fromkeys((1, 2, 3))
+        self.rows, self.events = {1: None}, [None]
+
+    async def start(self, default, *ids, is_killed=False):
+        for id in ids if is_killed else ():
+            self.cluster.hosts[id].kill()
+        await self.cluster.start(release(default, self.edit), *ids)
+        self.defaults |= dict.fromkeys(ids, default)
+        await self.cluster.world.elected()
+
+    async def write(self, leader, changed_row):
+        await self.cluster.lead(leader)
+        shop, default, id = self.cluster.shop(leader), self.defaults[leader], max(self.rows) + 1
+        await shop.sell(id)
+        self.rows[id] = default
+        self.events.append(default)
+        await shop.double(changed_row)
+        if type(default) is not type(self.rows[changed_row]):
+            self.rows[changed_row] = None
+
+    async def notes(self, id):
+        """Those that this node answers, which must be the acknowledged ones that its release can read."""
+        rows, events = await self.cluster.shop(id).is_used()
+        listener = self.cluster.shop(id).sold.listen(0)
+        assert [(await anext(listener)).value.note for _ in events] == events
+        pairs = zip([*map(self.rows.get, rows), *self.events], [*rows.values(), *events], strict=True)
+        assert all(kept == found for kept, found in pairs if type(kept) is type(found)), (id, rows, events)
+        return rows, events
+
+    async def equal_notes(self):
+        first, *others = [await self.notes(id) for id in (1, 2, 3)]
+        assert others == [first] * 2
+        return first
+
+    def require_equal_bytes(self):
+        tables = [self.cluster.shop(id).__totora_stores__["rows"].rows for id in (1, 2, 3)]
+        assert len({tuple(map(each.get, self.rows)) for each in tables}) == 1
+
+
+@pytest.mark.parametrize("seed", range(by_level(quick=1, ci=6)))
+def test_nodes_answer_equally_and_keep_acknowledged_values(seed):
+    draw, edit = random.Random(seed), STRUCTS if seed % 2 else {}
+
+    async def scenario(cluster):
+        releases = Releases(cluster, edit)
+        for _ in range(by_level(quick=3, ci=6)):
+            id = draw.randint(1, 3)
+            await releases.start(draw.choice(["a", "b", 7]), id, is_killed=draw.random() < 0.3)
+            await releases.write(id, draw.choice(list(releases.rows)))
+            await releases.notes(id)
+            if draw.random() < 0.5:
+                await cluster.hosts[draw.randint(1, 3)].running.snapshot()
+            if draw.random() < 0.7:
+                await releases.start(None, id, is_killed=draw.random() < 0.3)
+                await releases.write(draw.randint(1, 3), draw.choice(list(releases.rows)))
+        last = draw.choice(["c", 8])
+        await releases.start(last, 1, 2, 3)
+        await cluster.lead(1)
+        if draw.random() < 0.5:
+            await cluster.shop().use()
+            releases.rows[0] = last * 2
+            releases.events.append(last * 2)
+        answer = await releases.equal_notes()
+        for id in draw.sample([1, 2, 3], 3):  # From now on, the rows that lack the field have a value too.
+            await releases.start(last * 3, id, is_killed=draw.random() < 0.5)
+            await cluster.lead(id)
+            await cluster.shop(id).double(draw.choice(list(releases.rows)))
+            assert await releases.equal_notes() == answer
+        await cluster.agreed()
+        releases.require_equal_bytes()
+
+    run(scenario, release(None, edit))
+
+
+def test_values_stay_when_every_node_begins_to_execute_commands():
+    async def scenario(cluster):
+        releases = Releases(cluster, {})
+        await releases.start(7, 3)
+        await releases.write(3, 1)
+        await releases.start("a", 1, 2, 3)
+        await cluster.lead(1)
+        await releases.start("b", 1, 2, 3)
+        await cluster.switch("all", release("b"), 1, 2, 3)
+        await cluster.world.elected()
+        await cluster.shop().double(2)
+        await cluster.start(release("b"), 3)
+        await cluster.agreed()
+        assert await releases.equal_notes() == ({1: "a", 2: "a"}, ["a", "a"])
+
+    run(scenario)
