@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dis
 import logging
 import threading
 from collections.abc import Callable, Iterator
@@ -12,6 +11,7 @@ from itertools import dropwhile, takewhile
 from types import FrameType
 from typing import Final, Literal, TypeAlias
 
+from ...machines.bytecode import instructions
 from ...ports import CallInterrupted
 from ...wire.exceptions import is_standard
 
@@ -53,7 +53,7 @@ def required_line(frame: FrameType) -> int | None:
 @cache
 def _line_of_timed_wait() -> int | None:
     """It is the only line that uses both `acquire` and `timeout`."""
-    names = [(each.positions.lineno, each.argval) for each in dis.get_instructions(_WAIT) if each.positions]
+    names = [(each.positions.lineno, each.argval) for each in instructions(_WAIT) if each.positions]
     lines = {line for line, name in names if name == "acquire" and (line, "timeout") in names}
     return lines.pop() if len(lines) == 1 else None
 
