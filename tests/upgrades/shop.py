@@ -4,6 +4,7 @@ from dataclasses import replace
 
 from tests.upgrades.deployment import SETTINGS, WINDOW_S, Deployment
 from tests.upgrades.transactional_edits import changed
+from totora import Client
 
 OLD = """
 import enum
@@ -152,6 +153,11 @@ class Shops(Deployment):
     async def switch(self, execute_on, source, *ids):
         self.world.settings = replace(self.world.settings, execute_on=execute_on)
         await self.start(source, *ids)
+
+    async def finalize(self, **options):
+        ports = self.world.client_ports(self.world.fork())
+        async with Client(self.world.addresses, ports=lambda: ports) as client:
+            return await client.finalize(timeout_s=30, **options)
 
     async def kill(self):
         for host in self.hosts.values():

@@ -206,6 +206,35 @@ def test_first_command_stores_no_addition_that_a_member_lacks(start, is_mixed):
     run(scenario, execute_on="all" if start == "way" else None)
 
 
+@pytest.mark.parametrize("hold", [False, True], ids=["no hold", "hold"])
+def test_migration_waits_until_all_members_have_the_same_types(hold):
+    migration = (
+        "    @migration(2)\n    def fill(self) -> None:\n        self.rows[1].note = 'x'\n\n    @query\n"
+    )
+    edit = {"    @query\n    def view": migration + "    def view", "evolved,": "evolved, migration,"}
+    second = changed(ADDITIONS["a field with `added=`"], edit)
+
+    async def scenario(cluster):
+        await cluster.start(changed(second, {ATTRIBUTE: ATTRIBUTE + "    limit: int = 5\n"}), 3, hold=hold)
+        await cluster.start(second, 2, 1, hold=hold)
+        await cluster.lead(1)
+        await cluster.shop().sell(2)
+        await cluster.agreed()
+        if hold:
+            with pytest.raises(ConfigurationError, match="different stored types"):
+                await cluster.finalize(force=True)
+        upgrade = cluster.hosts[1].running.status().upgrade
+        assert (upgrade.version_in_force, upgrade.failed_migration) == (1, None)
+        assert upgrade.obstacle is None if hold else "different stored types" in upgrade.obstacle
+        await cluster.start(second, 3, hold=hold)
+        await cluster.agreed()
+        if hold:
+            await cluster.finalize()
+        assert await cluster.shop().is_used()
+
+    run(scenario)
+
+
 def test_version_gets_its_types_without_a_command():
     second = changed(ADDITIONS["a field with `added=`"], RING)
 

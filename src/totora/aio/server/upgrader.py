@@ -56,6 +56,10 @@ KEEP_NS: Final = 3_000_000_000
 SLOW_NS: Final = 10_000_000_000
 """After this time, the status names the members that have not confirmed a comparison."""
 
+_OTHER_TYPES: Final = (
+    "the members have different stored types, and a migration stores only what all of them have"
+)
+
 _NOTE_BYTES: Final = HEADER_BYTES + len(join_payloads([b""])) + 32
 """The size of a batch with a note, without that description."""
 
@@ -135,6 +139,8 @@ class Upgrader:
 
     @property
     def _obstacle(self) -> str | None:
+        if self._awaits_types and is_upgrade_due(self._engine.raft.state):
+            return _OTHER_TYPES
         comparison = self._comparison
         if comparison is None or self._replica is None or not self._wants_comparison:
             return None
@@ -218,6 +224,8 @@ class Upgrader:
             if len({known[id] for id in ids}) > 1:
                 listed = ", ".join(f"node {id} knows {what} {known[id]}" for id in ids)
                 raise ConfigurationError(f"{listed}: start the new release on all members first")
+        if self._awaits_types:
+            raise ConfigurationError(f"{_OTHER_TYPES}: start the same release on all members first")
         if force or self._replica is None or not needs_trial(raft.state, final_version(raft.state)):
             return
         # A success here says nothing about another migration.
@@ -346,14 +354,28 @@ class Upgrader:
 
     def _is_alone(self, batch: Batch) -> bool:
         """Whether this upgrade has migrations that only the leader runs. It does if it will execute the next commands alone."""
+        return self._migrates_alone(batch.machine_version, batch.rules)
+
+    def _migrates_alone(self, version: int, rules: int) -> bool:
         state = self._engine.raft.state
         objects = None if self._replica is None else self._replica.context.applier.local.objects
         return (
             state.migrates_alone
             and objects is not None
-            and objects.can_run_once(batch.machine_version)
-            and batch.rules >= Rule.EFFECTS
-            and needs_trial(state, batch.machine_version)
+            and objects.can_run_once(version)
+            and rules >= Rule.EFFECTS
+            and needs_trial(state, version)
+        )
+
+    @property
+    def _awaits_types(self) -> bool:
+        """Whether the next migrations could not store the additions of their version. A new cluster has no other one to use."""
+        state = self._engine.raft.state
+        return (
+            isinstance(state.role, Leader)
+            and self._migrates_alone(final_version(state), final_rules(state))
+            and not awaits_first_version(state)
+            and self._do_members_agree() is False
         )
 
     def _prepare(self, batch: Batch) -> None:
@@ -392,9 +414,9 @@ class Upgrader:
 
     @property
     def _is_forbidden(self) -> bool:
-        """Only an operator repeats a failed attempt, or a test of a program."""
+        """Only an operator repeats a failed attempt, or a test of a program. Nobody begins one that must fail."""
         is_test = self._replica is not None and self._replica.context.applier.local.is_trial
-        return bool(self._failure) and self._resolve is None and not is_test
+        return (bool(self._failure) and self._resolve is None and not is_test) or self._awaits_types
 
     def _may_attempt(self, batch: Batch) -> bool:
         """Count an attempt, or end the upgrade."""
