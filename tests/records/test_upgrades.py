@@ -98,9 +98,12 @@ def test_the_previous_release_reads_what_was_imported_under_a_hold(tmp_path):
 
 @pytest.mark.ci
 def test_an_import_waits_until_all_members_run_one_version(tmp_path):
+    nodes = free_addresses(2)
     with ExitStack() as stack:
-        cluster = started(stack, free_addresses(2), tmp_path, first, second)
-        cluster.objects[0].put.wait("ann", 5)
+        started(stack, nodes, tmp_path, first, first).objects[0].put.wait("ann", 5)
+    with ExitStack() as stack:
+        cluster = started(stack, nodes, tmp_path, first, second)
+        cluster.objects[0].put.wait("ann", 6)
         line = {"object": "Ledger", "attribute": "accounts", "key": "bob", "value": {"cents": 1}}
         file = saved(tmp_path / "records.jsonl", [line])
 
@@ -149,9 +152,9 @@ def test_an_import_into_an_unused_attribute_needs_it_on_all_members(tmp_path, th
     with ExitStack() as stack:
         for id in 1, 2:
             stack.enter_context(Node(id, nodes, objects=(objects := with_rates()), settings=settings))
+        objects[0].put.wait("ann", 5)  # The first write would wait while a member has other types.
         with ExitStack() as last:
             node = last.enter_context(Node(3, nodes, objects=(third or first)(), settings=settings))
-            objects[0].put.wait("ann", 5)
             eventually_in_thread("the entry on node 3", lambda: node.status().applied_index > 1)
             if third is not None:
                 stack.enter_context(last.pop_all())
