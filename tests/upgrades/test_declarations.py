@@ -176,7 +176,10 @@ def test_printed_code_makes_the_check_pass(name, version, data):
     source = edited(version, *((*EDITS.values(), CONVERSION) if name == "all" else [EDITS[name]]))
     printed = refusal(data, source)
     assert f"Declare version {version + 1}." in printed
-    assert check_upgrade(data, objects_of(pasted(source, printed))).warnings == (), printed
+    report = check_upgrade(data, objects_of(pasted(source, printed)))
+    # The previous release cannot read a value of a `Dict` that lacks a required field.
+    lacks_field = name in ("all", "remove a field of a value")
+    assert (len(report.warnings), report.why_not_back is not None) == (lacks_field, lacks_field), printed
 
 
 def test_renames_keep_the_data_and_earlier_declarations(version, data):

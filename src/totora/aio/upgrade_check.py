@@ -22,6 +22,8 @@ from typing import Any, Final, NoReturn, Self, TypeAlias
 
 from ..config import Settings
 from ..core.batch import Batch, Kind
+from ..core.rules import Rule
+from ..core.version_numbers import program_of
 from ..errors import ConfigurationError, NodeStopped, ReplayMismatch, SnapshotFailed, StorageError
 from ..machines.effects.recorder import may_run_commands
 from ..machines.effects.records import EffectsReader
@@ -69,11 +71,13 @@ class UpgradeReport:
     unchecked: why its state may differ from the acknowledged one; None: it is the same.
     warnings: problems that do not prevent a start, such as a state that no snapshot can contain, a stored
         value that `__post_init__` rejects, or duplicates in a unique index.
+    why_not_back: why the previous release may be unable to read what this one stores under a hold; None: it can.
     """
 
     index: LogIndex
     unchecked: str | None
     warnings: tuple[str, ...]
+    why_not_back: str | None = None
 
 
 def check_upgrade(
@@ -111,6 +115,7 @@ def check_upgrade(
         )
         with frozen(RealDisk(str(copy), read_only=True), random.SystemRandom()) as found:
             unchecked = _unchecked(found, node._local_machine)
+            why_not_back = _why_not_back(found, node, execute_on)
         try:
             warnings = _run(_try_start(node))
         except ConfigurationError as error:
@@ -133,7 +138,22 @@ def check_upgrade(
         if (group := node._local_machine.objects) is not None:
             for store in tables_of(group).values():
                 warnings += tuple(problems_in(store.label, store.rows))
-    return UpgradeReport(index, unchecked, warnings)
+    if why_not_back is not None:
+        warnings += (f"going back is not possible, even under a hold: {why_not_back}",)
+    return UpgradeReport(index, unchecked, warnings, why_not_back)
+
+
+def _why_not_back(found: Frozen, node: _Node, execute_on: str | None) -> str | None:
+    """What the status would say under a hold. The node of the check puts its version in force instead."""
+    local = node._local_machine
+    if local is None or (objects := local.objects) is None:
+        return None
+    summary = found.recovered.summary
+    version = program_of(summary.machine_version) or 1
+    catalog = node._codec.types.catalog.after(found.identity.catalog, version)
+    objects.previous.releases = catalog.with_decoding(None, local.state.values.checksums).releases
+    runs_once = execute_on != "all" and summary.rules >= Rule.EFFECTS and objects.can_run_once(version)
+    return objects.previous.obstacle(version, {} if runs_once else None)
 
 
 def _copy(source: Path, copy: Path) -> tuple[NodeId, LogIndex]:

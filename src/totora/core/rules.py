@@ -99,6 +99,10 @@ class Rule(IntEnum):
     """A query that a transactional command calls can read the time of that command."""
     EFFECTS = 7
     """The leader alone executes the commands of transactional classes, and the log has their effects."""
+    MARKED_VALUES = 7
+    """A transaction that every node executes cannot store or return an addition before its version is in force."""
+    LATER_NUMBERS = 7
+    """Snapshots record the numbers that a restore has skipped, for the objects that later versions add."""
     PROGRESS_REPORTS = 7
     """A node sends `Receiving` and `QueryState` to clients that know these rules."""
     FULL_COMPARISONS = 7

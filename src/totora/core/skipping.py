@@ -33,7 +33,7 @@ _FIRST_NS: Final = 1_796_083_200_000_000_000
 """1 December 2026. No released cluster is older."""
 
 _NEEDED_RULES: Final = max(Rule.SKIPPED_NUMBERS, Rule.RESTORED_EVENTS)
-"""The latest rules that have changed what a state machine does at skipped indexes."""
+"""Skipped indexes need these rules even if earlier ones are in force."""
 
 _COUNT_MAX: Final = (1 << 32) - 1
 """The highest `count` that fits into the header of a batch."""
@@ -57,7 +57,8 @@ def skip(term: Term, first_index: LogIndex, end: LogIndex, machine_version: int,
     A state machine that follows earlier rules at skipped indexes would get another state than the others. So the batches
     need a version at which older nodes stop.
     """
-    version = joined(machine_version, library_version(_NEEDED_RULES)) if machine_version else 0
+    needed = Rule.LATER_NUMBERS if rules >= Rule.LATER_NUMBERS else _NEEDED_RULES
+    version = joined(machine_version, library_version(needed)) if machine_version else 0
     rules = max(rules, library_of(version))  # As in `versions.next_rules`.
     batches: list[Batch] = []
     while first_index < end:

@@ -9,6 +9,7 @@ import inspect
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from copy import deepcopy
+from functools import cache, partial
 from inspect import Parameter
 from types import MethodType, NoneType
 from typing import Any, Final, get_args
@@ -17,11 +18,12 @@ import msgspec
 
 from ..core.rules import Rule
 from ..core.version_numbers import joined
-from ..errors import ConfigurationError
+from ..errors import ConfigurationError, VersionTooNew
 from ..schema.annotations import require_safe
 from ..schema.decoding import decoder_of
 from ..schema.depth import DEPTH_MAX, is_too_deep
 from ..schema.evolution import evolved
+from ..schema.fitting import Unfit, unreadable_additions
 from ..schema.generics import arguments, filled_in
 from ..schema.model_unions import with_unions
 from ..schema.models import encode, is_model
@@ -116,6 +118,8 @@ class CallType:
             function = _checking_result(unchecked, function, self.returns, tag)
         if not is_ready_made(owner):
             function = _with_stored_result(function, self.returns, tag, changes=method.changes)
+        if replica.__totora_transactional__ and method.changes:
+            function = _refusing_additions(function, result_schema(self.returns), tag)
         if replica.__totora_transactional__:
             function = _in_transaction(function, writes=method.changes)
         self.run: Callable[..., Any] = MethodType(function, replica)
@@ -164,6 +168,26 @@ def _checking_result(
             raise ConfigurationError(
                 f"{name} failed, because its result cannot be sent as {format_type(returns)}: {error}"
             ) from error
+
+    return run
+
+
+def _refusing_additions(function: Callable[..., Any], schema: Schema, name: str) -> Callable[..., Any]:
+    """Wrap a transactional command so that it fails if the previous release could not read its result, which nodes keep."""
+    if max(schema.versions) == 1:
+        return function
+    fitting_at = cache(partial(unreadable_additions, schema))
+
+    def run(replica: Replicated, *values: Any) -> Any:
+        result, transaction = function(replica, *values), CURRENT.get()
+        version = replica.program_version or 1
+        if transaction is not None and transaction.keeps_to_version and (fitting := fitting_at(version)):
+            try:
+                fitting(encode(result))
+            except Unfit as unfit:
+                why = f"{name} cannot return this value{unfit.path and f' in `{unfit.path[1:]}`'} before that version is in force"
+                raise VersionTooNew(max(schema.versions), why) from None
+        return result
 
     return run
 

@@ -10,16 +10,19 @@ from __future__ import annotations
 import sys
 from collections import deque
 from collections.abc import Callable
+from contextlib import suppress
 from functools import lru_cache
 from hashlib import blake2b
 from typing import ClassVar, Final
 
 import msgspec
+from msgspec.structs import replace
 
 from ..core.rules import Rule
 from ..errors import CommandFailed, InvalidRequest, KeyReused, OutcomeUnknown
 from ..schema.compatibility import Difference, SchemaComparison, Use
-from ..schema.schema import Schema
+from ..schema.fitting import Fitting, Unfit, without_ignored
+from ..schema.schema import Compound, Schema
 from ..wire.results import KeptOutcome, Results, encode_with_digests
 from .changes import KeyUsed
 from .fingerprints import FINGERPRINT_BYTES
@@ -91,6 +94,8 @@ class Keys(Replicated):
         except Exception as error:
             if is_local(error, moment.batch.rules, outer):
                 raise
+            if group_of(self).stored.may_repeat(call, error):
+                raise  # The key stays unused.
             outcome = CommandFailed(0, error)
         is_key_first = moment.batch.rules >= Rule.KEY_BEFORE_OUTCOME
         if is_key_first:
@@ -144,8 +149,12 @@ class Keys(Replicated):
         if key in self.outcomes:
             kept, now = self.outcomes[key], group_of(self).stored.result_type(command())
             former = self.result_types[kept[:ID_BYTES]]
-            if (conflict := _conflict(former, now, self.program_version or 1)) is None:
-                return KeptOutcome(_DECODE(kept[ID_BYTES:]))
+            results, version = _DECODE(kept[ID_BYTES:]), self.program_version or 1
+            if (conflict := _conflict(former, now)) is None:
+                return KeptOutcome(results)
+            with suppress(Unfit, ValueError, RecursionError):
+                if (fitting := _narrowing(former, now, version)) is not None:
+                    return KeptOutcome(replace(results, values=fitting(results.values)))
             why = f"the result of {command()} has changed since: {conflict}"
         lost = OutcomeUnknown(f"the call with the key {key!r} was executed, but {why}")
         return KeptOutcome(encode_with_digests([CommandFailed(0, lost)])[0])
@@ -188,15 +197,22 @@ def _overlap(first: bytes, retry: bytes) -> bool:
 
 
 @lru_cache(maxsize=256)
-def _conflict(former: bytes, now: bytes, version: int) -> Difference | None:
-    """Why results of one encoded schema cannot be read with another one. None: they can, or a type is unknown.
-
-    version: the one in force. Additions of later ones do not count where callers ignore them, as after going back.
-    """
+def _conflict(former: bytes, now: bytes) -> Difference | None:
+    """Why results of one encoded schema cannot be read with another one. None: they can, or a type is unknown."""
     if not former or not now:
         return None
     old, new = (msgspec.msgpack.decode(each, type=Schema) for each in (former, now))
-    conflict = SchemaComparison(old, new, Use.VALUES).conflict
-    if conflict is None or any(each.is_closed or each.in_order for each in new.records):
-        return conflict
-    return SchemaComparison(old.at(version), new, Use.VALUES).conflict
+    return SchemaComparison(old, new, Use.VALUES).conflict
+
+
+@lru_cache(maxsize=256)
+def _narrowing(former: bytes, now: bytes, version: int) -> Fitting | None:
+    """Converts the results of a type that extends the present one, as after going back. None: it differs in another way.
+
+    version: the one in force.
+    """
+    old, new = (msgspec.msgpack.decode(each, type=Schema) for each in (former, now))
+    if all(SchemaComparison(*pair, Use.VALUES).conflict for pair in ((old.at(version), new), (new, old))):
+        return None
+    source = without_ignored(old, version)
+    return Fitting(*(Schema(Compound("list", (each.kind,)), each.records) for each in (source, new)))

@@ -19,7 +19,7 @@ from .migrations import MIGRATING_TO
 from .nesting import require_depth
 from .own import Group, name_of_call
 from .parameters import require_arguments
-from .running import require_moment, running_here
+from .running import follows, require_moment, running_here
 from .steps import Steps, Unfinished
 from .timers import TIMERS
 from .transaction import current
@@ -118,6 +118,13 @@ class StoredCalls:
             return self._codec_of(kind.message)[1].decode(call)
         except (KeyError, ValueError) as error:
             raise InvalidRequest(f"this is not a command of the objects: {error}") from error
+
+    def may_repeat(self, call: bytes, error: Exception) -> bool:
+        """Whether a call has failed without an effect, and only because a later version is not in force yet."""
+        if not isinstance(error, VersionTooNew) or not follows(Rule.MARKED_VALUES):
+            return False
+        replica = self.commands[name_of_call(call)].replica
+        return replica.__totora_transactional__ and replica.__totora_converted__ <= program_of(self._version)
 
     def result_type(self, command: str) -> bytes:
         """The encoded schema of the result of a command. Empty: it is unknown, or belongs to totora."""

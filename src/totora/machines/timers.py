@@ -29,6 +29,9 @@ TIMERS: Final = "(timers)"
 """The name of the object. No class can have it."""
 
 
+POSTPONE_NS: Final = 5_000_000_000
+"""A timer whose command needs a later release on other members is tried again after this time."""
+
 TIMERS_MAX: Final = 4_000_000
 CALL_BYTES_MAX: Final = 16 << 10
 CALLS_BYTES_MAX: Final = 256 << 20
@@ -213,9 +216,13 @@ class Timers(Replicated):
         due_ns, moment = self.dues.get(id), require_moment("a timer")
         if due_ns is None or due_ns > self.read_time(moment):
             return
-        call = self.begin_firing(self.fired_by(id, moment))
+        call = self.begin_firing(id := self.fired_by(id, moment))
         try:
             yield from group_of(self).stored.execute_timer(call)
+        except Exception as error:
+            if group_of(self).stored.may_repeat(call, error):
+                self.insert(id, self.now_ns + POSTPONE_NS, call, 0)
+            raise
         finally:
             self.end_firing()
 

@@ -38,6 +38,7 @@ class Transaction:
     """
 
     __slots__ = (
+        "_added",
         "_failure",
         "drafts",
         "effects",
@@ -64,6 +65,7 @@ class Transaction:
         self.effects: list[Callable[[], object]] = []
         self.staged: dict[object, Any] = {}
         self.lent: Lent | None = None
+        self._added: list[Change] = []
         self._failure: tuple[str, BaseException] | None = None
         if writes and self.group is not None and not self.is_recorded:
             self.group.equal_rows.end()  # Also if it fails here, because it may succeed on another node.
@@ -97,7 +99,7 @@ class Transaction:
             CURRENT.reset(token)
 
     def encoded(self) -> list[tuple[Draft, Encoded]]:
-        """Encode and check the rows to be stored. Raises InvalidRequest or ConfigurationError if the command must fail."""
+        """Encode and check the rows to be stored. Raises InvalidRequest, ConfigurationError or VersionTooNew."""
         if self._failure is not None:
             name, error = self._failure
             raise ConfigurationError(
@@ -112,7 +114,15 @@ class Transaction:
         if count > 1:
             # A constructor also runs before old entries are replayed, so it gets no new refusal.
             require_unshared(encoded, looks_inside=self.rules >= Rule.OWN_VIEWS and self.own is not None)
+        if self.keeps_to_version and not self.is_recorded and self.group is not None:
+            self.group.fit(encoded, self._added)
         return encoded
+
+    @property
+    def keeps_to_version(self) -> bool:
+        """Whether it must refuse the additions of this program, because their version is not in force."""
+        group = self.group
+        return group is not None and group.is_ahead and self.is_atomic and self.rules >= Rule.MARKED_VALUES
 
     def commit(self, encoded: list[tuple[Draft, Encoded]]) -> None:
         """Change the state. This runs no code of the user. It cannot fail, except with NotUnique outside of a log.
@@ -134,6 +144,7 @@ class Transaction:
 
     def add(self, change: Change, effect: Callable[..., object], values: tuple[Any, ...]) -> None:
         """See `at_commit`."""
+        self._added.append(change)
         self.effects.append(partial(effect, *values))
 
     def counters_of(self, owner: object) -> object:

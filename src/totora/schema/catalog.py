@@ -22,6 +22,23 @@ VALUE_TYPES_MAX: Final = 64
 DECODING_CODES_MAX: Final = 32
 """The number of checksums that `Catalog.decoding` remembers for one name: the latest ones."""
 
+RELEASES_MAX: Final = 8
+"""The number of versions in `Catalog.releases`: the one in force, and the latest ones."""
+
+VALUES: Final = ""
+"""The name of the values of a dictionary, a set or a queue, in place of an attribute."""
+
+
+class Release(msgspec.Struct, frozen=True, omit_defaults=True):
+    """What one program can read.
+
+    objects: its schemas, by the name of the object and the stored name of the attribute.
+    decoding: its checksums for `Catalog.decoding`.
+    """
+
+    objects: dict[str, dict[str, Schema]] = msgspec.field(default_factory=dict)
+    decoding: dict[str, int] = msgspec.field(default_factory=dict)
+
 
 class Command(msgspec.Struct, frozen=True, omit_defaults=True):
     """One command.
@@ -113,6 +130,8 @@ class Catalog(msgspec.Struct, frozen=True, omit_defaults=True):
     decoding: the checksums of the code with which programs have decoded stored values, by the name of these values
         (`aio.server.apply.stored_values`). Only data directories and backups have them.
     needs_marks: other members may run the previous program, so additions must wait for a version. Not so in `totora run --dev`.
+    releases: by version, the last program that has run on the data, from the version in force on. They too
+        are only in data directories and backups.
     """
 
     commands: dict[str, Command] = msgspec.field(default_factory=dict)
@@ -121,6 +140,7 @@ class Catalog(msgspec.Struct, frozen=True, omit_defaults=True):
     baseline: int = 1
     decoding: dict[str, tuple[int, ...]] = msgspec.field(default_factory=dict)
     needs_marks: bool = True
+    releases: dict[int, Release] = msgspec.field(default_factory=dict)
 
     def objects_in(self, version: int) -> dict[str, ObjectTypes]:
         """The objects, without those that a later version adds."""
@@ -144,7 +164,25 @@ class Catalog(msgspec.Struct, frozen=True, omit_defaults=True):
         commands = {name: each.after(former.commands.get(name, each)) for name, each in self.commands.items()}
         before = former.objects_in(version)
         objects = {name: each.after(before.get(name, each)) for name, each in self.objects.items()}
-        return replace(self, commands=commands, objects=objects)
+        return replace(
+            self, commands=commands, objects=objects, releases=self._releases_after(former, version)
+        )
+
+    def _releases_after(self, former: Catalog, version: int) -> dict[int, Release]:
+        # Release 0.4.0 has kept only the first types of the attributes, which are those of version 1.
+        known = former.releases or ({1: former._release()} if former.version == 1 else {})
+        known = {**known, self.version: self._release()}
+        kept = [each for each in sorted(known) if each >= program_of(version) and known[each].objects]
+        del kept[1 : 1 - RELEASES_MAX]
+        return {each: known[each] for each in kept}
+
+    def _release(self) -> Release:
+        objects = {
+            name: each.attributes | ({VALUES: each.values[-1].schema} if each.values else {})
+            for name, each in self.objects.items()
+            if each.attributes or each.values
+        }
+        return Release(objects)
 
     def with_decoding(self, former: Catalog | None, checksums: Mapping[str, int]) -> Catalog:
         """This catalog, with the checksums of the former one, and then those of this program."""
@@ -153,7 +191,11 @@ class Catalog(msgspec.Struct, frozen=True, omit_defaults=True):
             name: (*(each for each in known.get(name, ()) if each != own), own)[-DECODING_CODES_MAX:]
             for name, own in checksums.items()
         }
-        return replace(self, decoding=decoding)
+        releases = {
+            version: replace(each, decoding=dict(checksums)) if version == self.version else each
+            for version, each in self.releases.items()
+        }
+        return replace(self, decoding=decoding, releases=releases)
 
     def encode(self) -> bytes:
         return zlib.compress(msgspec.msgpack.encode(self))

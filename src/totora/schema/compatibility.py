@@ -27,6 +27,8 @@ class Use(enum.Enum):
     """Values are decoded when they are read, so the new type must accept all of the former one."""
     STATE = enum.auto()
     """A snapshot is decoded at once. A narrower type is safe, because a value that it excludes is an error."""
+    DECODED = enum.auto()
+    """Only whether the second type decodes each value of the first counts, in the fields that both have."""
 
 
 class Difference(Exception):
@@ -40,6 +42,7 @@ class Difference(Exception):
 
     def __init__(self, path: str, change: str, remedy: str | None = None, *missing: Missing) -> None:
         super().__init__(f"`{path}` {change}" if path else f"the type {change}")
+        self.path: Final = path
         self.remedy: Final = remedy
         self.missing: Final = missing
 
@@ -78,6 +81,7 @@ class SchemaComparison:
         report if it has data; None: its data may be discarded.
     lost: members of enums in the state that no longer exist, by former enum.
     rounded: changes from int to float, which round large numbers, by former field; None: outside of records.
+    undecodable_fields: with `Use.DECODED`, the fields that only one type has, and with which a value does not decode.
     """
 
     def __init__(
@@ -101,6 +105,7 @@ class SchemaComparison:
         self.dropped: Final[dict[Record, dict[str, Difference | None]]] = {}
         self.lost: Final[dict[Kind, dict[Constant, Difference]]] = {}
         self.rounded: Final[dict[Field | None, Difference]] = {}
+        self.undecodable_fields: Final[list[Difference]] = []
         self._fields: dict[str, Field] = {}
         self._kept: dict[Record, set[str]] = {}
         self.conflicts: Final[list[Difference]] = []
@@ -225,6 +230,9 @@ class SchemaComparison:
 
     def _compare_records(self, former: Record, now: Record, path: str) -> None:
         pairs = list(_paired(former, now))
+        if self._use is Use.DECODED:
+            self._compare_decoding(pairs, path, is_closed=now.is_closed)
+            return
         # Members with the former program decode the entries of the new one.
         omits_defaults = former.omits_defaults or (now.omits_defaults and self._use is Use.ENTRIES)
         self._kept.setdefault(former, set()).update(old.name for old, new in pairs if old and new)
@@ -246,6 +254,17 @@ class SchemaComparison:
         for new in new_fields:
             if new not in renamed.values():
                 self._record_conflict(partial(self._added, former, now, new, _joined(path, new)))
+
+    def _compare_decoding(
+        self, pairs: list[tuple[Field | None, Field | None]], path: str, *, is_closed: bool
+    ) -> None:
+        for old, new in pairs:
+            if old is not None and new is not None:
+                self._record_conflict(partial(self._require, old.kind, new.kind, _joined(path, new)))
+            if old is not None and new is None and is_closed:
+                self.undecodable_fields.append(Difference(_joined(path, old), "is unknown"))
+            elif new is not None and not new.optional and (old is None or (old.optional and not old.default)):
+                self.undecodable_fields.append(Difference(_joined(path, new), "is missing"))
 
     def _probable_renames(self, gone: list[Field], new_fields: list[Field]) -> dict[Field, Field]:
         """Pair the fields that are gone with undeclared new ones: those of the same type, then those of the same category."""

@@ -10,7 +10,9 @@ from operator import or_
 from typing import Annotated, Any, Final
 
 import msgspec
+from msgspec.structs import replace
 
+from .compatibility import SchemaComparison, Use
 from .defaults import are_equal
 from .models import UNSET_KEY
 from .schema import Compound, Field, Kind, Record, Schema, members_of
@@ -190,6 +192,27 @@ class Fitting:
             if not field.optional and field.name not in values:
                 raise Unfit(f".{field.name}")
         return values
+
+
+def without_ignored(schema: Schema, version: int, *, drops_fields: bool = False) -> Schema:
+    """This type without the later fields that programs of this version ignore, so that a `Fitting` leaves them as they are.
+
+    drops_fields: they also ignore those of a record that forbids unknown fields, as they do in a snapshot.
+    """
+    records = (
+        record
+        if record.is_closed and not drops_fields
+        else replace(record, fields=tuple(each for each in record.fields if each.since <= version))
+        for record in schema.records
+    )
+    return Schema(schema.kind, tuple(records))
+
+
+def unreadable_additions(schema: Schema, version: int, *, drops_fields: bool = False) -> Fitting | None:
+    """Raises Unfit for a value with a marked addition that programs of this version cannot decode; None: there is none."""
+    source, target = without_ignored(schema, version, drops_fields=drops_fields), schema.at(version)
+    comparison = SchemaComparison(source, target, Use.DECODED)
+    return Fitting(source, target) if comparison.conflicts or comparison.undecodable_fields else None
 
 
 def _compound(kind: str | Compound) -> Compound:

@@ -219,8 +219,15 @@ class Upgrade:
     def _value_differences(self, stored: tuple[ValueType, ...], now: ValueType) -> Iterator[Difference]:
         if not self._now.needs_marks:
             now = replace(now, is_compared=False)
+        # What a later program has marked does not count, so a node that has only run that program can go back too.
+        known = max(now.version, self._program)
         comparisons = [
-            SchemaComparison(each.schema, now.schema, now.use_after(each), self.next_version)
+            SchemaComparison(
+                each.schema.at(known) if each.version > known else each.schema,
+                now.schema,
+                now.use_after(each),
+                self.next_version,
+            )
             for each in reversed(stored)
         ]
         missing = {path for each in comparisons for path in each.added}

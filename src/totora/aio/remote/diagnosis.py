@@ -136,6 +136,9 @@ def describe_release(found: Statuses) -> list[str]:
     in_force = f"{f'version {version} and ' if version else ''}rules {rules} are in force"
     targets = [f"version {version}"] if any(each.version > version for each in upgrades) else []
     targets += ["the previous totora"] if any(each.rules > rules for each in upgrades) else []
+    for each in upgrades:
+        if each.why_not_back is not None and each.version_in_force == version:
+            return [f"{in_force}: going back to version {version} is not possible: {each.why_not_back}"]
     if targets:
         is_final = is_held or upgrades[-1].failed_migration
         until = "`totora finalize`" if is_final else "all members are upgraded"

@@ -126,13 +126,17 @@ class Upgrader:
         raft = self._engine.raft
         summary, version = raft.log.summary, raft.machine_versions[raft.id]
         in_force = version and (program_of(summary.machine_version) or 1)
+        objects = None if self._replica is None else self._replica.context.applier.local.objects
+        runs_once = raft.state.migrates_alone and summary.rules >= Rule.EFFECTS
+        why = None if objects is None else objects.why_not_back(summary.machine_version, runs_once=runs_once)
         return UpgradeStatus(
             version=version,
             version_in_force=in_force,
             rules=raft.rules,
             rules_in_force=summary.rules,
             held=is_held(raft.state),
-            can_go_back=version > in_force or raft.rules > summary.rules,
+            can_go_back=why is None and (version > in_force or raft.rules > summary.rules),
+            why_not_back=why,
             failed_migration=self._failure,
             obstacle=self._obstacle,
         )

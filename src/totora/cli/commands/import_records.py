@@ -94,7 +94,8 @@ async def _write(work: Import) -> None:
     try:
         await work.write(lambda done: progress(step, done))
     except VersionTooNew as error:
-        raise Failed(f"an import needs totora 0.4.0 in force on all members: {error}") from error
+        why = f"an import needs totora 0.4.0 in force on all members: {error}" if error.library else error.why
+        raise Failed(why) from error
 
 
 def _account(work: Import) -> str:

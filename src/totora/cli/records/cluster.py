@@ -8,6 +8,7 @@ from contextlib import asynccontextmanager, suppress
 from secrets import token_bytes
 from typing import Any, Final
 
+import msgspec
 from msgspec.structs import replace
 
 from ...aio.client import Client, only_this_node, stay_at_node
@@ -17,6 +18,8 @@ from ...machines.changes import RecordChange
 from ...machines.objects import Objects
 from ...machines.records.records import Description
 from ...machines.records.sources import Record, Source, sources_of
+from ...schema.fitting import Fitting, Unfit
+from ...schema.schema import Schema
 from ...session.requests import Stale
 from ...types import NodeStatus, parse_address
 from ..support.cluster_options import ClusterOptions
@@ -79,6 +82,7 @@ class Cluster:
         self._releases = sorted({each.upgrade.version for each in statuses if each.upgrade is not None})
         self._described = {each.name: each for each in description.sources}
         self._latest = description.latest
+        self._fittings: dict[Source, Fitting] = {}
         self.id: Final = str(Counter(each.cluster_id for each in statuses).most_common(1)[0][0])
         self.version: Final = description.version
         self.names: Final = list(self._described)
@@ -108,6 +112,20 @@ class Cluster:
             )
         if self._described[source.name].is_unused and (why := await self._why_members_may_differ()):
             raise Failed(f"{source.label} is unused, so some members may not have it yet, and {why}")
+
+    def require_fitting(self, source: Source, value: bytes) -> None:
+        """Raises Failed if the release of the version in force could not read this value."""
+        if not (encoded := self._described[source.name].type_in_force):
+            return
+        if source not in self._fittings:
+            self._fittings[source] = Fitting(source.schema, msgspec.msgpack.decode(encoded, type=Schema))
+        try:
+            self._fittings[source](value)
+        except Unfit as unfit:
+            raise Failed(
+                f"`value{unfit.path}` cannot be imported before version {self._latest} of the program is in force: "
+                f"version {self.version} could not read it"
+            ) from None
 
     async def _why_members_may_differ(self) -> str | None:
         """None: all members have the same sources. The version does not show that, because a new attribute needs none."""

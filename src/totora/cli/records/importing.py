@@ -136,6 +136,7 @@ class Import:
             if line.source not in self._writable:
                 await self._cluster.require_writable(line.source)
                 self._writable.add(line.source)
+            self._cluster.require_fitting(line.source, line.record[1])
         except Failed as error:
             raise Failed(f"line {line.number:,}: {error}") from error
 

@@ -192,14 +192,13 @@ class LeaderState:
 class RecordedTransaction(Transaction):
     """A transaction that reads a `LeaderState`, and commits to that. `ROWS_READ` must have its rows."""
 
-    __slots__ = ("_changes", "_state")
+    __slots__ = ("_state",)
 
     is_recorded = True
 
     def __init__(self, state: LeaderState, own: Metadata, rules: int) -> None:
         super().__init__(own, True, rules)
         self._state: Final = state
-        self._changes: Final[list[Change]] = []
 
     def counters_of(self, owner: object) -> object:
         return self._state.counters[id(owner)]
@@ -208,10 +207,10 @@ class RecordedTransaction(Transaction):
         return self._state.timer(id) is not None
 
     def add(self, change: Change, effect: Any, values: tuple[Any, ...]) -> None:
-        self._changes.append(change)
+        self._added.append(change)
 
     def commit(self, encoded: list[tuple[Draft, Encoded]]) -> None:
-        self._state.commit(self._changes, encoded, self.staged)
+        self._state.commit(self._added, encoded, self.staged)
 
 
 def _counted(objects: Objects) -> Iterator[tuple[object, tuple[str, ...]]]:

@@ -23,14 +23,11 @@ from ..own import name_of_call
 from ..records.records import RECORDS
 from ..running import Moment
 from ..tables.store import ROWS_READ
-from ..timers import TIMERS
+from ..timers import POSTPONE_NS, TIMERS
 from ..transaction import NEW_COMMAND
 from .imports import record_import
 from .leader_state import LeaderState
 from .records import EVERYWHERE, Effects, checked_item
-
-POSTPONE_NS: Final = 5_000_000_000
-"""A timer whose command needs a later release on other members is tried again after this time."""
 
 INTERRUPTED_MAX: Final = 3
 """After so many interrupted calls, the remaining commands of their request fail without an execution."""

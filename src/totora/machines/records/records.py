@@ -11,6 +11,7 @@ import msgspec
 
 from ...core.rules import Rule
 from ...errors import InvalidRequest
+from ...schema.schema import Schema
 from ..changes import RecordChange
 from ..containers.pages import page_of
 from ..own import group_of
@@ -37,12 +38,16 @@ Numbered: TypeAlias = Sequence[tuple[int, RecordChange]]
 
 
 class Described(msgspec.Struct, frozen=True):
-    """A source as a node has it. types, waits_for, is_unused: see `Source`."""
+    """A source as a node has it. types, waits_for, is_unused: see `Source`.
+
+    type_in_force: the encoded schema that new values must fit while the version of the node is not in force; empty: none.
+    """
 
     name: Name
     types: bytes
     waits_for: str | None
     is_unused: bool
+    type_in_force: bytes = b""
 
 
 class Description(msgspec.Struct, frozen=True):
@@ -54,14 +59,15 @@ class Description(msgspec.Struct, frozen=True):
 
 
 class Records(Replicated):
-    """It has no replicated state. latest: the version of this program."""
+    """It has no replicated state. latest: the version of this program. type_in_force: see `PreviousRelease.type_of`."""
 
-    __totora_uncompared__: ClassVar[tuple[str, ...]] = ("exports", "_checksum", "_sources")
+    __totora_uncompared__: ClassVar[tuple[str, ...]] = ("exports", "type_in_force", "_checksum", "_sources")
 
     def __init__(self) -> None:
         super().__init__(RECORDS)
         self.exports = Exports()
         self.latest = 1
+        self.type_in_force: Callable[[Name], Schema | None] = lambda _: None
         self._checksum = 0
         self._sources: dict[Name, Source] | None = None
 
@@ -93,10 +99,22 @@ class Records(Replicated):
     def describe(self) -> Description:
         """The sources of this node."""
         described = (
-            Described(name, each.types, each.waits_for(self._version, self.latest), each.is_unused)
+            Described(
+                name,
+                each.types,
+                each.waits_for(self._version, self.latest),
+                each.is_unused,
+                self._values_in_force(each),
+            )
             for name, each in self._available().items()
         )
         return Description(self._version, self.latest, tuple(described))
+
+    def _values_in_force(self, source: Source) -> bytes:
+        if (schema := self.type_in_force(source.name)) is None:
+            return b""
+        is_table = source.attribute is not None and source.key_hint is not None
+        return msgspec.msgpack.encode(schema.parameter(1) if is_table else schema)
 
     # -- export
 

@@ -12,12 +12,12 @@ from typing import Final, TypeAlias
 
 import msgspec
 
-from ...schema.catalog import CATALOG_BYTES_MAX, ObjectTypes
+from ...schema.catalog import CATALOG_BYTES_MAX, VALUES, ObjectTypes
 from ...schema.compatibility import SchemaComparison, Use
 from ..changes import Agreed
 from ..encoding.state import PART
 
-JOBS: Final = ""
+JOBS: Final = VALUES
 """The name of the jobs of a queue, in place of an attribute."""
 
 _PREFIX: Final = "%"

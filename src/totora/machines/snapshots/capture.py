@@ -76,6 +76,8 @@ class Capture:
         """The attributes that have losses."""
         self.wide_label: str | None = None
         """An attribute with `wide_values`; None: there is none. Known after the last part."""
+        self.watch: Callable[[bytes], None] | None = None
+        """Gets each part that is verified."""
 
     def _on_wide(self, label: str) -> None:
         self.wide_label = label
@@ -95,6 +97,8 @@ class Capture:
 
     def verify(self, part: bytes) -> None:
         """Check that a restart can read this part, and add it to the checksums."""
+        if self.watch is not None:
+            self.watch(part)
         if (own := self._table_parts.pop(id(part), None)) is not None:
             own[1]()
             return

@@ -13,7 +13,7 @@ from typing import Any, Final
 
 import msgspec
 
-from ...core.version_numbers import includes, program_of
+from ...core.version_numbers import program_of
 from ...errors import ConfigurationError, SnapshotFailed
 from ..changes import Agreed
 from ..encoding.builder import Builder
@@ -107,16 +107,11 @@ def capture(
             f"which members with version {program} may still need: "
             "there are snapshots again once all members are upgraded"
         )
-    known = {
-        name: each
-        for name, each in objects.items()
-        if includes(version, each.__totora__.since) or is_used(each)
-    }
-    for replica in known.values():
+    for replica in objects.values():
         require_saved(replica)
-    taken = add_uncompared(Capture(known, sort_sets=sort_sets, equal=equal))
+    taken = add_uncompared(Capture(objects, sort_sets=sort_sets, equal=equal))
     if program_of(newest) > program:
-        taken.prepend(_ENCODE((next(iter(known)), _WRITER, program_of(newest))))
+        taken.prepend(_ENCODE((next(iter(objects)), _WRITER, program_of(newest))))
     return taken
 
 

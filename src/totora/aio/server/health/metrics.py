@@ -126,7 +126,7 @@ def _node(status: NodeStatus, measures: Measures) -> Iterator[Metric]:
         yield gauge(
             "totora_upgrade_pending",
             "Whether the node knows a version or rules that are not in force.",
-            upgrade.can_go_back,
+            upgrade.version > upgrade.version_in_force or upgrade.rules > upgrade.rules_in_force,
         )
         yield gauge(
             "totora_migration_failed",

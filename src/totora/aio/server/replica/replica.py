@@ -14,6 +14,7 @@ from ....core.summary import Snapshot
 from ....core.version_numbers import program_of
 from ....errors import ConfigurationError, NodeStopped, RaftError
 from ....ports import Timer
+from ....schema.catalog import Catalog
 from ....types import LogIndex, NodeId
 from ...user_code.program import LIBRARY_ONLY
 from ..apply.notes import note_in
@@ -41,6 +42,8 @@ class Replica:
         self.checkpoints = Checkpoints(context, opened, self._may_save)
         self.auditor = Auditor(context, self.checkpoints, opened, send)
         self.writer = NoteWriter(context, self.checkpoints, self.auditor.comparer, self._write_note)
+        if (objects := context.applier.local.objects) is not None:
+            objects.previous.releases = (Catalog.decode(opened.types.schemas) or Catalog()).releases
         self._timer: Timer | None = None
         self._is_expedited = self._is_stopped = False
 

@@ -1,0 +1,214 @@
+"""`PreviousRelease`: what the release of the version in force can read, while this program has a later version.
+
+Commands, imports, the status and `check_upgrade` all ask here (docs/design/schemas.md#until-a-version-is-in-force).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+from itertools import chain
+from typing import Any, Final
+
+from ..core.version_numbers import program_of
+from ..errors import VersionTooNew
+from ..schema.catalog import VALUES, ObjectTypes, Release
+from ..schema.compatibility import Difference, SchemaComparison, Use
+from ..schema.fitting import Fitting, Unfit, unreadable_additions
+from ..schema.schema import Schema
+from .changes import Agreed, Change, EventEmitted
+from .drafts.draft import Draft, Encoded
+from .encoding.state import read_part, state_of
+from .events import event_schema
+from .replicated import Replicated
+from .snapshots.agreed_types import Place, described
+from .snapshots.cycles import MARKER
+from .tables.attribute import RowAttribute
+from .tables.store import stores_of
+
+
+class PreviousRelease:
+    """Compares the stored types of a program with those of an earlier version. Its methods take the version in force.
+
+    latest: the version of this program. saves_since: see `Signature`.
+    releases: see `Catalog`. A node that has never run the version in force knows only the marks of its own program.
+    """
+
+    def __init__(
+        self,
+        objects: Mapping[str, Replicated],
+        types: Mapping[str, ObjectTypes],
+        latest: int,
+        saves_since: int,
+    ) -> None:
+        self._objects, self._types, self._saves_since = objects, types, saves_since
+        self.latest: Final = latest
+        self.releases: Mapping[int, Release] = {}
+        self._fittings: Final[dict[tuple[Place, int], Fitting | None]] = {}
+        self._watched: Final[dict[int, dict[Place, Fitting]]] = {}
+        self._found: Final[dict[int, str]] = {}
+        self._compared: tuple[object, str | None] = None, None
+
+    def type_of(self, place: Place, version: int, agreed: Mapping[Place, Agreed]) -> Schema | None:
+        """The type that a new value must fit; None: only the marks of this program say what it must leave out."""
+        if version >= self.latest:
+            return None
+        if place in agreed and place[1] != VALUES:
+            return agreed[place].schema
+        return self.releases.get(version, Release()).objects.get(place[0], {}).get(place[1])
+
+    # -- transactions that every node executes
+
+    def fit(self, encoded: list[tuple[Draft, Encoded]], changes: Iterable[Change], version: int) -> None:
+        """Give the rows the form of this version. Raises VersionTooNew if a row or an event has a marked addition.
+
+        Only marks count, because they are the same on all nodes with this program, whatever those have run before.
+        """
+        for draft, rows in encoded:
+            if (fitting := self._fitting_for_rows(draft.store, version)) is not None:
+                rows[:] = [(key, self._fitted_row(fitting, draft, key, row)) for key, row in rows]
+        for change in changes:
+            if type(change) is EventEmitted and change.owner in self._types:
+                place = change.owner, change.stream
+                schema = event_schema(self._types[change.owner].attributes[change.stream])
+                try:
+                    if (fitting := self._fitting(place, schema, version)) is not None:
+                        fitting(change.event)
+                except Unfit as unfit:
+                    raise self._refusal(".".join(place) + unfit.path) from None
+
+    def _refusal(self, name: str) -> VersionTooNew:
+        """The error for a value that the previous release could not read."""
+        return VersionTooNew(
+            self.latest, f"{name} cannot be stored with this value before that version is in force"
+        )
+
+    def _fitted_row(self, fitting: Fitting, draft: Draft, key: Any, row: bytes) -> bytes:
+        try:
+            return fitting(row)
+        except Unfit as unfit:
+            # Commands must be able to use a row that has such a value already, for example as its initial one.
+            if (former := draft.store.rows.get(key)) and not _fits(fitting, former):
+                return row
+            raise self._refusal(draft.store.name_of(key) + unfit.path) from None
+
+    def _fitting_for_rows(self, store: Any, version: int) -> Fitting | None:
+        replica = self._objects.get(name := store.replica.__totora__.name)
+        if replica is None or store not in stores_of(replica).values():  # A copy is not stored.
+            return None
+        attribute = state_of(type(replica)).attributes[store.name]
+        schema = attribute.schema if store.keys is None else attribute.schema.parameter(1)
+        return self._fitting((name, attribute.stored), schema, version)
+
+    def _fitting(self, place: Place, schema: Schema, version: int) -> Fitting | None:
+        if (place, version) not in self._fittings:
+            is_marked = max(schema.versions) > version and schema.at(version) != schema
+            self._fittings[place, version] = Fitting(schema, schema.at(version)) if is_marked else None
+        return self._fittings[place, version]
+
+    # -- saved states
+
+    def watch(self, part: bytes, version: int) -> None:
+        """Note a marked addition in a part of a saved state. A plain class cannot refuse one. Any thread may call this."""
+        if version >= self.latest or version in self._found or part == MARKER:
+            return
+        if version not in self._watched:
+            self._watched[version] = {
+                (name, stored): fitting
+                for name, types in self._types.items()
+                for stored, schema in types.attributes.items()
+                if (fitting := unreadable_additions(schema, version, drops_fields=True)) is not None
+            }
+        if not self._watched[version]:
+            return
+        name, stored, value = read_part(part)
+        known = self.releases.get(version)
+        is_read = known is None or stored in known.objects.get(name, {})
+        fitting = self._watched[version].get((name, stored))
+        if is_read and fitting is not None and not _fits(fitting, bytes(value)):
+            self._found[version] = f"{name}.{stored} has a value that a later version has added"
+
+    def forget(self) -> None:
+        """The state is replaced."""
+        self._found.clear()
+
+    # -- the status
+
+    def obstacle(self, version: int, agreed: Mapping[Place, Agreed] | None) -> str | None:
+        """Why the release of this version may be unable to read what is stored now or later; None: it can.
+
+        agreed: None: every node executes commands. Empty: the leader does, and its types are not known yet.
+        """
+        if version >= self.latest:
+            return None
+        if self._compared[0] != (
+            inputs := (version, self.releases, None if agreed is None else dict(agreed))
+        ):
+            self._compared = (
+                inputs,
+                next(chain(self._changed_types(version, agreed), self._changed_code(version)), None),
+            )
+        return self._found.get(version) or self._compared[1]
+
+    def _changed_types(self, version: int, agreed: Mapping[Place, Agreed] | None) -> Iterator[str]:
+        known = self.releases.get(version, Release()).objects
+        if (
+            agreed is not None and not agreed
+        ):  # A leader with the previous release has recorded its own types.
+            agreed = {
+                (name, stored): Agreed(schema, version, has_rows=True, is_table=False)
+                for name, schemas in known.items()
+                for stored, schema in schemas.items()
+            }
+        for name, types in self._types.items():
+            former = known.get(name, {})
+            if types.values and program_of(self._objects[name].__totora__.since) <= version:
+                own = types.values[-1].schema
+                comparison = SchemaComparison(own, former.get(VALUES) or own.at(version), Use.DECODED)
+                for found in (*comparison.conflicts, *comparison.undecodable_fields):
+                    yield f"clients can store values in {name!r} that version {version} cannot read{_where(found)}"
+            saved = described(name, types, agreed or {}).attributes
+            for stored in sorted(types.attributes.keys() & former.keys()):
+                differences = self._differences((name, stored), former[stored], version, agreed)
+                if self._saves_since <= version:
+                    differences += SchemaComparison(
+                        saved[stored], former[stored], Use.STATE, version + 1
+                    ).conflicts
+                for found in differences:
+                    yield f"{name}.{stored} can get values that version {version} cannot read{_where(found)}"
+
+    def _changed_code(self, version: int) -> Iterator[str]:
+        """No node has the former code, so none can tell whether it would accept a value."""
+        former, own = (self.releases.get(each, Release()).decoding for each in (version, self.latest))
+        for name, checksum in former.items():
+            if checksum and own.get(name, checksum) != checksum:
+                what = name.replace(" ", " of ", 1)
+                yield f"version {version} may reject new {what}, because a __post_init__ or a validator has changed"
+
+    def _differences(
+        self, place: Place, former: Schema, version: int, agreed: Mapping[Place, Agreed] | None
+    ) -> list[Difference]:
+        """Those for which a command can store a value that the former type lacks, and that has no mark."""
+        own = self._types[place[0]].attributes[place[1]].at(version)
+        if agreed is None:
+            return SchemaComparison(own, former, Use.DECODED).conflicts
+        if place not in agreed:
+            return []
+        found = SchemaComparison(agreed[place].schema, former, Use.DECODED).conflicts
+        attribute = state_of(type(self._objects[place[0]])).stored[place[1]]
+        if (
+            isinstance(attribute, RowAttribute) and attribute.keys is not None
+        ):  # The leader fits only the rows.
+            found += SchemaComparison(own.parameter(0), former.parameter(0), Use.DECODED).conflicts
+        return found
+
+
+def _fits(fitting: Fitting, data: bytes) -> bool:
+    try:
+        fitting(data)
+    except (Unfit, ValueError, RecursionError):
+        return False
+    return True
+
+
+def _where(found: Difference) -> str:
+    return f", because {f'the field `{found.path}`' if found.path else 'the type'} has changed"
