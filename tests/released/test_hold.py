@@ -6,6 +6,7 @@ from contextlib import ExitStack
 import pytest
 
 from support.ports import free_addresses
+from support.waiting import eventually_in_thread
 from tests.released.release import programs, python
 from tests.released.shelves import Shelf, states
 
@@ -19,18 +20,20 @@ class Forum(Shelf):
 class Site:
     """Three processes, each of which runs any release of the program with either totora."""
 
-    def __init__(self, stack, folder):
-        self.released = programs(folder / "released", "3016b68") / "src"
+    def __init__(self, stack, folder, commit="3016b68"):
+        self.released = programs(folder / "released", commit) / "src"
         self.stack, self.folder, self.nodes = stack, folder, {}
         self.ports = [port for _, port in free_addresses(3).values()]
         self.listed = ",".join(f"{id}=127.0.0.1:{port}" for id, port in enumerate(self.ports, start=1))
 
-    def start(self, release, *ids, is_old=False):
+    def start(self, release, *ids, is_old=False, hold=True):
         for id in ids:
             if id in self.nodes:
                 self.nodes.pop(id).end()
             source = self.released if is_old else None
-            self.nodes[id] = Forum(self.stack, source, release, not is_old, id, self.folder, *self.ports)
+            self.nodes[id] = Forum(
+                self.stack, source, release, hold and not is_old, id, self.folder, *self.ports
+            )
 
     def ask_all(self, line):
         return [node.ask(line) for node in self.nodes.values()]
@@ -225,3 +228,18 @@ def test_previous_release_replays_the_commands_of_a_held_conversion(stock):
     assert stock("converted held add crash").endswith(f"{2**63 + 1}\n")
     assert stock("0.4.0 add").endswith(f"{2**63 + 2}\n")
     assert stock("converted").endswith(f"{2**63 + 2}\n")
+
+
+@pytest.mark.parametrize("commit", ["3016b68", "3341ce1"])
+def test_members_of_an_earlier_release_confirm_a_comparison(commit, tmp_path):
+    with ExitStack() as stack:
+        site = Site(stack, tmp_path, commit)
+        site.start("first", 1, 2, 3, is_old=True)
+        assert site.ask_all("work a") == ["1"] * 3
+        site.start("second", 1, hold=False)
+        site.start("second", 2, is_old=True)
+        assert site.nodes[1].ask("lead") == "1"
+        site.start("second", 3, is_old=True)
+        eventually_in_thread("version 2 is in force", lambda: "version 2 and rules" in site.operate("status"))
+        assert "migrated" in site.state()
+        assert site.operate("acknowledge", "--id", "2").strip() == "node 2 has nothing to acknowledge"

@@ -308,7 +308,13 @@ def test_first_call_after_a_restart_of_all_nodes_sees_the_migration():
     async def scenario(site):
         await site.world.stop_all()
         await site.start(CORRECTED, 1, 2, 3)
-        assert await asyncio.gather(*map(site.view, site.hosts)) == [AFTER] * 3
+        early = asyncio.gather(*map(site.view, site.hosts))
+        leader = await site.world.elected()
+        # Further calls arrive when the entry with the version is appended, and not yet committed.
+        await site.world.until(
+            lambda: program_of(leader.raft.log.summary.machine_version) == 2, step_s=0.0002
+        )
+        assert [await site.view(leader.id), *await early] == [AFTER] * 4
 
     run(scenario)
 

@@ -101,6 +101,14 @@ BUGS: Final = (
         unlikely=ONE,
     ),
     Bug(
+        "version_raised_without_a_comparison",
+        "A version rises only after all members have confirmed a comparison.",
+        "design/divergence.md",
+        [(versions.must_prepare, " or needs_comparison(state, version)", "")],
+        tests=["test_silent_member_has_not_confirmed"],
+        unlikely=ONE,
+    ),
+    Bug(
         "failed_migration_not_undone",
         "A failed attempt leaves the state as it was.",
         "design/rules.md",
@@ -152,7 +160,10 @@ BUGS: Final = (
         "failed_migration_repeated_by_a_new_leader",
         "Only an operator repeats a failed attempt.",
         "design/rules.md",
-        [(Upgrader._may_attempt, "if self._is_forbidden:", "if False:")],
+        [
+            (Upgrader._may_attempt, "if self._is_forbidden:", "if False:"),
+            (Upgrader._wants_comparison.fget, " and not self._is_forbidden", ""),
+        ],
         tests=["test_only_an_operator_repeats_a_failed_migration"],
         unlikely=ONE,
     ),
