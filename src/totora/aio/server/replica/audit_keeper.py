@@ -98,7 +98,9 @@ class AuditKeeper:
 
     def remember(self, found: Found) -> None:
         """Keep this until an operator has seen it."""
-        if found not in self.found:
+        is_own = any(each.difference == found.difference and not each.is_dispute for each in self.found)
+        # The record of a dispute ends with the repair of another member, so it must not replace one that does not.
+        if found not in self.found and not (found.is_dispute and is_own):
             others = [each for each in self.found if each.difference != found.difference]
             self.found = (*others[: FOUND_MAX - 1], found)
             self.write()
