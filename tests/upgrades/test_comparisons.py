@@ -120,7 +120,7 @@ def large_state(monkeypatch):
 @pytest.mark.usefixtures("large_state")
 @pytest.mark.parametrize("ending", ["finalize", "no hold"])
 @pytest.mark.parametrize("wrong", by_level(quick=[3], ci=[1, 2, 3]))
-@pytest.mark.parametrize("release", RELEASES)
+@pytest.mark.parametrize("release", by_level(quick=["removed field"], ci=list(RELEASES)))
 @pytest.mark.parametrize("way", EVERY_NODE)
 def test_difference_that_nobody_has_noticed_keeps_the_version(way, release, wrong, ending):
     site = Site(way)
@@ -147,7 +147,7 @@ def test_difference_that_nobody_has_noticed_keeps_the_version(way, release, wron
 
 @pytest.mark.usefixtures("large_state")
 @pytest.mark.parametrize("ending", ["finalize", "no hold"])
-@pytest.mark.parametrize("release", RELEASES)
+@pytest.mark.parametrize("release", by_level(quick=["removed field"], ci=list(RELEASES)))
 @pytest.mark.parametrize("way", WAYS)
 def test_equal_replicas_need_not_wait_for_a_regular_comparison(way, release, ending):
     site = Site(way)
