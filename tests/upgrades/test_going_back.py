@@ -102,6 +102,10 @@ class Row:
     tier: Tier = Tier.BASIC
     seats: Annotated[int, msgspec.Meta(le=9)] = 1
     paid: Cash | Card | None = None
+
+@dataclass
+class Party:
+    seats: int
     def __post_init__(self): assert self.seats > 0
 
 @dataclass
@@ -115,6 +119,7 @@ class Ticket(NamedTuple):
 
 class Shop(Transactional):
     rows: Table[Annotated[int, msgspec.Meta(le=99)], Row]
+    parties: Table[int, Party]
     sold = Events(Sold)
 
     @command
@@ -177,7 +182,7 @@ VALUES = {
     "beyond the former constraint of a field": using("self.rows[1].seats = 10", {"le=9)": "le=20)"}),
     "beyond the former constraint of a table's keys": using("self.rows[100] = Row(1)", {"le=99)": "le=999)"}),
     "one that the former `__post_init__` rejects": using(
-        "self.rows[1].seats = 0", {"seats > 0": "seats >= 0"}
+        "self.parties[1] = Party(0)", {"seats > 0": "seats >= 0"}
     ),
     "an enum member with `added=` in an event": using("self.sold.emit(Sold(Area.BALCONY, 1))", BALCONY),
     "a fraction in an event": using("self.sold.emit(Sold(Area.STALLS, 0.5))", {"count: int": "count: float"}),
