@@ -27,6 +27,7 @@ from totora import (
 )
 from totora.aio.user_code.query_code import is_short
 from totora.machines import Objects
+from totora.machines.containers.rows import Rows
 from totora.machines.indexes import entries, own_changes, sorting
 from totora.machines.state_version import StateVersion, reading
 from totora.machines.tables.store import stores_of
@@ -82,6 +83,24 @@ def test_loop_visits_the_first_matches_once_unless_it_deletes_them():
     users = filled()
     assert users.promote.direct() == 2
     assert list(users.by_rank) == [User("ann", 11), User("bob", 12)]
+
+
+@pytest.mark.parametrize(("order", "rank"), [(iter, 0), (reversed, 4_999)])
+def test_loop_in_a_command_reads_only_the_entries_that_it_reaches(monkeypatch, order, rank):
+    class Taking(Users):
+        @command
+        def take(self) -> int:
+            return next(order(self.by_rank)).rank
+
+    def counted(*args, **kwargs):
+        for span in spans(*args, **kwargs):
+            read.append(span)
+            yield span
+
+    (users := Taking()).put.direct({id: User("", id) for id in range(5_000)})
+    read, spans = [], Rows.spans
+    monkeypatch.setattr(Rows, "spans", counted)
+    assert (users.take.direct(), len(read)) == (rank, 1)
 
 
 def test_query_reads_the_index_of_its_version():
@@ -180,7 +199,7 @@ def test_restore_builds_the_indexes_and_sorts_only_small_pieces(monkeypatch):
     monkeypatch.setattr(sorting, "_sorted", lambda *run: sizes.append(len(run[0])) or sort(*run))
     (users := Users()).put.direct({id: User("", id * 7919 % 5_000) for id in range(5_000)})
     Machine(restored := Users()).restore(Machine(users))
-    monkeypatch.delattr(entries.Entries, "_built")
+    monkeypatch.delattr(entries.Entries, "build")
     assert restored.by_rank.keys() == users.by_rank.keys()
     assert 0 < max(sizes) < 2_000
 
@@ -193,7 +212,7 @@ def test_conversion_keeps_the_indexes_without_building_them(monkeypatch):
             self.rows.update({5: User("", 2), 6: User("", 1)})
             return self.by_rank.keys()
 
-    monkeypatch.delattr(entries.Entries, "_built")
+    monkeypatch.delattr(entries.Entries, "build")
     machine = Machine(users := filled(Converted))
     machine.objects.use_version(1)
     assert machine.call(users.renew) == [6, 5]

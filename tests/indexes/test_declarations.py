@@ -5,6 +5,9 @@ from dataclasses import dataclass, field, make_dataclass
 from datetime import UTC, date, datetime, timedelta, timezone
 from decimal import Decimal
 from enum import Enum, IntFlag
+from functools import partial
+from itertools import permutations
+from operator import attrgetter
 from typing import Annotated, Any, Generic, Literal, NamedTuple, TypeVar
 from uuid import UUID
 
@@ -13,7 +16,7 @@ import pydantic
 import pytest
 
 from tests.transactions.machines import Running, holder
-from totora import ConfigurationError, Index, Table, Transactional, evolved
+from totora import ConfigurationError, Index, InvalidRequest, Table, Transactional, evolved
 from totora.machines.tables.store import stores_of
 
 T = TypeVar("T")
@@ -196,6 +199,50 @@ def test_row_that_is_older_than_a_field_has_its_default():
     assert replica.index.where("default").keys() == [1]
 
 
+def copy_of(text):
+    return text.lower() if type(text) is str else text
+
+
+def both_fields(each):
+    """A function may have a docstring and several lines."""
+    return (
+        each.value,
+        each.other,
+    )
+
+
+@pytest.mark.parametrize("function", [both_fields, attrgetter("value", "other")])
+def test_function_need_not_be_a_lambda(function):
+    replica = indexed(Named, function)
+    replica.rows[1] = Named(2, "a")
+    assert replica.index.where("a", 2).keys() == [1]
+
+
+def test_cursor_belongs_to_the_types_of_the_fields_and_keys():
+    replicas = []
+    for hint, values in ASCENDING[:2] + ASCENDING[3:8]:
+        for key, keys in (
+            (int, [1, 2]),
+            (str, "ab"),
+            (tuple[int, int], [(1, 1), (1, 2)]),
+            (tuple[int, str], [(1, "a"), (1, "b")]),
+        ):
+            replicas.append(replica := indexed(record := with_field(hint), key=key))
+            replica.rows.update({each: record(values[0]) for each in keys})
+    for one, other in permutations(replicas, 2):
+        with pytest.raises(InvalidRequest, match="no cursor"):
+            other.index.page(1, after=one.index.page(1).next)
+
+
+@pytest.mark.parametrize("setting", [{"extra": "allow"}, {"use_enum_values": True}])
+def test_index_does_not_hide_why_a_record_is_refused(setting):
+    class Refused(pydantic.BaseModel, **setting):
+        value: Size
+
+    with pytest.raises(ConfigurationError, match=next(iter(setting))):
+        indexed(Refused)
+
+
 @pytest.mark.parametrize(
     "function",
     [
@@ -213,6 +260,11 @@ def test_row_that_is_older_than_a_field_has_its_default():
         lambda each: each.value or "",
         lambda each: each.value == "x",
         lambda each: each.other if each.other is None else each.value,
+        lambda each: text.lower() if isinstance(text := each.value, str) else text,
+        lambda each: None if (text := each.value) is None else text,
+        lambda each: copy_of(each.value),
+        partial(lambda each: each.value),
+        attrgetter("value.real"),
         lambda each: each.computed,
         lambda each: each.missing,
         "value",

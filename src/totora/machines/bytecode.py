@@ -42,6 +42,16 @@ def instructions(code: CodeType | Callable[..., Any]) -> Iterator[dis.Instructio
     return dis.get_instructions(code)
 
 
+def only_reads_attributes(code: CodeType) -> bool:
+    """Whether a function has only the instructions of `lambda a: (a.one, a.other)`, whatever this Python calls them."""
+    known = {step.opname for step in instructions(_reads_attributes)} | {"NOP", "EXTENDED_ARG"}
+    return all(step.opname in known for step in instructions(code))
+
+
+def _reads_attributes(a: Any) -> object:
+    return a.one, a.other
+
+
 @cache
 def require_known_instructions() -> None:
     """Raises RuntimeError. A search for a renamed instruction would find nothing, and take all code for harmless."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from typing import Final, NamedTuple, TypeAlias
 
 import msgspec
@@ -132,6 +132,21 @@ class Reading(Rewriter):
     def is_like(self, other: Reading) -> bool:
         """Whether another one for the same type has the same results."""
         return self._edits == other._edits
+
+    def effect_on(self, attributes: Collection[str]) -> list[object]:
+        """What this does to some fields of the outermost record. Empty: nothing. Equal results mean equal effects.
+
+        In a positional record, each edit may move the other fields.
+        """
+        records = (
+            self._schema.records[each] for each in members_of(self._schema.kind) if isinstance(each, int)
+        )
+        return [
+            (field, absent, abandoned)
+            for record in records
+            for field, absent, abandoned in self._edits.get(id(record), ())
+            if record.in_order or (field.attribute in attributes and (absent is not None or abandoned))
+        ]
 
     def _selects(self, kind: Record | Compound | str) -> bool:
         return id(kind) in self._edits

@@ -25,10 +25,6 @@ class Derived(Protocol):
         """One row changes. None: it does not exist."""
         ...
 
-    def outdate(self) -> None:
-        """Many rows change."""
-        ...
-
 
 class _Chunk:
     """A span. Only the `Rows` that has the token `owner` may change it."""
@@ -141,10 +137,9 @@ class Rows:
         return chunk
 
     def update(self, keys: list[Any], rows: list[bytes]) -> None:
-        """Put many rows. This is fast if the keys are in order and follow all others, as in a snapshot."""
-        if self.derived is not None:
-            self.derived.outdate()
-        if not all(map(lt, keys, islice(keys, 1, None))) or self._chunks[-1].keys[-1:] >= keys[:1]:
+        """Put many rows. This is fast if nothing is derived, and the keys are in order and follow all others, as in a restore."""
+        is_in_order = all(map(lt, keys, islice(keys, 1, None))) and self._chunks[-1].keys[-1:] < keys[:1]
+        if self.derived is not None or not is_in_order:
             for key, row in zip(keys, rows, strict=True):
                 self.put(key, row)
             return

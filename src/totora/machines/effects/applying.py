@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import sys
+from collections.abc import Iterable
 from itertools import chain
 from typing import Any, Final, assert_never, cast
 
 import msgspec
 
-from ...core.batch import Batch
 from ...core.rules import Rule
 from ...errors import ConfigurationError
 from ...schema.fitting import Fitting, Unfit
@@ -41,7 +41,6 @@ from ..steps import Steps, advance, drain, finish
 from ..tables.store import ONLY_KEY, Store
 from .agreement import without_removed
 from .imports import apply_import
-from .recorder import may_run_commands
 from .records import Effects
 from .tables import tables_of
 
@@ -65,7 +64,7 @@ class EffectsApplier:
             self._write(changes[0])
             return _outcome_of(effects)
         if changes and type(changes[0]) is RecordsImported:
-            return advance(apply_import(self._objects, changes[0], changes[1:], self.apply))
+            return advance(apply_import(self._objects, changes[0], changes[1:], self._apply_all))
         return advance(self._steps(effects))
 
     def _steps(self, effects: Effects) -> Steps[object]:
@@ -73,8 +72,10 @@ class EffectsApplier:
         for change in effects.changes:
             if type(change) is KeyUsed:
                 key = change
+            elif type(change) is TypeAgreed:
+                yield from self._objects.agree(change)
             else:
-                yield self.apply(change)
+                yield self._apply(change)
         self._objects.timers.end_firing()
         if key is None:
             return _outcome_of(effects)
@@ -85,10 +86,16 @@ class EffectsApplier:
     def migrate(self, items: list[Effects]) -> Steps[None]:
         """Apply the effects of migrations."""
         for effects in drain(items):
-            for change in effects.changes:
-                yield self.apply(change)
+            yield from self._apply_all(effects.changes)
 
-    def apply(self, change: Change) -> int:
+    def _apply_all(self, changes: Iterable[Change]) -> Steps[None]:
+        for change in changes:
+            if type(change) is TypeAgreed:
+                yield from self._objects.agree(change)
+            else:
+                yield self._apply(change)
+
+    def _apply(self, change: Change) -> int:
         """Make one change. Returns the number of items for `steps`."""
         objects, timers = self._objects.objects, self._objects.timers
         match change:
@@ -102,7 +109,7 @@ class EffectsApplier:
             case EventEmitted():
                 self._emit(change)
             case TypeAgreed():
-                self._objects.agree(change)
+                raise AssertionError("it may need several steps")
             case TimerSet():
                 timers.insert(change.id, change.due_ns, change.call, change.lag_ns)
             case TimerCancelled():
@@ -183,12 +190,6 @@ class EffectsApplier:
         if attribute not in state_of(type(self._objects.objects[owner])).removed:
             raise _unreadable(f"a value of {owner}.{attribute}")
         return 1
-
-
-def end_agreement(objects: Objects, batch: Batch) -> None:
-    """Every node executes this batch. If it may run a command of the user, the stored values may get other types."""
-    if may_run_commands(objects, batch):
-        objects.end_agreement()
 
 
 def _unreadable(what: str) -> ConfigurationError:

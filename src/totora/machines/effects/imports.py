@@ -56,7 +56,10 @@ def record_import(
 
 
 def apply_import(
-    objects: Objects, imported: RecordsImported, rows: Sequence[Change], apply: Callable[[Change], int]
+    objects: Objects,
+    imported: RecordsImported,
+    rows: Sequence[Change],
+    apply: Callable[[Sequence[Change]], Steps[None]],
 ) -> Steps[list[int] | CommandFailed]:
     """Check the records of ready-made objects, and then write those and the rows, or nothing. Returns the outcome."""
     version, changes = imported.version, imported.changes
@@ -72,6 +75,5 @@ def apply_import(
         return sorted(conflicts + imported.conflicts)
     for write in writes:
         write()
-    for change in rows:
-        yield apply(change)
+    yield from apply(rows)
     return conflicts

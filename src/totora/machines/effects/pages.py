@@ -12,6 +12,7 @@ from ..changes import TypeAgreed
 from ..containers.rows import Rows
 from ..equal_rows import ALL, Name
 from ..objects import Objects
+from ..steps import Steps
 from ..tables.store import Store
 from .records import Page
 from .tables import tables_of
@@ -62,13 +63,13 @@ def next_pages(objects: Objects, tables: Mapping[Name, Store], rows_of: Mapping[
     return pages
 
 
-def apply_pages(objects: Objects, pages: Iterable[Page | TypeAgreed]) -> None:
+def apply_pages(objects: Objects, pages: Iterable[Page | TypeAgreed]) -> Steps[None]:
     """Take the types and rows of the leader. A release without an attribute only notes how far it is equal."""
     tables, equal = tables_of(objects), objects.equal_rows
     for page in pages:
         name = page.owner, page.attribute
         if isinstance(page, TypeAgreed):
-            objects.agree(page)
+            yield from objects.agree(page)
             continue
         if (store := tables.get(name)) is not None:
             if page.is_table != (store.keys is not None):

@@ -3,20 +3,18 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, Final, NoReturn
+from operator import attrgetter
+from types import FunctionType
+from typing import Any, Final
 
 from ...errors import ConfigurationError
+from ..bytecode import only_reads_attributes
 
 
 class _Field:
-    """Stands for the value of a field. Any use of it raises TypeError or AttributeError."""
+    """Stands for the value of a field."""
 
     __slots__ = ()
-
-    def _refuse(self, *_: object) -> NoReturn:
-        raise TypeError("it uses the value of a field")
-
-    __bool__ = __eq__ = __ne__ = __hash__ = _refuse
 
 
 class _Record:
@@ -31,12 +29,15 @@ class _Record:
 
 
 def _fields_named_by(function: Callable[[Any], object]) -> tuple[str, ...]:
-    """The result must consist of exactly the fields that were read. That also reveals a test such as `c.name is None`."""
+    """The function can only read attributes, so one call shows what it does. It must return exactly the fields that it reads."""
     reads: list[tuple[str, _Field]] = []
     refusal = ConfigurationError(
         "the function of an index only names fields, each of them once, as in `lambda c: (c.account, c.name)`: store a "
         "computed or nested value in a field of its own"
     )
+    is_code = isinstance(function, FunctionType)
+    if not (only_reads_attributes(function.__code__) if is_code else type(function) is attrgetter):
+        raise refusal
     try:
         result = function(_Record(reads))
     except Exception as error:

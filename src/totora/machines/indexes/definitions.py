@@ -18,11 +18,12 @@ from msgspec import inspect as mi
 from ...errors import ConfigurationError
 from ...schema.defaults import is_constant
 from ...schema.models import encode
+from ...schema.reading import Reading
 from ...schema.schema_reader import schema_of
 from ...schema.translation import FromStored
 from ...schema.type_info import type_info
 from .declaration import Declaration
-from .ordering import NONE, Order, bare, key_packer, order_of
+from .ordering import NONE, Order, bare, key_form, key_packer, order_of
 
 Fields: TypeAlias = Any
 """The indexed fields of a row, as attributes."""
@@ -32,18 +33,26 @@ class Definition:
     """One index.
 
     position: among the indexes of its table.
-    mark: differs between indexes, so that none accepts the cursor of another one.
+    keys: the `key_form` of its table.
+    mark: depends on the names and stored types of the fields and on `keys`, so that no cursor is read with other ones.
     """
 
     def __init__(
-        self, owner: str, name: str, position: int, declared: Declaration, orders: Mapping[str, Order]
+        self,
+        owner: str,
+        name: str,
+        position: int,
+        declared: Declaration,
+        orders: Mapping[str, Order],
+        keys: str,
     ) -> None:
         self.label: Final = f"{owner}.{name}"
         self.position: Final = position
         self.fields: Final = declared.fields
         self.is_unique: Final = declared.is_unique
         self.orders: Final = tuple(orders[each] for each in self.fields)
-        self.mark: Final = crc32(" ".join(self.fields).encode())
+        forms = [f"{each}:{orders[each].stored.__name__}" for each in self.fields]
+        self.mark: Final = crc32(" ".join([*forms, keys]).encode())
         self.values_of: Final[Callable[[Any], object]] = attrgetter(*self.fields)
         self._packs: Final = [(each, orders[each].pack) for each in self.fields]
 
@@ -69,6 +78,7 @@ class Definitions:
     owner: the name of the class. key_hint, row_hint: the types of the table.
     orders: those of all indexed fields.
     decode: gives the `Fields` of a row, which can always be packed. It runs no code of the user, and raises one of `UNREADABLE`.
+    edits: what `decode` does to the indexed fields because of a `Reading`.
     """
 
     def __init__(self, owner: str, declared: Mapping[str, Declaration], key_hint: Any, row_hint: Any) -> None:
@@ -90,7 +100,7 @@ class Definitions:
                         f"{owner}.{name} cannot have the field {field}: {error}"
                     ) from None
         self.by_name: Final = {
-            name: Definition(owner, name, position, each, self.orders)
+            name: Definition(owner, name, position, each, self.orders, key_form(type_info(key_hint)))
             for position, (name, each) in enumerate(declared.items())
         }
         self.all: Final = tuple(self.by_name.values())
@@ -101,11 +111,14 @@ class Definitions:
         self.decode: Callable[[bytes], Fields] = (
             (lambda row: decode(from_stored(row))) if from_stored.is_needed else decode
         )
+        self.edits: list[object] = []
 
-    def with_reading(self, reading: Callable[[bytes], bytes]) -> Definitions:
-        """The definitions for one replica, whose rows need this step (`schema.reading`)."""
+    def with_reading(self, reading: Reading | None) -> Definitions:
+        """The definitions for one replica, whose rows need this step. It is left out if it changes no indexed field."""
+        if reading is None or not (edits := reading.effect_on(self.orders)):
+            return self
         definitions, decode = copy(self), self.decode
-        definitions.decode = lambda row: decode(reading(row))
+        definitions.edits, definitions.decode = edits, lambda row: decode(reading(row))
         return definitions
 
     def fields_in(self, row: bytes | None) -> Fields | None:

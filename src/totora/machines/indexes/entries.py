@@ -8,6 +8,7 @@ from operator import attrgetter
 from typing import Any, Final
 
 from ..containers.rows import Rows
+from ..steps import Steps
 from .definitions import UNREADABLE, Definition, Definitions
 from .ordering import pack_all
 from .sorting import Sorter
@@ -16,15 +17,17 @@ from .sorting import Sorter
 class Entries:
     """A function of the rows. A row has one entry in each index, unless it is unreadable.
 
-    unreadable: the number of rows whose indexed fields this release cannot decode. It is valid after `of`.
+    It is always complete, so neither a read nor a copy ever has to build it.
+
+    indexes: for each index, the key of the row by the entry.
+    unreadable: the number of rows whose indexed fields this release cannot decode.
     """
 
-    __slots__ = ("_indexes", "definitions", "unreadable")
+    __slots__ = ("definitions", "indexes", "unreadable")
 
-    def __init__(self, definitions: Definitions, indexes: list[Rows] | None, unreadable: int = 0) -> None:
+    def __init__(self, definitions: Definitions, indexes: list[Rows], unreadable: int = 0) -> None:
         self.definitions: Final = definitions
-        self._indexes = indexes
-        """For each index, the key of the row by the entry. None: they must be built."""
+        self.indexes: Final = indexes
         self.unreadable = unreadable
 
     @classmethod
@@ -32,21 +35,17 @@ class Entries:
         return cls(definitions, [Rows() for _ in definitions.all])
 
     def copy(self) -> Entries:
-        indexes = None if self._indexes is None else [Rows(each) for each in self._indexes]
-        return Entries(self.definitions, indexes, self.unreadable)
+        return Entries(self.definitions, [Rows(each) for each in self.indexes], self.unreadable)
 
     def emptied(self) -> Entries:
         return Entries.empty(self.definitions)
 
-    def outdate(self) -> None:
-        self._indexes = None
-
     def replace(self, key: Any, old: bytes | None, new: bytes | None) -> None:
-        if (indexes := self._indexes) is None:
-            return
-        definitions = self.definitions
+        definitions, indexes = self.definitions, self.indexes
         before, after = definitions.fields_in(old), definitions.fields_in(new)
         self.unreadable += (after is None and bool(new)) - (before is None and bool(old))
+        if before == after:
+            return
         tail = b""
         for index in definitions.all:
             if before is None or after is None or index.values_of(before) != index.values_of(after):
@@ -56,15 +55,9 @@ class Entries:
                 if after is not None:
                     indexes[index.position].put(index.head(after) + tail, key)
 
-    def of(self, rows: Rows) -> list[Rows]:
-        """The entries of each index. rows: those that have this object. After a restore, the first call builds them."""
-        if self._indexes is None:
-            self._indexes = self._built(rows)
-        return self._indexes
-
-    def _built(self, rows: Rows) -> list[Rows]:
-        """Each call of a built-in function handles only a few thousand rows, so that other threads can run in between."""
-        definitions = self.definitions
+    @classmethod
+    def build(cls, definitions: Definitions, rows: Rows) -> Steps[Entries]:
+        """Each call of a built-in function handles only a few thousand rows, so that other threads can run in between too."""
         sorters = [Sorter() for _ in definitions.all]
         unreadable = 0
         for keys, stored in rows.spans():
@@ -83,8 +76,12 @@ class Entries:
             for index, sorter in zip(definitions.all, sorters, strict=True):
                 parts = zip(*(columns[name] for name in index.fields), tails, strict=True)
                 sorter.add(map(b"".join, parts), keys)
-        self.unreadable = unreadable
-        return [each.result() for each in sorters]
+            yield len(stored)
+        indexes: list[Rows] = []
+        for sorter in sorters:
+            entries = yield from sorter.result()
+            indexes.append(entries)
+        return cls(definitions, indexes, unreadable)
 
 
 def entries_of(rows: Rows) -> Entries:
@@ -96,13 +93,7 @@ def entries_of(rows: Rows) -> Entries:
 
 def index_in(rows: Rows, index: Definition) -> Rows:
     """The entries of one index."""
-    return entries_of(rows).of(rows)[index.position]
-
-
-def build_indexes(rows: Rows) -> None:
-    """Call this at the end of a restore, which runs in a thread. Otherwise the first read would build them."""
-    if rows.derived is not None:
-        entries_of(rows).of(rows)
+    return entries_of(rows).indexes[index.position]
 
 
 def each_entry(

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from datetime import datetime
 from itertools import chain, islice
@@ -171,14 +171,14 @@ class Index(Generic[K, V, *Fields]):
 
     def _records(self, *, reverse: bool) -> Iterator[V]:
         """Those that match when the loop begins, unless it deletes them. So a loop ends, however it changes them."""
-        if not self._store.is_only_read:
-            return self._existing(self.keys(reverse=reverse))
         draft, entries = self._read()
+        if not self._store.is_only_read:
+            return self._existing(chain.from_iterable(self._keys(entries.copy(), reverse=reverse)))
         return map(
             itemgetter(1), chain.from_iterable(map(draft.scan_keys, self._keys(entries, reverse=reverse)))
         )
 
-    def _existing(self, keys: list[K]) -> Iterator[V]:
+    def _existing(self, keys: Iterable[K]) -> Iterator[V]:
         for key in keys:
             if (draft := self._store.draft()).has(key):  # Outside of a call, each read has a new draft.
                 yield draft.get(key)

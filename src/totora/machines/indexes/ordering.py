@@ -169,6 +169,13 @@ def _by_value(values: Iterable[object], enum: type | None) -> Order:
     return Order(kind, enum or kind, _PACKS[kind])
 
 
+def key_form(info: mi.Type) -> str:
+    """A name for the stored type of the keys of a table."""
+    if isinstance(info := bare(info), mi.TupleType):
+        return f"({' '.join(map(key_form, info.item_types))})"
+    return order_of(info).stored.__name__
+
+
 def key_packer(info: mi.Type) -> Pack:
     """The function for the keys of a table, which the table has checked."""
     if isinstance(info := bare(info), mi.TupleType):

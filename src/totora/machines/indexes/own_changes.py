@@ -87,7 +87,7 @@ class OwnChanges:
     def _move(self, draft: Draft, key: Any, old: list[bytes], new: list[bytes]) -> None:
         self._copy = self._copy or Rows(draft.rows)
         tail = self._definitions.pack_key(key)
-        for at, entries in enumerate(entries_of(self._copy).of(self._copy)):
+        for at, entries in enumerate(entries_of(self._copy).indexes):
             if old[at : at + 1] != new[at : at + 1]:
                 if old:
                     entries.remove(old[at] + tail)

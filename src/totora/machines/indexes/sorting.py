@@ -8,6 +8,7 @@ from operator import itemgetter
 from typing import Any, Final, TypeAlias
 
 from ..containers.rows import Rows
+from ..steps import Steps
 
 PIECE_ENTRIES: Final = 8_192
 """About so many entries are sorted at once."""
@@ -35,7 +36,7 @@ class Sorter:
         self._runs.append(_sorted(*self._last))
         self._last = [], []
 
-    def result(self) -> Rows:
+    def result(self) -> Steps[Rows]:
         """The key for each entry. The sorter is empty afterwards."""
         self._end_run()
         samples = sorted(each for entries, _ in self._runs for each in entries[_SAMPLE_STEP::_SAMPLE_STEP])
@@ -49,8 +50,9 @@ class Sorter:
                 piece[0].extend(entries[start:end])
                 piece[1].extend(keys[start:end])
             result.update(*_sorted(*piece))
+            yield len(piece[0])
         while self._runs:  # Freeing them at once would take long too.
-            self._runs.pop()
+            yield len(self._runs.pop()[0])
         return result
 
 

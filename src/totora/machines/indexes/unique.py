@@ -99,10 +99,8 @@ def problems_in(label: str, rows: Rows) -> Iterator[str]:
             f"{error}. In all, {counts[index]:,} rows are duplicates there, and one() raises NotUnique for them: change or "
             "delete them with a command or a @migration"
         )
-    entries = entries_of(rows)
-    entries.of(rows)
-    if entries.unreadable:
-        yield f"{label}: {unreadable_rows(entries.unreadable)}"
+    if count := entries_of(rows).unreadable:
+        yield f"{label}: {unreadable_rows(count)}"
 
 
 def unreadable_rows(count: int) -> str:

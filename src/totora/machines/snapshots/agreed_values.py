@@ -8,11 +8,12 @@ from ..changes import Agreed
 from ..encoding.state import state_of
 from ..events import EncodedEvents, event_log_at, event_schema
 from ..replicated import Replicated
+from ..steps import Steps, collect
 from ..tables.attribute import RowAttribute
 from ..tables.store import stores_of
 
 
-def read_as(replica: Replicated, stored: str, agreed: Agreed) -> None:
+def read_as(replica: Replicated, stored: str, agreed: Agreed) -> Steps[None]:
     """Use this agreed type for one attribute, if the class of the object has it."""
     attribute = state_of(type(replica)).stored.get(stored)
     if attribute is None:
@@ -25,24 +26,20 @@ def read_as(replica: Replicated, stored: str, agreed: Agreed) -> None:
 
     if isinstance(attribute, RowAttribute):
         values = own if attribute.keys is None else own.parameter(1)
-        attribute.read_with(stores_of(replica)[attribute.name], reading(values))
+        yield from attribute.read_with(stores_of(replica)[attribute.name], reading(values))
     elif (log := event_log_at(replica, stored)) is not None:
         log.keep_encoded(replica)
         if isinstance(events := log.kept(replica), EncodedEvents):
             events.reading = reading(event_schema(own))
 
 
-def write_out(replica: Replicated, stored: str) -> None:
+def write_out(replica: Replicated, stored: str) -> Steps[None]:
     """The attribute has no agreed type any more. So its bytes get the meaning that this type has given them."""
     attribute = state_of(type(replica)).stored.get(stored)
     if isinstance(attribute, RowAttribute):
-        store = stores_of(replica)[attribute.name]
-        if (reading := store.codec.reading) is not None:
-            attribute.read_with(store, None)
-            for keys, rows in store.rows.copy().spans():
-                for key, row in zip(keys, rows, strict=True):
-                    store.rows.put(key, reading(row))
+        yield from attribute.write_out(stores_of(replica)[attribute.name])
     elif (log := event_log_at(replica, stored)) is not None:
         events = log.kept(replica)
         if isinstance(events, EncodedEvents) and events.reading is not None:
-            events[:], events.reading = map(events.reading, events), None
+            rewritten = yield from collect(map(events.reading, events))
+            events[:], events.reading = rewritten, None

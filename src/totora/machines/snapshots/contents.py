@@ -23,8 +23,8 @@ from ..equal_rows import Extents
 from ..events import event_log_at
 from ..every_node.conversion import follow_conversion
 from ..every_node.unsaved import require_saved
-from ..indexes.entries import build_indexes
 from ..replicated import Replicated
+from ..steps import finish
 from ..tables.attribute import RowAttribute, row_attributes
 from ..tables.store import stores_of
 from .agreed_types import Place
@@ -168,7 +168,7 @@ def restore(
     correct(objects, [each for each in corrections if _applies(objects, each)], first_parts, trees.unfilled)
     for (name, stored), agreed in edits.agreed.items():
         if name in objects:
-            read_as(objects[name], stored, agreed)
+            finish(read_as(objects[name], stored, agreed))
     for name, attribute in edits.extended:
         if attribute not in stores_of(objects[name]):
             set_added_fields(getattr(objects[name], attribute))
@@ -176,7 +176,7 @@ def restore(
         for rows in row_attributes(state_of(type(replica)).attributes):
             if (name, rows.name) not in edits.unchanged:
                 rows.require_readable(replica)
-            build_indexes(stores_of(replica)[rows.name].rows)
+            finish(rows.end_restore(stores_of(replica)[rows.name]))
     for name, replica in objects.items():
         restored = {stored for owner, stored in first_parts if owner == name}
         prepare_restored(name, replica, restored, uncompared.get(name))

@@ -23,9 +23,10 @@ from ..encoding.layout import layout_of
 from ..encoding.state import Attribute
 from ..indexes.declaration import declarations_in, table_of
 from ..indexes.definitions import Definitions
-from ..indexes.entries import Entries
+from ..indexes.entries import Entries, entries_of
 from ..own import is_ready_made
 from ..parameters import own_annotations
+from ..steps import Steps, portions
 from ..written.check import Checks
 from ..written.comparison import Comparison
 from .codec import RowCodec
@@ -98,14 +99,35 @@ class RowAttribute(Attribute):
         store.codec = self.codec
         store.reset(self.initial_rows(store))
 
-    def read_with(self, store: Store, reading: Reading | None) -> None:
+    def read_with(self, store: Store, reading: Reading | None) -> Steps[None]:
         """Give the rows of one replica another meaning, also in their indexes. None: the one that this class gives them."""
         before = store.codec.reading
-        if before is reading or (before is not None and reading is not None and before.is_like(reading)):
-            return
-        store.codec = self.codec if reading is None else self.codec.with_reading(reading)
-        if (indexes := self.indexes) is not None:
-            store.rows.derived = Entries(indexes if reading is None else indexes.with_reading(reading), None)
+        if before is not reading and (before is None or reading is None or not before.is_like(reading)):
+            yield from self._install(store, store.rows, reading)
+
+    def write_out(self, store: Store) -> Steps[None]:
+        """Rewrite the rows, so that this class gives them the meaning that they have now."""
+        if (reading := store.codec.reading) is not None:
+            rows = store.rows.copy()
+            for portion in portions(item for span in store.rows.spans() for item in zip(*span, strict=True)):
+                for key, row in portion:
+                    rows.put(key, reading(row))
+                yield len(portion)
+            yield from self._install(store, rows, None)
+
+    def _install(self, store: Store, rows: Rows, reading: Reading | None) -> Steps[None]:
+        """Only the last step changes the store, so its rows, their meaning and their indexes always match."""
+        if self.indexes is not None and rows.derived is not None:
+            definitions = self.indexes.with_reading(reading)
+            if definitions.edits != entries_of(rows).definitions.edits:
+                rows.derived = yield from Entries.build(definitions, rows)
+        store.rows, store.codec = rows, self.codec if reading is None else self.codec.with_reading(reading)
+
+    def end_restore(self, store: Store) -> Steps[None]:
+        """Build the indexes, which `restore` has removed."""
+        if self.indexes is not None:
+            definitions = self.indexes.with_reading(store.codec.reading)
+            store.rows.derived = yield from Entries.build(definitions, store.rows)
 
     def initial_rows(self, store: Store) -> Rows:
         rows = self._empty_rows()
@@ -132,9 +154,13 @@ class RowAttribute(Attribute):
         return self._decode_typed(self._from_stored(bytes(data)) if self._from_stored.is_needed else data)
 
     def restore(self, replica: object, value: msgspec.Raw, tree: Builder | None, *, is_first: bool) -> None:
-        """Keep the rows of a part without decoding them. Raises ConfigurationError if rows cannot represent it."""
+        """Keep the rows of a part without decoding them. Raises ConfigurationError if rows cannot represent it.
+
+        The table has no indexes until `end_restore`.
+        """
         store = stores_of(replica)[self.name]
         store.end_set_up()
+        store.rows.derived = None
         if tree is not None:
             raise self.not_convertible("objects that refer to each other")
         if has_wide(value):
@@ -209,7 +235,16 @@ def require_valid_indexes(kind: type) -> None:
             if not getattr(hint, "__parameters__", ()):
                 key, row = get_args(hint)
                 KeyType(f"{kind.__name__}.{table}", key)
-                Definitions(kind.__name__, {name: declaration}, key, row)
+                try:
+                    Definitions(kind.__name__, {name: declaration}, key, row)
+                except ConfigurationError as error:
+                    refusal = error
+                else:
+                    continue
+                RowAttribute(
+                    kind, table, hint, table
+                )  # It reports a problem of the records themselves first.
+                raise refusal
 
 
 def row_attributes(attributes: dict[str, Attribute]) -> list[RowAttribute]:

@@ -20,7 +20,7 @@ from ...machines.effects.records import Effects, EffectsReader
 from ...machines.objects import Objects
 from ...machines.running import Moment
 from ...machines.signature import signature_of
-from ...machines.steps import complete
+from ...machines.steps import complete, finish
 from ...ports import SnapshotMachine
 from ...trace.spec.rules import Violation, require
 from ...types import LogIndex, NodeId, Term
@@ -131,7 +131,7 @@ class NewCluster:
         for batch in self._batches:
             effects = reader.read(batch)
             if reader.pages:
-                apply_pages(cast(Objects, machine), reader.pages)
+                finish(apply_pages(cast(Objects, machine), reader.pages))
             if batch.kind != Kind.EFFECTS:
                 _execute(machine, time, codec, batch, iter(effects or ()))
         return machine

@@ -35,8 +35,9 @@ from ....errors import (
     Unavailable,
 )
 from ....machines import nesting
-from ....machines.effects.applying import EffectsApplier, end_agreement
+from ....machines.effects.applying import EffectsApplier
 from ....machines.effects.pages import apply_pages
+from ....machines.effects.recorder import may_run_commands
 from ....machines.effects.records import Effects, EffectsReader
 from ....machines.local_failures import is_local
 from ....machines.reuse import require_former_set_up
@@ -433,21 +434,41 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         batch = self.upcoming.popleft()
         if batch.kind == Kind.EFFECTS or self._effects.is_waiting:
             self._read_effects(batch)
-        if (
-            batch.kind == Kind.EFFECTS
-        ):  # The leader has given it the version and the rules of the previous batch.
-            self._around.settle(batch)
-            self._first_index += 1
-            self.calls.reached(batch.last_index)
+            if self._effects.pages and self.local.objects is not None and not self.is_unusable:
+                self._advance(self._take_pages(self.local.objects, batch))
+                return 1
+        if batch.kind == Kind.EFFECTS:
+            self._pass_effects(batch)
         elif batch.kind != Kind.ENTRIES:
             self._advance(self._pass_internal(batch))
-        elif batch.rules != self._run.rules or self.migrator.is_due(batch) or not self.time.is_at(batch):
+        elif self._must_enter(batch) or self._ends_agreement(batch):
             self._advance(self._enter_commands(batch))
         else:  # The leader has appended it together with the previous one, so there is nothing to prepare.
             self._around.settle(batch)
             self._begin_commands(batch)
             return self._continue_batch(steps)
         return 1
+
+    def _must_enter(self, batch: Batch) -> bool:
+        return batch.rules != self._run.rules or self.migrator.is_due(batch) or not self.time.is_at(batch)
+
+    def _ends_agreement(self, batch: Batch) -> bool:
+        """If every node executes a command of the user, the stored values may get other types."""
+        if self._recorded is not None or (objects := self.local.objects) is None or not objects.agreed:
+            return False
+        return may_run_commands(objects, batch)
+
+    def _take_pages(self, objects: Objects, batch: Batch) -> Steps[None]:
+        """Apply the pages that end with this batch of effects. A type among them may need many steps."""
+        yield from apply_pages(objects, self._effects.pages)
+        self.changed_index = batch.last_index
+        self._pass_effects(batch)
+
+    def _pass_effects(self, batch: Batch) -> None:
+        """The leader has given this batch the version and the rules of the previous one."""
+        self._around.settle(batch)
+        self._first_index += 1
+        self.calls.reached(batch.last_index)
 
     def _read_effects(self, batch: Batch) -> None:
         for index, _, on_later in self._due:
@@ -458,9 +479,6 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
             effects = self._effects.read(batch)
         except ValueError as error:
             raise RuntimeError(f"the effects at entry {batch.first_index} are damaged") from error
-        if self._effects.pages and self.local.objects is not None and not self.is_unusable:
-            apply_pages(self.local.objects, self._effects.pages)
-            self.changed_index = batch.last_index
         if effects is not None and None in effects:
             calls = zip(effects, batch.each_payload(), strict=True)
             self._recorded = (each or call for each, call in calls)
@@ -516,7 +534,12 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
                 self.calls.parked.changed()
 
     def _enter_commands(self, batch: Batch) -> Steps[None]:
-        yield from self._enter(batch)
+        if self._must_enter(batch):
+            yield from self._enter(batch)
+        else:
+            self._around.settle(batch)
+        if self.local.objects is not None and self._ends_agreement(batch):
+            yield from self.local.objects.end_agreement()
         self._begin_commands(batch)
 
     def _begin_commands(self, batch: Batch) -> None:
@@ -524,8 +547,6 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         self._is_in_batch, self._has_one_entry = True, batch.count == 1
         if self._recorded is None:
             self._payloads = _payloads_of(batch) if batch.count <= self._whole_count else batch.each_payload()
-            if self.local.objects is not None and self.local.objects.agreed:
-                end_agreement(self.local.objects, batch)
             self._report_replay(batch)
 
     def _report_replay(self, batch: Batch) -> None:
