@@ -7,6 +7,7 @@ import pytest
 from tests.levels import by_level
 from tests.upgrades.shop import LINES, OLD, run
 from tests.upgrades.transactional_edits import changed
+from totora import InvalidRequest
 
 SOLD = "class Sold:\n    id: int\n"
 STRUCTS = {
@@ -38,7 +39,7 @@ def release(default, edit={}):  # noqa: B006
 class Releases:
     """A cluster, and what its nodes must answer.
 
-    rows, events: the acknowledged notes. None: a release without the field has written it.
+    rows, events: the acknowledged notes. None: not all members had the field, so a reader gives it its own default.
     """
 
     def __init__(self, cluster, edit):
@@ -55,21 +56,23 @@ class Releases:
 
     async def write(self, leader, changed_row):
         await self.cluster.lead(leader)
-        shop, default, id = self.cluster.shop(leader), self.defaults[leader], max(self.rows) + 1
+        shop, id = self.cluster.shop(leader), max(self.rows) + 1
         await shop.sell(id)
-        self.rows[id] = default
-        self.events.append(default)
+        self.rows[id] = None
+        self.events.append(None)
         await shop.double(changed_row)
-        if type(default) is not type(self.rows[changed_row]):
-            self.rows[changed_row] = None
+
+    def agree(self, default):
+        """All members have the field, so this is its first default."""
+        self.rows, self.events = dict.fromkeys(self.rows, default), [default] * len(self.events)
 
     async def notes(self, id):
-        """Those that this node answers, which must be the acknowledged ones that its release can read."""
+        """Those that this node answers, which must be the acknowledged ones."""
         rows, events = await self.cluster.shop(id).is_used()
         listener = self.cluster.shop(id).sold.listen(0)
         assert [(await anext(listener)).value.note for _ in events] == events
         pairs = zip([*map(self.rows.get, rows), *self.events], [*rows.values(), *events], strict=True)
-        assert all(kept == found for kept, found in pairs if type(kept) is type(found)), (id, rows, events)
+        assert all((kept or self.defaults[id]) == found for kept, found in pairs), (id, rows, events)
         return rows, events
 
     async def equal_notes(self):
@@ -90,7 +93,9 @@ def test_nodes_answer_equally_and_keep_acknowledged_values(seed):
         releases = Releases(cluster, edit)
         for _ in range(by_level(quick=3, ci=6)):
             id = draw.randint(1, 3)
-            await releases.start(draw.choice(["a", "b", 7]), id, is_killed=draw.random() < 0.3)
+            others = {default for other, default in releases.defaults.items() if other != id}
+            canary = draw.choice([each for each in ("a", "b", 7) if others != {each}])
+            await releases.start(canary, id, is_killed=draw.random() < 0.3)
             await releases.write(id, draw.choice(list(releases.rows)))
             await releases.notes(id)
             if draw.random() < 0.5:
@@ -101,6 +106,7 @@ def test_nodes_answer_equally_and_keep_acknowledged_values(seed):
         last = draw.choice(["c", 8])
         await releases.start(last, 1, 2, 3)
         await cluster.lead(1)
+        releases.agree(last)
         if draw.random() < 0.5:
             await cluster.shop().use()
             releases.rows[0] = last * 2
@@ -124,6 +130,7 @@ def test_values_stay_when_every_node_begins_to_execute_commands():
         await releases.write(3, 1)
         await releases.start("a", 1, 2, 3)
         await cluster.lead(1)
+        releases.agree("a")
         await releases.start("b", 1, 2, 3)
         await cluster.switch("all", release("b"), 1, 2, 3)
         await cluster.world.elected()
@@ -133,3 +140,33 @@ def test_values_stay_when_every_node_begins_to_execute_commands():
         assert await releases.equal_notes() == ({1: "a", 2: "a"}, ["a", "a"])
 
     run(scenario)
+
+
+@pytest.mark.parametrize(
+    ("record", "default", "change", "expected"),
+    [
+        ("omit_defaults=True", "'b'", "self.rows[1].note = 'b'", "b"),
+        ("omit_defaults=True", "'b'", "self.rows[1] = Row(5)", "b"),
+        ("omit_defaults=True", "'b'", "self.rows[1].cents = 5", "a"),
+        ("omit_defaults=True, array_like=True", "'b'", "self.rows[1].note = 'b'", "b"),
+        ("", "msgspec.UNSET", "self.rows[1] = Row(5)", InvalidRequest),
+    ],
+)
+def test_field_that_a_struct_leaves_out_does_not_get_the_former_default(record, default, change, expected):
+    def with_default(default):
+        line = f"    note: str{' | msgspec.UnsetType' * (not record)} = {default}\n"
+        struct = STRUCTS | {"@dataclass\nclass Row:": f"class Row(msgspec.Struct, {record}):"}
+        reads = {NOTES: "def is_used(self) -> str", 'bool("USED")': "self.rows[1].note"}
+        return changed(OLD, {LINES: LINES + line, '"USE"': change}, reads, struct)
+
+    async def scenario(cluster):
+        await cluster.start(with_default(default), 1, 2, 3)
+        await cluster.lead(1)
+        if expected is InvalidRequest:
+            with pytest.raises(InvalidRequest, match=r"rows\[1\].note cannot be stored"):
+                await cluster.shop().use()
+        else:
+            await cluster.shop().use()
+            assert [await cluster.shop(id).is_used() for id in (1, 2, 3)] == [expected] * 3
+
+    run(scenario, with_default("'a'"))

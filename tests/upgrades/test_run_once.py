@@ -308,45 +308,56 @@ def test_leader_does_not_rewrite_a_row_with_a_field_that_it_lacks():
     run(scenario, new)
 
 
-@pytest.mark.parametrize("mark", ["", "@evolved(added={'note': 2})\n"], ids=["unmarked", "marked"])
-@pytest.mark.parametrize("is_killed", [False, True], ids=["snapshot", "log"])
-def test_stored_default_of_a_field_that_is_not_agreed_keeps_its_value(mark, is_killed):
-    def release(default):
-        edits = {
-            'note: str = ""': f"note: str = {default!r}",
-            "@dataclass\nclass Row": mark + "@dataclass\nclass Row",
-            '"USE"': "self.rows[2] = Row(1, note='a')",
-        }
-        return changed(OLD, NOTE, edits, {'"USED"': "self.rows[2].note == 'a'"})
+def with_note(default, mark=""):
+    edits = {
+        'note: str = ""': f"note: str = {default!r}",
+        "@dataclass\nclass Row": mark + "@dataclass\nclass Row",
+        '"USE"': "self.rows[2] = Row(1)",
+    }
+    return changed(OLD, NOTE, edits, {'"USED"': "self.rows[2].note == 'a'"})
 
+
+@pytest.mark.parametrize("is_killed", [False, True], ids=["snapshot", "log"])
+def test_field_that_all_members_have_keeps_its_first_default(is_killed):
     async def scenario(cluster):
-        await cluster.start(release("a"), 1, 2, 3, hold=bool(mark))
+        await cluster.start(with_note("a"), 1, 2, 3)
         await cluster.lead(1)
         await cluster.shop().use()
-        await cluster.start(release("b"), 3, hold=bool(mark))
+        await cluster.start(with_note("b"), 3)
         await cluster.shop().use()
         assert await cluster.shop(3).is_used()
         if is_killed:
             await cluster.kill()
-        await cluster.start(release("b"), 1, 2, 3, hold=bool(mark))
+        await cluster.start(with_note("b"), 1, 2, 3)
+        await cluster.agreed()
+        assert [await cluster.shop(id).is_used() for id in (1, 2, 3)] == [True] * 3
+        await cluster.shop().use()
+        assert [await cluster.shop(id).is_used() for id in (1, 2, 3)] == [False] * 3
+
+    run(scenario)
+
+
+def test_correction_changes_the_default_of_a_field_that_is_not_in_force():
+    async def scenario(cluster):
+        for default in "ba":
+            await cluster.start(with_note(default, "@evolved(added={'note': 2})\n"), 1, 2, 3, hold=True)
+            await cluster.lead(1)
+            await (cluster.shop().use() if default == "b" else cluster.shop().sell(3))
         await cluster.agreed()
         assert [await cluster.shop(id).is_used() for id in (1, 2, 3)] == [True] * 3
 
     run(scenario)
 
 
-def test_record_that_refuses_unknown_fields_gets_a_new_one_when_all_members_have_it():
+def test_record_that_refuses_unknown_fields_is_written_without_a_new_one():
     closed = {"@dataclass\nclass Sold:": "class Sold(msgspec.Struct, forbid_unknown_fields=True):"}
-    new = changed(ADDITIONS["a field of an event"], closed)
 
     async def scenario(cluster):
-        await cluster.start(new, 3)
-        await cluster.lead(3)
-        with pytest.raises(VersionTooNew, match=r"sold\.note"):
-            await cluster.shop(3).sell(2)
-        await cluster.start(new, 1, 2)
+        await cluster.start(changed(ADDITIONS["a field of an event"], closed), 3)
         await cluster.lead(3)
         await cluster.shop(3).sell(2)
+        listener = cluster.shop(1).sold.listen(0)
+        assert [(await anext(listener)).value.id for _ in range(2)] == [1, 2]
 
     run(scenario, changed(OLD, closed))
 

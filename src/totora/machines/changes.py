@@ -128,7 +128,6 @@ class Agreed(msgspec.Struct, frozen=True, array_like=True):
     is_table: effects have a row for each item. False: they have one row with the whole value.
     earlier: former agreed types with fields that this one lacks, and that rows may still have.
     common: the type that all members had last, if it has further fields. It gives those their first defaults in the same way.
-    writers: the types of leaders that have written further fields, each with its default.
     """
 
     schema: Schema
@@ -137,7 +136,6 @@ class Agreed(msgspec.Struct, frozen=True, array_like=True):
     is_table: bool
     earlier: tuple[Schema, ...] = ()
     common: Schema | None = None
-    writers: tuple[Schema, ...] = ()
 
 
 class TypeAgreed(_Change, tag=30):

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from functools import cache, reduce
 from itertools import cycle
@@ -43,22 +42,11 @@ class Fitting:
     A field that the target lacks is left out if it has its default. A default that the source leaves out is written, because
     other programs may have another one. Whatever is not of the source type stays as it is.
 
-    keeps_defaults: such a field is written, because the target ignores it, and a later program may have another default. If
-        the target refuses unknown fields, the value does not fit.
-    tolerated: further fields whose defaults count for a field that the target lacks, by its record and name.
     is_needed: False: every value stays as it is.
     """
 
-    def __init__(
-        self,
-        source: Schema,
-        target: Schema,
-        *,
-        keeps_defaults: bool = False,
-        tolerated: Mapping[tuple[Record, str], Sequence[Field]] | None = None,
-    ) -> None:
-        self._tolerated: Final = tolerated or {}
-        self._source, self._target, self._keeps_defaults = source, target, keeps_defaults
+    def __init__(self, source: Schema, target: Schema) -> None:
+        self._source, self._target = source, target
         self._unchanged: Final[dict[tuple[Kind, Kind], bool]] = {}
         self._to_stored: Final = ToStored(source).rewrite
         self.is_needed: Final = not self._stays(source.kind, target.kind)
@@ -160,23 +148,14 @@ class Fitting:
         rest = items[start + len(own.fields) :]
         return array_of((*items[:start], *self._fields(own, other, values).values(), *rest))
 
-    def _is_default(self, own: Record, field: Field, value: bytes) -> bool:
-        fields = (field, *self._tolerated.get((own, field.name), ())) if self._tolerated else (field,)
-        return any(is_default(each, value) or are_equal(value, each.default) for each in fields)
-
     def _fields(self, own: Record, other: Record, values: dict[str, bytes]) -> dict[str, bytes]:
         pairs = _paired(own, other)
         for field, paired in pairs:
             value = values.get(field.name)
             if paired is None:
-                if value is not None and not self._is_default(own, field, value):
+                if value is not None and not (is_default(field, value) or are_equal(value, field.default)):
                     raise Unfit(f".{field.attribute}")
-                if not self._keeps_defaults:
-                    values.pop(field.name, None)
-                elif other.is_closed and (value is not None or field.default):
-                    raise Unfit(f".{field.attribute}")
-                elif value is None and field.default and own.omits_defaults:
-                    values[field.name] = self._to_stored(field.kind, field.default)
+                values.pop(field.name, None)
                 continue
             if value is None and field.default and (own.omits_defaults or not paired.optional):
                 value = self._to_stored(field.kind, field.default)

@@ -2,19 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterator, Mapping
 from typing import Final, NamedTuple, TypeAlias
 
-import msgspec
 from msgspec.structs import replace
 
 from .compatibility import paired_fields
 from .defaults import are_equal
-from .fitting import Fitting
+from .fitting import Fitting, Unfit
 from .schema import Compound, Field, Record, Schema, members_of
-from .translation import ARRAYS, MAPS, FromStored, Rewriter, ToStored, is_default
+from .translation import FromStored, Rewriter, ToStored
 
-_DECODE: Final = msgspec.msgpack.Decoder().decode
+LEFT_OUT: Final = (
+    "older values that lack this field get its former default: give it a value, or keep that default"
+)
+"""Why `Reading.written` raises Unfit."""
 
 FieldName: TypeAlias = tuple[Record, str]
 
@@ -22,10 +24,9 @@ FieldName: TypeAlias = tuple[Record, str]
 class _Default(NamedTuple):
     """The constant default that one type has for a field of another.
 
-    field, value: the field that has it, and its stored form. fits: the other type reads this value.
+    value: its stored form. fits: the other type reads this value.
     """
 
-    field: Field
     value: bytes
     fits: bool
 
@@ -36,7 +37,7 @@ def _defaults(former: Schema, now: Schema) -> Iterator[tuple[Record, Field, _Def
     for record, old, new in paired_fields(former, now):
         if old.default:
             value = to_stored(old.kind, old.default)
-            yield record, new, _Default(old, value, fitting.keeps(old.kind, new.kind, value))
+            yield record, new, _Default(value, fitting.keeps(old.kind, new.kind, value))
 
 
 def absent_values(own: Schema, agreed: Schema, common: Schema | None) -> dict[FieldName, bytes]:
@@ -68,66 +69,62 @@ def with_first_defaults(own: Schema, agreed: Schema, common: Schema | None) -> S
     return Schema(own.kind, tuple(records))
 
 
-def other_defaults(own: Schema, others: Iterable[Schema]) -> dict[FieldName, list[Field]]:
-    """The fields that other types have in place of those of `own`, with their defaults in the stored form."""
-    found: dict[FieldName, list[Field]] = {}
-    for other in others:
-        for record, field, default in _defaults(other, own):
-            found.setdefault((record, field.name), []).append(replace(default.field, default=default.value))
-    return found
+class _Completion(Rewriter):
+    """Adds the fields that a record lacks. Raises Unfit for one of `values` that has None there."""
 
-
-def _abandoned(own: Schema, agreed: Schema, writers: Iterable[Schema]) -> dict[FieldName, list[Field]]:
-    """Like `other_defaults`, for those that neither this type nor the agreed one reads."""
-    found: dict[FieldName, list[Field]] = {}
-    for writer in writers:
-        kept = [default.field for _, _, default in _defaults(writer, agreed) if default.fits]
-        for record, field, default in _defaults(writer, own):
-            if not default.fits and not any(each is default.field for each in kept):
-                found.setdefault((record, field.name), []).extend(
-                    replace(default.field, default=value) for value in _forms(default)
-                )
-    return found
-
-
-def _forms(default: _Default) -> Iterator[bytes]:
-    """The default 0 of a float is 0.0 after it was read once."""
-    yield default.value
-    if "float" in members_of(default.field.kind) and type(number := _DECODE(default.value)) is int:
-        yield msgspec.msgpack.encode(float(number))
-
-
-class Reading(Rewriter):
-    """Prepares stored values for the decoder of one program. Both forms are stored forms.
-
-    It adds the fields that a record lacks if this program has other defaults for them. It leaves out the default that an
-    abandoned release has written for a field, if this program has given that field another type.
-
-    own: the type of the attribute in this program. values: the part of it that describes one row or event.
-    agreed, common, writers: see `machines.changes.Agreed`.
-    """
-
-    def __init__(
-        self, own: Schema, values: Schema, agreed: Schema, common: Schema | None, writers: Iterable[Schema]
-    ) -> None:
-        absent, abandoned = absent_values(own, agreed, common), _abandoned(own, agreed, writers)
+    def __init__(self, own: Schema, schema: Schema, values: Mapping[FieldName, bytes | None]) -> None:
         to_stored = ToStored(own).rewrite
 
-        def absent_value(record: Record, field: Field) -> bytes | None:
-            """A positional record needs all fields, because each one gives the next its position."""
-            default = to_stored(field.kind, field.default) if record.in_order and field.default else None
-            return absent.get((record, field.name), default)
+        def missing(record: Record) -> Iterator[tuple[Field, bytes | None]]:
+            for field in record.fields:
+                if (record, field.name) in values:
+                    yield field, values[record, field.name]
+                elif record.in_order and field.default:  # Each field gives the next one its position.
+                    yield field, to_stored(field.kind, field.default)
 
-        changed = {record for record, _ in (*absent, *abandoned)}
-        self._edits: Final = {
-            id(record): [
-                (field, absent_value(record, field), abandoned.get((record, field.name), ()))
-                for field in record.fields
-            ]
-            for record in values.records
-            if record in changed
+        changed = {record for record, _ in values}
+        self._edits: Final = {id(each): list(missing(each)) for each in schema.records if each in changed}
+        super().__init__(schema)
+
+    def _selects(self, kind: Record | Compound | str) -> bool:
+        return id(kind) in self._edits
+
+    def _ends_with_fields(self, record: Record) -> bool:
+        return False
+
+    def _edit(self, record: Record, values: dict[str, bytes]) -> dict[str, bytes]:
+        for field, value in self._edits.get(id(record), ()):
+            if field.name not in values:
+                if value is None:
+                    raise Unfit(f".{field.attribute}")
+                values[field.name] = value
+        for field in record.fields:
+            if field.name in values:
+                values[field.name] = self.rewrite(field.kind, values[field.name])
+        return values
+
+
+class Reading(_Completion):
+    """Prepares stored values for the decoder of one program. Both forms are stored forms.
+
+    It adds the fields that a record lacks if this program has other defaults for them. It never changes a field that is there.
+
+    own: the type of the attribute in this program. values: the part of it that describes one row or event.
+    agreed, common: see `machines.changes.Agreed`.
+    written: completes a new value with the defaults of this program, so that reading adds nothing to it. Raises Unfit if
+        such a field is left out and has no default.
+    """
+
+    def __init__(self, own: Schema, values: Schema, agreed: Schema, common: Schema | None) -> None:
+        absent, to_stored = absent_values(own, agreed, common), ToStored(own).rewrite
+        defaults = {
+            (record, field.name): field.default and to_stored(field.kind, field.default)
+            for record in own.records
+            for field in record.fields
+            if (record, field.name) in absent
         }
-        super().__init__(values)
+        super().__init__(own, values, absent)
+        self.written: Final[Callable[[bytes], bytes]] = _Completion(own, values, defaults)
 
     def is_like(self, other: Reading) -> bool:
         """Whether another one for the same type has the same results."""
@@ -142,32 +139,8 @@ class Reading(Rewriter):
             self._schema.records[each] for each in members_of(self._schema.kind) if isinstance(each, int)
         )
         return [
-            (field, absent, abandoned)
+            (field, absent)
             for record in records
-            for field, absent, abandoned in self._edits.get(id(record), ())
-            if record.in_order or (field.attribute in attributes and (absent is not None or abandoned))
+            for field, absent in self._edits.get(id(record), ())
+            if record.in_order or field.attribute in attributes
         ]
-
-    def _selects(self, kind: Record | Compound | str) -> bool:
-        return id(kind) in self._edits
-
-    def _ends_with_fields(self, record: Record) -> bool:
-        return False
-
-    def _edit(self, record: Record, values: dict[str, bytes]) -> dict[str, bytes]:
-        for field, absent, abandoned in self._edits.get(id(record), ()):
-            value = values.get(field.name)
-            if value is None or any(_is_exactly(each, value) for each in abandoned):
-                if absent is None:
-                    values.pop(field.name, None)
-                else:
-                    values[field.name] = absent
-        for field in record.fields:
-            if field.name in values:
-                values[field.name] = self.rewrite(field.kind, values[field.name])
-        return values
-
-
-def _is_exactly(field: Field, value: bytes) -> bool:
-    """Whether a value is the default, and no equal number of another type."""
-    return is_default(field, value) if value[0] in ARRAYS or value[0] in MAPS else value == field.default

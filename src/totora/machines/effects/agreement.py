@@ -8,10 +8,10 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from ...core.version_numbers import includes, program_of
-from ...errors import VersionTooNew
+from ...errors import InvalidRequest, VersionTooNew
 from ...schema.compatibility import SchemaComparison, Use
 from ...schema.fitting import Fitting, Unfit
-from ...schema.reading import other_defaults, with_first_defaults
+from ...schema.reading import LEFT_OUT, Reading, with_first_defaults
 from ...schema.schema import Schema
 from ..changes import Agreed, Change, EventEmitted, JobAdded, TypeAgreed
 from ..containers.rows import Rows
@@ -22,7 +22,7 @@ from ..snapshots.agreed_types import JOBS, Place
 from .tables import tables_of
 
 EARLIER_MAX: Final = 16
-"""See `Agreed.earlier` and `Agreed.writers`. The latest ones are kept."""
+"""See `Agreed.earlier`. The latest ones are kept."""
 
 
 class _NotAgreed(Exception):
@@ -73,8 +73,11 @@ class Agreement:
         return True
 
     def note_common_types(self) -> None:
-        """Record the defaults of further fields that all members have, because each reader has seen them in the older rows."""
-        if self._do_members_agree():
+        """Record the defaults of further fields that all members have, because each reader has seen them in the older rows.
+
+        A release whose version is not in force records none, so that a correction can change them.
+        """
+        if self._version >= self._latest and self._do_members_agree():
             for place, agreed in list(_with_common_types(self._own, self._agreed)):
                 self._record(place, agreed)
 
@@ -122,16 +125,9 @@ class Agreement:
         if place not in self._checks:
             if place not in self._agreed:
                 raise _NotAgreed(f"{'.'.join(place)} is new, and cannot be changed")
-            self._note_further_fields(place)
             check = _Check(place, self._own[place], self._agreed[place], self._version)
             self._checks[place] = check if check.is_needed else None
         return None if (found := self._checks[place]) is None else use(found)
-
-    def _note_further_fields(self, place: Place) -> None:
-        """Values get the fields that the agreed type lacks. A later release must know their types and defaults."""
-        own, agreed = self._own[place], self._agreed[place]
-        if place[1] != JOBS and own not in agreed.writers and _has_further_fields(own, agreed.schema):
-            self._record(place, replace(agreed, writers=(*agreed.writers, own)[-EARLIER_MAX:]))
 
     def _is_table(self, place: Place) -> bool:
         return place in self._stores and self._stores[place].keys is not None
@@ -149,7 +145,6 @@ class Agreement:
                     -EARLIER_MAX:
                 ],
                 common=before.common if _has_further_fields(own, schema) else None,
-                writers=tuple(each for each in before.writers if each != own),
             )
         self._record(place, agreed)
 
@@ -169,20 +164,24 @@ class _Check:
             return schema if agreed.has_rows or place[1] == JOBS else event_schema(schema)
 
         values = of_values(own)
-        self._write: Final = Fitting(values, of_values(agreed.schema), keeps_defaults=True)
-        others = other_defaults(own, filter(None, (agreed.common, *agreed.writers)))
-        self._rewrite: Final = Fitting(
-            values, of_values(agreed.schema), keeps_defaults=True, tolerated=others
-        )
+        # A field that is left out is read with its first default, so only that value may be left out.
+        source = with_first_defaults(own, agreed.schema, agreed.common)
+        self._write: Final = Fitting(of_values(source), of_values(agreed.schema))
+        self._reading: Final = Reading(own, values, agreed.schema, agreed.common)
         lossy = (each for each in (*agreed.earlier, agreed.schema) if _loses_fields(each, own, version))
         pending = _pending_removals(own, version)
         self._reads: Final = [
             Fitting(without_removed(of_values(each), values, pending), values) for each in lossy
         ]
         self._awaited: Final = max(pending.values(), default=0)
-        self.is_needed: Final = bool(self._write.is_needed or self._reads)
+        self.is_needed: Final = bool(self._write.is_needed or self._reading.is_needed or self._reads)
 
     def value(self, data: bytes, name: str) -> bytes:
+        """The stored form of an event or a job. The codec of a table has completed its rows already."""
+        try:
+            data = self._reading.written(data)
+        except Unfit as unfit:
+            raise InvalidRequest(f"{name}{unfit.path} cannot be stored: {LEFT_OUT}") from None
         try:
             return self._write(data)
         except Unfit as unfit:
@@ -203,21 +202,12 @@ class _Check:
                 continue
             self._require_read(draft, former, (key,))
             try:
-                fitted.append((key, self._written(row, old and store.codec.prepared(old))))
+                fitted.append((key, self._write(row)))
             except Unfit as unfit:
                 raise _NotAgreed(
                     f"{store.name_of(key)}{unfit.path} cannot be stored with this value"
                 ) from None
         return fitted
-
-    def _written(self, row: bytes, old: bytes | None) -> bytes:
-        """A row that has the default of another release in a further field may keep it. Raises Unfit."""
-        try:
-            return self._write(row)
-        except Unfit:
-            if old is None or _fits(self._write, old):
-                raise
-        return self._rewrite(row)
 
     def _require_read(self, draft: Draft, former: Rows, keys: Iterable[Any]) -> None:
         """A row is neither replaced nor deleted if this program has ignored a part of it, which a command may have moved."""
@@ -236,14 +226,6 @@ class _Check:
                         self._awaited,
                         f"{name} has a value that the release of the leader would lose: {remedy}",
                     ) from None
-
-
-def _fits(fitting: Fitting, data: bytes) -> bool:
-    try:
-        fitting(data)
-    except Unfit:
-        return False
-    return True
 
 
 def _is_only_read(draft: Draft, old: bytes | None, new: bytes) -> bool:
@@ -305,6 +287,8 @@ class DueTypes:
         objects, agreed = self._objects, self._objects.agreed
         if _may_adopt(agreed, program_of(version) or 1, self._do_members_agree):
             return any(_places_at(objects, version))
+        if (program_of(version) or 1) < program_of(objects.signature.version):
+            return False
         if agreed is not self._compared:
             self._compared = agreed
             self._has_other_common = any(_with_common_types(dict(_schemas_of(objects)), agreed))

@@ -21,7 +21,7 @@ def read_as(replica: Replicated, stored: str, agreed: Agreed) -> Steps[None]:
     own = attribute.schema
 
     def reading(values: Schema) -> Reading | None:
-        found = Reading(own, values, agreed.schema, agreed.common, agreed.writers)
+        found = Reading(own, values, agreed.schema, agreed.common)
         return found if found.is_needed else None
 
     if isinstance(attribute, RowAttribute):

@@ -200,7 +200,8 @@ class RowAttribute(Attribute):
     def _unreadable(self, name: str, error: Exception) -> ConfigurationError:
         return ConfigurationError(
             f"{name} cannot be read from the snapshot: {type(error).__name__}: {error}; keep the former type and "
-            "__post_init__ until a @migration has changed such values"
+            "__post_init__ until a @migration has changed such values, or give a new field a name that no "
+            "earlier release has used"
         )
 
     def not_convertible(self, what: str) -> ConfigurationError:

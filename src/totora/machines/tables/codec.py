@@ -10,8 +10,9 @@ from typing import Any, Final
 
 from ...errors import LocalFailure
 from ...schema.decoding import decoder_of
+from ...schema.fitting import Unfit
 from ...schema.models import encode
-from ...schema.reading import Reading
+from ...schema.reading import LEFT_OUT, Reading
 from ...schema.schema_reader import schema_of
 from ...schema.translation import FromStored, ToStored
 from ...schema.type_info import fields_of
@@ -20,7 +21,7 @@ from ..encoding.unset_fields import completed
 from ..encoding.values import in_order
 from ..written import before_rules_7
 from ..written.check import Check, Checks, Unstorable, encode_written, failure_of
-from ..written.comparison import Comparison
+from ..written.comparison import Comparison, Difference
 
 _AS_WRITTEN: Final = Checks.AS_WRITTEN
 """Reading a member from its enum would take a tenth of the time for a small row."""
@@ -95,7 +96,10 @@ class RowCodec:
                 except Unstorable:
                     if checks is Checks.FORMER:
                         raise
-            return self._check.stored(value)
+            row = self._check.stored(value)
+            return row if self.reading is None else self.reading.written(row)
+        except Unfit as unfit:
+            raise Unstorable(Difference(unfit.path, LEFT_OUT)) from None
         except RecursionError as error:  # The depth is allowed, so other replicas may have enough room.
             raise LocalFailure("the stack is too small for a row: raise sys.setrecursionlimit") from error
 
