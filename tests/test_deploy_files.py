@@ -139,6 +139,11 @@ SITUATIONS = [
     ("DirectoryLost", "shop", [RUNNING | {"totora_directory_lost": "1x30"}]),
     ("MemberBehind", "shop", [RUNNING | {"totora_peer_missing_entries": "20000x30"}]),
     ("Diverged", "shop", [RUNNING | {"totora_diverged": "1x30"}]),
+    (
+        "UnacknowledgedDifference",
+        "shop",
+        [RUNNING | {"totora_unacknowledged_differences": "1x30", "totora_diverged": "0x30"}],
+    ),
     ("MigrationFailed", "shop", [RUNNING | {"totora_migration_failed": "1x30"}]),
     ("SlowExecution", "shop", [RUNNING | {"totora_unapplied_entries": "20000x30"}]),
     ("SlowDisk", "shop", [RUNNING | SLOW_WRITES]),

@@ -9,6 +9,7 @@ from tests.levels import by_level
 from tests.transactions.bank import KEYS, STEPS, Bank, Failure, Model, started, state_of
 from totora import InvalidRequest
 from totora.machines.containers import rows
+from totora.machines.tables.store import stores_of
 
 
 @pytest.mark.parametrize("seed", range(by_level(quick=3, ci=20)))
@@ -25,6 +26,7 @@ def test_commands_take_effect_completely_or_not_at_all(seed, monkeypatch):
         for fail_at in range(len(steps) + 2):
             with pytest.raises(Failure if fail_at <= len(steps) else InvalidRequest):
                 machine.call(bank.run, steps, fail_at)
+            assert all(all(stored) for _, stored in stores_of(bank)["accounts"].rows.spans())
             assert state_of(bank, machine) == before[1]
         assert machine.checksums() == before[0]
 

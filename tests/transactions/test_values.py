@@ -291,7 +291,7 @@ def test_result_that_cannot_be_sent_undoes_the_command(returns, result):
         ({"rows": Buckets[int]}, "use Table"),
         ({"rows": Table[str, int], "base": Replicated}, "derive the class from Transactional"),
         ({"items": list[int], "members": {"items": (1,)}}, "start with a list"),
-        ({"members": {"prepare": lambda self: None}}, "keep an index in another Table"),
+        ({"members": {"prepare": lambda self: None}}, "declare an index of the Table"),
         ({"members": {"pass_time": lambda self, age_ns: None}}, "use a timer"),
         ({"members": {"total": cached_property(len)}}, "use @property"),
         ({"keywords": {"converted": 1}}, "converted="),

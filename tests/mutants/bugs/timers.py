@@ -117,11 +117,7 @@ BUGS: Final = (
     _bug(
         "failed_timer_is_repeated",
         "A timer runs once, even if it raises an error.",
-        (
-            Timers.fire,
-            "finally:",
-            "except Exception:\n        self.calls[id] = call; self._deadlines.put(id, self.now_ns + 10**9); raise\n    finally:",
-        ),
+        (Timers.fire, "group_of(self).stored.may_repeat(call, error)", "True"),
         ["a timer takes effect once"],
         "test_timer_runs_once_across_a_failover",
     ),

@@ -10,8 +10,9 @@ from totora.machines.containers.rows import Rows
 from totora.machines.drafts.draft import Draft
 from totora.machines.events import EventLog
 from totora.machines.snapshots.tables import TableCapture
+from totora.machines.tables.store import Store
 from totora.machines.timers import Timers
-from totora.machines.transaction import Transaction, writing
+from totora.machines.transaction import Transaction
 
 __all__ = ["BUGS"]
 
@@ -123,13 +124,17 @@ BUGS: Final = (
     _bug(
         "query_stores_its_copies",
         "The changes that a query makes in place are discarded.",
-        (Transaction.run, "if self.writes:", "if True:"),
+        (
+            Transaction.execute,
+            "return function(*values)",
+            "return (function(*values), self.writes or self.commit(self.encoded()))[0]",
+        ),
         (*_has("accounts"), "a query sees no part of a command"),
     ),
     _bug(
         "query_may_assign",
         "A query that assigns or deletes a row is refused.",
-        (writing, "not transaction.writes", "False"),
+        (Store._for_change, " and transaction.writes", ""),
         (*_has("accounts"), "a query that assigns is refused"),
     ),
 )
