@@ -1,6 +1,10 @@
 """Under a hold, the previous release starts exactly if the status says so."""
 
+import sys
+from types import ModuleType, SimpleNamespace
+
 import pytest
+from msgspec.structs import replace
 
 from tests.levels import by_level
 from tests.upgrades.deployment import history
@@ -11,6 +15,8 @@ from tests.upgrades.guide import documented, rows
 from tests.upgrades.transactional_edits import OWN_EDITS, changed, transactional
 from totora import ConfigurationError, OutcomeUnknown, Service, VersionTooNew, check_upgrade
 from totora.aio.api.machine_api import codec_of
+from totora.aio.server.apply.stored_values import StoredValues
+from totora.aio.user_code.decoding_code import DecodingCode
 from totora.machines import Objects
 
 ONCE, EVERYWHERE, PLAIN = WAYS
@@ -79,7 +85,7 @@ def test_previous_release_starts_after_each_edit(releases, way):
 OLD = """
 import enum
 from dataclasses import dataclass
-from typing import Annotated, NamedTuple
+from typing import Annotated, NamedTuple, NotRequired, TypedDict
 import msgspec
 from totora import Context, Events, Replicated, Since, Table, Transactional, command, evolved, query
 from totora.objects import Dict, Locks, Queue
@@ -106,7 +112,16 @@ class Row:
 @dataclass
 class Party:
     seats: int
-    def __post_init__(self): assert self.seats > 0
+    def __post_init__(self): assert self.seats > 0 and self.seats <= MOST
+
+MOST = 8
+
+class Stock(TypedDict):
+    left: int
+
+class Limit(msgspec.Struct):
+    most: int
+    level: Tier = Tier.BASIC
 
 @dataclass
 class Sold:
@@ -120,6 +135,8 @@ class Ticket(NamedTuple):
 class Shop(Transactional):
     rows: Table[Annotated[int, msgspec.Meta(le=99)], Row]
     parties: Table[int, Party]
+    stocks: Table[int, Stock]
+    limits: Table[int, Limit]
     sold = Events(Sold)
 
     @command
@@ -149,6 +166,7 @@ GOLD = {"    BASIC = 1\n": "    BASIC = 1\n    GOLD = 2\n"}
 BALCONY = {
     "class Area(enum.Enum):\n": '@evolved(added={"BALCONY": 2})\nclass Area(enum.Enum):\n    BALCONY = "balcony"\n'
 }
+THIRD = {'"sizes")]': '"sizes"), Since(3, Dict(int, "more"))]'}
 OPTIONAL = {"cents: int": "cents: int | None"}
 
 
@@ -174,8 +192,22 @@ VALUES = {
             "| Card": "| Card | Gift",
         },
     ),
+    "such an enum member as a default": using(
+        "self.limits[1] = Limit(1)",
+        GOLD,
+        {
+            "class Tier": "@evolved(added={'GOLD': 2})\nclass Tier",
+            "level: Tier = Tier.BASIC": "level: Tier = Tier.GOLD",
+        },
+    ),
     "an enum member without a mark": using("self.rows[1].tier = Tier.GOLD", GOLD),
     "`None`, after `int` became optional": using("self.rows[1].cents = None", OPTIONAL),
+    "a missing key, after it became `NotRequired`": using(
+        "self.stocks[1] = Stock()", {"left: int": "left: NotRequired[int]"}
+    ),
+    "`UNSET`, after a field began to allow it": using(
+        "self.limits[1] = Limit()", {"most: int": "most: int | msgspec.UnsetType = msgspec.UNSET"}
+    ),
     "a fraction, after `int` became `float`": using(
         "self.rows[1].cents += 0.5", {"cents: int": "cents: float"}
     ),
@@ -183,6 +215,9 @@ VALUES = {
     "beyond the former constraint of a table's keys": using("self.rows[100] = Row(1)", {"le=99)": "le=999)"}),
     "one that the former `__post_init__` rejects": using(
         "self.parties[1] = Party(0)", {"seats > 0": "seats >= 0"}
+    ),
+    "one that it rejects because of a former constant": using(
+        "self.parties[1] = Party(9)", {"MOST = 8": "MOST = 9"}
     ),
     "an enum member with `added=` in an event": using("self.sold.emit(Sold(Area.BALCONY, 1))", BALCONY),
     "a fraction in an event": using("self.sold.emit(Sold(Area.STALLS, 0.5))", {"count: int": "count: float"}),
@@ -225,6 +260,7 @@ def test_value_has_documented_outcome(name, way):
         await shop.sell(2)
         await cluster.compact()
         was_promised = cluster.is_promised()
+        has_condition = any(status.upgrade.back_unless for status in cluster.statuses())
         try:
             await shop.use()
         except VersionTooNew:
@@ -237,10 +273,11 @@ def test_value_has_documented_outcome(name, way):
         await cluster.hold(in_way(VALUES[name], way), 1, 2, 3)
         assert cluster.is_promised() == is_promised, "a restart changes nothing"
         # With these values, a node may start, and fail only when they are read.
-        fails_at_read = "`Dict`" in name or "__post_init__" in name
+        fails_at_read = "`Dict`" in name or "rejects" in name
         starts = await cluster.starts(in_way(OLD, way), 3)
         assert starts == is_promised or (starts and fails_at_read)
         if not is_promised:
+            assert has_condition == was_promised
             return "noticed" if was_promised else "announced"
         assert await cluster.objects[3][0].view() == [100, 100]
         return "refused" if is_refused else "kept" if fails_at_read else "dropped"
@@ -263,6 +300,101 @@ def test_check_announces_what_the_status_will(way, tmp_path):
         is_announced = OUTCOMES[name][way] == "announced"
         assert (report.why_not_back is not None) == is_announced, name
         assert any("going back is not possible" in each for each in report.warnings) == is_announced
+        assert any(", unless " in each for each in report.warnings) == (OUTCOMES[name][way] == "noticed"), (
+            name
+        )
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("name", ["one that the former `__post_init__` rejects", "a fraction in an event"])
+def test_correction_does_not_renew_the_promise(name):
+    async def scenario(cluster, shop):
+        await cluster.hold(OLD, 1, 2, 3)
+        await cluster.hold(using("pass"), 1, 2, 3)
+        assert not cluster.is_promised()
+        await cluster.start(using("pass"), 1, 2, 3)
+        await cluster.world.sleep(10)
+        await cluster.hold(changed(using("pass"), THIRD), 1, 2, 3)
+        assert cluster.is_promised()
+
+    run(EVERYWHERE, VALUES[name], scenario)
+
+
+def obstacle_after(former, source, version, rules):
+    """What a program finds at its start. former: the stored catalog."""
+    objects = Objects(objects_of(source))
+    releases = codec_of(None, objects.signature).types.catalog.after(former, version).releases
+    summary = SimpleNamespace(machine_version=version, rules=rules)
+    return StoredValues(objects).completed(releases, summary, None)[version].obstacle
+
+
+def catalog_of(source, *, is_recorded):
+    """is_recorded: False: as release 0.4.0 has stored it."""
+    objects = Objects(objects_of(source))
+    catalog, values = codec_of(None, objects.signature).types.catalog, StoredValues(objects)
+    summary = SimpleNamespace(machine_version=catalog.version, rules=6)
+    releases = values.completed(catalog.after(catalog, catalog.version).releases, summary, None)
+    return replace(catalog.with_decoding(None, values.checksums), releases=releases if is_recorded else {})
+
+
+@pytest.mark.parametrize("version", [1, 2])
+def test_unknown_release_gets_no_promise(version):
+    old = OLD if version == 1 else using("pass")
+    new = changed(old, THIRD)
+    assert obstacle_after(catalog_of(old, is_recorded=True), new, version, 6) is None
+    assert obstacle_after(catalog_of(old, is_recorded=False), old, version, 6) is None
+    for former in catalog_of(old, is_recorded=False), catalog_of(new, is_recorded=True):
+        assert "no record of its types" in obstacle_after(former, new, version, 6)
+
+
+@pytest.mark.parametrize(("values", "is_promised"), [("Row", True), ("Party", False)])
+def test_values_of_release_0_4_0_are_known_unless_they_run_code(values, is_promised):
+    old = changed(OLD, {"Shop(), Dict(int": f"Dict({values}"})
+    new = changed(old, {'"sizes")]': '"sizes"), Since(2, Dict(int, "more"))]'})
+    assert (obstacle_after(catalog_of(old, is_recorded=False), new, 1, 6) is None) == is_promised
+
+
+def test_earlier_rules_refuse_no_marked_addition():
+    former, new = catalog_of(OLD, is_recorded=True), VALUES["an enum member with `added=`"]
+    assert "rules 6 do not refuse it" in obstacle_after(former, new, 1, 6)
+    assert obstacle_after(former, new, 1, 7) is None
+
+
+CHECKS = {
+    "a global": ("LOW = 111", "self.x > LOW"),
+    "a constant of the class": ("", "self.x > self.LOW"),
+    "a constant of a helper": ("LOW = 111\ndef low(): return LOW", "self.x > low()"),
+    "a default of a helper": ("def low(at=111): return at", "self.x > low()"),
+    "a closure": ("low = (lambda at: lambda: at)(111)", "self.x > low()"),
+    "a set": ("KNOWN = {111, 5}", "self.x in KNOWN"),
+    "a dictionary": ("KNOWN = {'a': [111]}", "self.x in KNOWN['a']"),
+    "a pattern": ("import re\nFORM = re.compile('111')", "FORM.match(str(self.x))"),
+    "a method of a field": ("", "self.inner.is_valid()"),
+    "another class": ("class Limits:\n    LOW = 111", "self.x > Limits.LOW"),
+    "an object": ("import decimal\nLOW = decimal.Decimal(111)", "self.x > LOW"),
+}
+
+
+@pytest.mark.parametrize("name", CHECKS)
+def test_fingerprint_covers_what_a_check_uses(name, tmp_path, monkeypatch):
+    above, check = CHECKS[name]
+    source = (
+        f"from dataclasses import dataclass\n{above}\n@dataclass\nclass Inner:\n    y: int\n"
+        "    def is_valid(self): return self.y > 111\n@dataclass\nclass Row:\n    x: int\n    inner: Inner\n"
+        f"    LOW = 111\n    def __post_init__(self): assert {check}\n"
+    )
+
+    def fingerprint(file, source):
+        (path := tmp_path / file).write_text(source)
+        monkeypatch.setitem(sys.modules, "checked", module := ModuleType("checked"))
+        module.__file__ = str(path)
+        exec(compile(source, path, "exec"), vars(module))  # noqa: S102 - the source above
+        return DecodingCode(module.Row).fingerprint
+
+    first = fingerprint("first.py", source)
+    assert fingerprint("same.py", source) == first != fingerprint("edited.py", source.replace("111", "112"))
+    is_exact = name not in ("another class", "an object")
+    assert (fingerprint("longer.py", source + "OTHER = 1\n") == first) == is_exact
 
 
 @pytest.mark.parametrize("way", [ONCE, EVERYWHERE])

@@ -22,7 +22,6 @@ from typing import Any, Final, NoReturn, Self, TypeAlias
 
 from ..config import Settings
 from ..core.batch import Batch, Kind
-from ..core.rules import Rule
 from ..core.version_numbers import program_of
 from ..errors import ConfigurationError, NodeStopped, ReplayMismatch, SnapshotFailed, StorageError
 from ..machines.effects.recorder import may_run_commands
@@ -72,12 +71,14 @@ class UpgradeReport:
     warnings: problems that do not prevent a start, such as a state that no snapshot can contain, a stored
         value that `__post_init__` rejects, or duplicates in a unique index.
     why_not_back: why the previous release may be unable to read what this one stores under a hold; None: it can.
+    back_unless: what the program must not do under a hold, because going back would then be impossible.
     """
 
     index: LogIndex
     unchecked: str | None
     warnings: tuple[str, ...]
     why_not_back: str | None = None
+    back_unless: str | None = None
 
 
 def check_upgrade(
@@ -115,7 +116,7 @@ def check_upgrade(
         )
         with frozen(RealDisk(str(copy), read_only=True), random.SystemRandom()) as found:
             unchecked = _unchecked(found, node._local_machine)
-            why_not_back = _why_not_back(found, node, execute_on)
+            why_not_back, back_unless = _way_back(found, node, execute_on)
         try:
             warnings = _run(_try_start(node))
         except ConfigurationError as error:
@@ -140,20 +141,22 @@ def check_upgrade(
                 warnings += tuple(problems_in(store.label, store.rows))
     if why_not_back is not None:
         warnings += (f"going back is not possible, even under a hold: {why_not_back}",)
-    return UpgradeReport(index, unchecked, warnings, why_not_back)
+    elif back_unless is not None:
+        warnings += (f"going back is possible under a hold, unless {back_unless}",)
+    return UpgradeReport(index, unchecked, warnings, why_not_back, back_unless)
 
 
-def _why_not_back(found: Frozen, node: _Node, execute_on: str | None) -> str | None:
-    """What the status would say under a hold. The node of the check puts its version in force instead."""
+def _way_back(found: Frozen, node: _Node, execute_on: str | None) -> tuple[str | None, str | None]:
+    """`why_not_back` and `back_unless` of the status under a hold. The node of the check puts its version in force instead."""
     local = node._local_machine
     if local is None or (objects := local.objects) is None:
-        return None
+        return None, None
     summary = found.recovered.summary
     version = program_of(summary.machine_version) or 1
     catalog = node._codec.types.catalog.after(found.identity.catalog, version)
-    objects.previous.releases = catalog.with_decoding(None, local.state.values.checksums).releases
-    runs_once = execute_on != "all" and summary.rules >= Rule.EFFECTS and objects.can_run_once(version)
-    return objects.previous.obstacle(version, {} if runs_once else None)
+    releases = local.state.values.completed(catalog.releases, summary, execute_on)
+    why = releases[version].obstacle if version < objects.previous.latest else None
+    return why, None if why else objects.previous.condition(version)
 
 
 def _copy(source: Path, copy: Path) -> tuple[NodeId, LogIndex]:

@@ -28,16 +28,23 @@ RELEASES_MAX: Final = 8
 VALUES: Final = ""
 """The name of the values of a dictionary, a set or a queue, in place of an attribute."""
 
+UNKNOWN_CODE: Final = -1
+"""In `Release.decoding`: there is such code, but it has no fingerprint."""
+
 
 class Release(msgspec.Struct, frozen=True, omit_defaults=True):
     """What one program can read.
 
     objects: its schemas, by the name of the object and the stored name of the attribute.
-    decoding: its checksums for `Catalog.decoding`.
+    decoding: the fingerprints of the code with which it decodes values, named as in `Catalog.decoding`; 0: there is none.
+    is_partial: it has not recorded itself. Its attributes may have had other types, and decoding may have run more code.
+    obstacle: why it may be unable to read what a program with a later version has stored; None: there was no such program.
     """
 
     objects: dict[str, dict[str, Schema]] = msgspec.field(default_factory=dict)
     decoding: dict[str, int] = msgspec.field(default_factory=dict)
+    is_partial: bool = False
+    obstacle: str | None = None
 
 
 class Command(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -169,20 +176,27 @@ class Catalog(msgspec.Struct, frozen=True, omit_defaults=True):
         )
 
     def _releases_after(self, former: Catalog, version: int) -> dict[int, Release]:
-        # Release 0.4.0 has kept only the first types of the attributes, which are those of version 1.
-        known = former.releases or ({1: former._release()} if former.version == 1 else {})
-        known = {**known, self.version: self._release()}
-        kept = [each for each in sorted(known) if each >= program_of(version) and known[each].objects]
+        if not self.objects:
+            return {}
+        known = former.releases or {former.version: former._partial_release()}
+        obstacle = known.get(self.version, Release()).obstacle
+        known = {**known, self.version: Release(self._schemas(has_attributes=True), obstacle=obstacle)}
+        kept = [each for each in sorted(known) if each >= program_of(version)]
         del kept[1 : 1 - RELEASES_MAX]
         return {each: known[each] for each in kept}
 
-    def _release(self) -> Release:
-        objects = {
-            name: each.attributes | ({VALUES: each.values[-1].schema} if each.values else {})
+    def _partial_release(self) -> Release:
+        """Release 0.4.0 has kept only the first types of the attributes, and its checksums leave out constants."""
+        decoding = {name: UNKNOWN_CODE if each[-1] else 0 for name, each in self.decoding.items() if each}
+        return Release(self._schemas(has_attributes=self.version == 1), decoding, is_partial=True)
+
+    def _schemas(self, *, has_attributes: bool) -> dict[str, dict[str, Schema]]:
+        return {
+            name: (each.attributes if has_attributes else {})
+            | ({VALUES: each.values[-1].schema} if each.values else {})
             for name, each in self.objects.items()
             if each.attributes or each.values
         }
-        return Release(objects)
 
     def with_decoding(self, former: Catalog | None, checksums: Mapping[str, int]) -> Catalog:
         """This catalog, with the checksums of the former one, and then those of this program."""
@@ -191,11 +205,7 @@ class Catalog(msgspec.Struct, frozen=True, omit_defaults=True):
             name: (*(each for each in known.get(name, ()) if each != own), own)[-DECODING_CODES_MAX:]
             for name, own in checksums.items()
         }
-        releases = {
-            version: replace(each, decoding=dict(checksums)) if version == self.version else each
-            for version, each in self.releases.items()
-        }
-        return replace(self, decoding=decoding, releases=releases)
+        return replace(self, decoding=decoding)
 
     def encode(self) -> bytes:
         return zlib.compress(msgspec.msgpack.encode(self))

@@ -28,7 +28,12 @@ class Use(enum.Enum):
     STATE = enum.auto()
     """A snapshot is decoded at once. A narrower type is safe, because a value that it excludes is an error."""
     DECODED = enum.auto()
-    """Only whether the second type decodes each value of the first counts, in the fields that both have."""
+    """Only whether the second type decodes each value of the first counts."""
+    RESTORED = enum.auto()
+    """The same for the values in a saved state, which leave out no default and may have unknown fields.
+
+    A field whose removal is declared does not count, because no snapshot lacks it until that version is in force.
+    """
 
 
 class Difference(Exception):
@@ -81,7 +86,6 @@ class SchemaComparison:
         report if it has data; None: its data may be discarded.
     lost: members of enums in the state that no longer exist, by former enum.
     rounded: changes from int to float, which round large numbers, by former field; None: outside of records.
-    undecodable_fields: with `Use.DECODED`, the fields that only one type has, and with which a value does not decode.
     """
 
     def __init__(
@@ -105,7 +109,6 @@ class SchemaComparison:
         self.dropped: Final[dict[Record, dict[str, Difference | None]]] = {}
         self.lost: Final[dict[Kind, dict[Constant, Difference]]] = {}
         self.rounded: Final[dict[Field | None, Difference]] = {}
-        self.undecodable_fields: Final[list[Difference]] = []
         self._fields: dict[str, Field] = {}
         self._kept: dict[Record, set[str]] = {}
         self.conflicts: Final[list[Difference]] = []
@@ -230,8 +233,8 @@ class SchemaComparison:
 
     def _compare_records(self, former: Record, now: Record, path: str) -> None:
         pairs = list(_paired(former, now))
-        if self._use is Use.DECODED:
-            self._compare_decoding(pairs, path, is_closed=now.is_closed)
+        if self._use in (Use.DECODED, Use.RESTORED):
+            self._compare_decoding(former, now, path)
             return
         # Members with the former program decode the entries of the new one.
         omits_defaults = former.omits_defaults or (now.omits_defaults and self._use is Use.ENTRIES)
@@ -255,16 +258,21 @@ class SchemaComparison:
             if new not in renamed.values():
                 self._record_conflict(partial(self._added, former, now, new, _joined(path, new)))
 
-    def _compare_decoding(
-        self, pairs: list[tuple[Field | None, Field | None]], path: str, *, is_closed: bool
-    ) -> None:
-        for old, new in pairs:
-            if old is not None and new is not None:
-                self._record_conflict(partial(self._require, old.kind, new.kind, _joined(path, new)))
-            if old is not None and new is None and is_closed:
-                self.undecodable_fields.append(Difference(_joined(path, old), "is unknown"))
-            elif new is not None and not new.optional and (old is None or (old.optional and not old.default)):
-                self.undecodable_fields.append(Difference(_joined(path, new), "is missing"))
+    def _compare_decoding(self, writer: Record, reader: Record, path: str) -> None:
+        is_saved = self._use is Use.RESTORED
+        for written, read in _paired(writer, reader):
+            if read is None:
+                if written is not None and reader.is_closed and not is_saved:
+                    self.conflicts.append(Difference(_joined(path, written), "is unknown"))
+                continue
+            if written is None:
+                may_lack = not (is_saved and read.name in dict(writer.removed))
+            else:
+                self._record_conflict(partial(self._require, written.kind, read.kind, _joined(path, read)))
+                is_omitted = written.default is None or (writer.omits_defaults and not is_saved)
+                may_lack = written.optional and is_omitted
+            if may_lack and not read.optional:
+                self.conflicts.append(Difference(_joined(path, read), "is missing"))
 
     def _probable_renames(self, gone: list[Field], new_fields: list[Field]) -> dict[Field, Field]:
         """Pair the fields that are gone with undeclared new ones: those of the same type, then those of the same category."""

@@ -190,8 +190,7 @@ def without_ignored(schema: Schema, version: int, *, drops_fields: bool = False)
 def unreadable_additions(schema: Schema, version: int, *, drops_fields: bool = False) -> Fitting | None:
     """Raises Unfit for a value with a marked addition that programs of this version cannot decode; None: there is none."""
     source, target = without_ignored(schema, version, drops_fields=drops_fields), schema.at(version)
-    comparison = SchemaComparison(source, target, Use.DECODED)
-    return Fitting(source, target) if comparison.conflicts or comparison.undecodable_fields else None
+    return Fitting(source, target) if SchemaComparison(source, target, Use.DECODED).conflicts else None
 
 
 def _compound(kind: str | Compound) -> Compound:

@@ -144,6 +144,9 @@ def describe_release(found: Statuses) -> list[str]:
         until = "`totora finalize`" if is_final else "all members are upgraded"
         if not is_final and any(each.obstacle for each in upgrades):
             until = "the members agree"
+        conditions = (each.back_unless for each in upgrades if each.version_in_force == version)
+        if unless := next(filter(None, conditions), None):
+            until += f", unless {unless}"
         return [
             f"{in_force}: going back to {' and '.join(targets)} is possible until {until}",
             *_disputed_versions(found),

@@ -128,7 +128,10 @@ class Upgrader:
         in_force = version and (program_of(summary.machine_version) or 1)
         objects = None if self._replica is None else self._replica.context.applier.local.objects
         runs_once = raft.state.migrates_alone and summary.rules >= Rule.EFFECTS
-        why = None if objects is None else objects.why_not_back(summary.machine_version, runs_once=runs_once)
+        why = unless = None
+        if objects is not None:
+            why = objects.why_not_back(summary.machine_version, summary.rules, runs_once=runs_once)
+            unless = None if why else objects.previous.condition(in_force or 1)
         return UpgradeStatus(
             version=version,
             version_in_force=in_force,
@@ -137,6 +140,7 @@ class Upgrader:
             held=is_held(raft.state),
             can_go_back=why is None and (version > in_force or raft.rules > summary.rules),
             why_not_back=why,
+            back_unless=unless,
             failed_migration=self._failure,
             obstacle=self._obstacle,
         )

@@ -3,35 +3,54 @@
 from __future__ import annotations
 
 import inspect
+import re
 import zlib
 from collections.abc import Iterator
 from contextlib import suppress
-from functools import lru_cache, partial
+from functools import cached_property, lru_cache, partial
 from tokenize import TokenError
 from traceback import walk_tb
-from types import CodeType, FunctionType, ModuleType
+from types import BuiltinFunctionType, CodeType, FunctionType, ModuleType
 from typing import Any, Final
 
+from ...machines.bytecode import instructions
 from ...schema.models import is_model
-from ...schema.type_info import classes_in
-from .program import describe, is_of_user, names_in, wrapped_by
+from ...schema.type_info import classes_in, fields_of
+from .program import describe, fingerprint_of, globals_in, is_of_user, names_in, wrapped_by
 
 _HOOKS: Final = ("__post_init__", "__attrs_post_init__")
+
+_USED_VALUES_MAX: Final = 10_000
+"""The number of values and elements that `DecodingCode.fingerprint` describes one by one."""
 
 
 class DecodingCode:
     """That code for one annotation. Models are decoded without theirs.
 
     classes: the classes that have such code.
-    checksum: the same for the same source, in every process and version of Python; 0: there is no code.
+    checksum: the same for the same source, in every process and version of Python; 0: there is no code. It leaves
+        out constants, because it must equal that of earlier releases.
     """
 
     def __init__(self, hint: Any) -> None:
         found = {kind: _functions_of(kind) for kind in classes_in(hint) if not is_model(kind)}
+        self._kinds: Final = list(found)
         self.classes: Final = [kind for kind, functions in found.items() if functions]
         self._owners: Final = {each.__code__: kind for kind in self.classes for each in found[kind]}
         texts = sorted({f"{kind.__name__} {_text_of(each)}" for kind in self.classes for each in found[kind]})
         self.checksum: Final = zlib.crc32(ascii(texts).encode()) if texts else 0
+
+    @cached_property
+    def fingerprint(self) -> int:
+        """Like the checksum, with the constants and helpers that the code uses; 0: there is no code.
+
+        If it uses anything else of the program, the fingerprint of the whole modules counts too.
+        """
+        if not self.classes:
+            return 0
+        facts = list(_facts_about(self.classes, self._kinds))
+        modules = fingerprint_of(self._kinds) if None in facts else 0
+        return zlib.crc32(ascii((self.checksum, modules, facts)).encode()) | 1
 
     def rejection_in(self, error: BaseException | None) -> tuple[type, BaseException] | None:
         """The class whose code has caused an error of a decoder, and its own error; None: the type is wrong."""
@@ -60,6 +79,76 @@ def _functions_of(kind: type) -> list[FunctionType]:
             waiting += (vars(base).get(name) for base in kind.__mro__ for name in names)
             waiting += _functions_named(member, names)
     return [each for each in found if each.__name__ not in ("__init__", "__setattr__", "__eq__")]
+
+
+def _facts_about(classes: list[type], kinds: list[type]) -> Iterator[str | None]:
+    """A text for each value that the hooks and validators of the classes use; None: no text describes it.
+
+    kinds: the classes whose methods and constants they can reach through fields.
+    """
+    packages, seen = {kind.__module__.partition(".")[0] for kind in kinds}, dict[int, object]()
+    waiting: list[Any] = [getattr(kind, name, None) for kind in classes for name in _HOOKS]
+    waiting += (field.validator for kind in classes for field in getattr(kind, "__attrs_attrs__", ()))
+    for value in waiting:
+        kind: Any = type(value)
+        if len(waiting) > _USED_VALUES_MAX:
+            yield None
+            return
+        if kind not in (tuple, frozenset) and (text := describe(value)):
+            yield text
+        elif id(value) in seen:
+            continue
+        elif kind is FunctionType:
+            if is_of_user(_module_of(value), packages):
+                yield None if _has_import(value.__code__) else _text_of(value)
+                waiting += _used_by(value, kinds, packages)
+            waiting += (*wrapped_by(value), *_enclosed_in(value))
+        elif kind in (tuple, list, dict):
+            yield f"{len(value)} elements"
+            waiting += value.items() if kind is dict else value
+        elif kind in (set, frozenset):
+            yield describe(frozenset(value)) if all(type(each) in (int, str) for each in value) else None
+        elif kind is re.Pattern:
+            waiting += value.pattern, value.flags
+        elif issubclass(kind, type):
+            is_neutral = issubclass(value, BaseException) or not is_of_user(value.__module__, packages)
+            yield value.__name__ if is_neutral else None
+        elif kind in (ModuleType, BuiltinFunctionType):
+            yield value.__name__ if type(getattr(value, "__self__", inspect)) is ModuleType else None
+        elif inner := [*wrapped_by(value), *_enclosed_in(value)]:
+            waiting += inner
+        elif hasattr(kind, "__attrs_attrs__") and not is_of_user(kind.__module__, packages):
+            waiting += (
+                kind,
+                *(getattr(value, field.name) for field in value.__attrs_attrs__),
+            )  # A validator.
+        else:
+            yield None
+        seen[id(value)] = value
+
+
+def _used_by(function: FunctionType, kinds: list[type], packages: set[str]) -> Iterator[object]:
+    """The globals of a function, and what its names may mean in these classes and in the modules of the user."""
+    scope, names = function.__globals__, list(dict.fromkeys(names_in(function.__code__)))
+    used = [scope[name] for name in dict.fromkeys(globals_in(function.__code__)) if name in scope]
+    modules: list[ModuleType] = []
+    for value in used:
+        yield value
+        if type(value) is ModuleType and value not in modules and is_of_user(value.__name__, packages):
+            modules.append(value)
+            used += (vars(value)[name] for name in names if name in vars(value))
+    for kind in kinds:
+        for base in kind.__mro__:
+            if is_of_user(base.__module__, packages):
+                yield from (
+                    vars(base)[name] for name in names if name in vars(base) and name not in fields_of(kind)
+                )
+
+
+def _has_import(code: CodeType) -> bool:
+    return any(step.opname == "IMPORT_NAME" for step in instructions(code)) or any(
+        _has_import(each) for each in code.co_consts if isinstance(each, CodeType)
+    )
 
 
 def _functions_named(caller: FunctionType, names: set[str]) -> Iterator[FunctionType]:

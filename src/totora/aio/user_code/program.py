@@ -104,7 +104,7 @@ class Walk:
         for name, cell in zip(code.co_freevars, function.__closure__ or (), strict=True):
             with suppress(ValueError):  # The cell is empty.
                 parameters[name] = cell.cell_contents
-        used = {name: scope[name] for name in _globals_in(code) if name in scope}
+        used = {name: scope[name] for name in globals_in(code) if name in scope}
         is_generated = code.co_filename.startswith("<")
         if self._source_of(module) and not is_generated:
             self.facts.add(f"{code.co_name} {code.co_firstlineno}")
@@ -242,11 +242,11 @@ def _imports_in(source: bytes, package: str) -> frozenset[str]:
 
 
 @lru_cache(maxsize=1_024)
-def _globals_in(code: CodeType) -> tuple[str, ...]:
+def globals_in(code: CodeType) -> tuple[str, ...]:
     own = (step.argval for step in instructions(code) if step.opname in ("LOAD_GLOBAL", "LOAD_NAME"))
     return (
         *own,
-        *(name for each in code.co_consts if isinstance(each, CodeType) for name in _globals_in(each)),
+        *(name for each in code.co_consts if isinstance(each, CodeType) for name in globals_in(each)),
     )
 
 

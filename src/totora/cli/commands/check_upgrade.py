@@ -31,8 +31,8 @@ def check_upgrade(source: Path, name: str, allow_unchecked: bool, as_json: bool)
     unless they start with the acknowledged state. Then it prints all changes that the data does not allow, and the missing
     declarations as code to paste.
 
-    --json: an object with index, warnings, and unchecked and why_not_back (each a reason or null). If the data does not
-    allow some changes: with conflicts, version (that of the declarations) and code.
+    --json: an object with index, warnings, and unchecked, why_not_back and back_unless (each a text or null). If the
+    data does not allow some changes: with conflicts, version (that of the declarations) and code.
     """
     found = import_named(name)
     program = found if isinstance(found, Service) else objects_in(found)

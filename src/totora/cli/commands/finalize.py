@@ -23,8 +23,8 @@ def finalize(options: ClusterOptions, force: bool) -> None:
     longer starts. All members compare their states first, and it is refused while one reports a difference, or has one that
     is not acknowledged. If a migration fails, nothing changes. The command can be repeated.
 
-    --json: an object with version, version_in_force, rules, rules_in_force, held, can_go_back, failed_migration, obstacle
-    and why_not_back.
+    --json: an object with version, version_in_force, rules, rules_in_force, held, can_go_back, failed_migration, obstacle,
+    why_not_back and back_unless.
     """
 
     async def finalizing(client: Client[Any]) -> None:

@@ -11,6 +11,9 @@ from collections.abc import Callable, Iterable, Iterator
 from functools import cached_property, partial
 from typing import Any, Final, NamedTuple, cast
 
+from ....core.rules import Rule
+from ....core.summary import LogSummary
+from ....core.version_numbers import program_of
 from ....errors import ConfigurationError
 from ....machines.builtin.dead_letters import DeadLetters
 from ....machines.builtin.dictionary import Dictionary
@@ -27,7 +30,7 @@ from ....machines.replicated import Replicated
 from ....machines.tables.attribute import row_attributes
 from ....machines.tables.store import Store, stores_of
 from ....machines.timers import TIMERS, Timers
-from ....schema.catalog import Catalog
+from ....schema.catalog import Catalog, Release
 from ....schema.decoding import decoder_of
 from ....schema.models import encode
 from ....schema.translation import FromStored
@@ -68,6 +71,21 @@ class StoredValues:
     @property
     def checksums(self) -> dict[str, int]:
         return {name: source.code.checksum for name, source in self._sources.items()}
+
+    def completed(
+        self, releases: dict[int, Release], summary: LogSummary, execute_on: str | None
+    ) -> dict[int, Release]:
+        """The releases to store before this program runs on a log. See `PreviousRelease.begin`."""
+        if (objects := self._objects) is None:
+            return releases
+        version, rules = summary.machine_version, summary.rules
+        return objects.previous.begin(
+            releases,
+            {name: source.code.fingerprint for name, source in self._sources.items()},
+            program_of(version) or 1,
+            rules,
+            runs_once=execute_on != "all" and rules >= Rule.EFFECTS and objects.can_run_once(version),
+        )
 
     def edited_since(self, former: Catalog | None) -> list[str]:
         """The values whose code has never run on this data. Without a record, it may be unchanged."""

@@ -11,6 +11,7 @@ import socket
 from collections.abc import Callable, Mapping
 from contextlib import ExitStack
 from dataclasses import dataclass, field, replace
+from functools import partial
 from typing import Any
 
 from ....config import SNAPSHOT_BYTES, UDP_BATCH_BYTES_MAX, Settings
@@ -31,6 +32,7 @@ from ....storage.wal import WriteAheadLog
 from ....types import Address, NodeId, format_address
 from ....wire.entries import EntryCodec
 from ...system.worker import on_worker
+from ..apply.stored_values import StoredValues
 from ..earlier_releases import require_decodable
 from .restoring import Origin, Restore, Restorer, with_audit
 
@@ -171,8 +173,11 @@ def open_store(
             recovered.summary.settle(recovered.commit_index)
         if recovered.summary.configuration.cluster_id is None:
             require_same_list(ports.disk.path, directory.identity, configuration)
+        values = StoredValues(None) if restore is None else restore.values
         directory.begin(
-            recovered.summary.machine_version, None if restore is None else restore.values.checksums
+            recovered.summary.machine_version,
+            values.checksums,
+            partial(values.completed, summary=recovered.summary, execute_on=settings.execute_on),
         )
         entries.stored = directory.identity.catalog
         close = stack.pop_all().close
