@@ -8,7 +8,7 @@ from tests.upgrades.deployment import SETTINGS
 from tests.upgrades.edits import objects_of
 from tests.upgrades.releases import Site
 from totora import Client, ConfigurationError, VersionTooNew
-from totora.aio.remote.diagnosis import describe_release
+from totora.aio.remote.diagnosis import diagnose
 
 FIRST = """
 import enum
@@ -119,8 +119,8 @@ def test_held_release_is_corrected_one_node_at_a_time(correction, execute_on):
             await site.objects[id][0].add("pear")
             with pytest.raises(ConfigurationError, match="other commands in version 2"):
                 await site.finalize(force=True)
-        sentences = describe_release({each.id: each for each in site.statuses()})
-        assert "version 2 has other commands on node 3 than on node 1" in sentences[1]
+        (problem,) = diagnose({each.id: each for each in site.statuses()})
+        assert "version 2 has other commands on node 3 than on node 1" in problem
         await site.roll(corrected, 3, hold=True)
         assert [await site.objects[id][0].total() for id in (1, 2, 3)] == [3, 3, 3]
         await site.finalize()

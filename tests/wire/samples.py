@@ -13,6 +13,7 @@ from totora.core import messages as m
 from totora.core.batch import Batch, Kind, join_payloads
 from totora.core.configuration import Change, Wanted
 from totora.core.summary import Snapshot
+from totora.schema.declarations import VERSIONS_MAX, Marks
 from totora.schema.entry_types import CommandDigests
 from totora.types import (
     Membership,
@@ -238,7 +239,8 @@ def _field(kind: Any) -> st.SearchStrategy[Any]:
     if get_origin(kind) is Literal:
         return st.sampled_from(get_args(kind))
     if get_origin(kind) is tuple:
-        return st.lists(_field(get_args(kind)[0]), max_size=3).map(tuple)
+        element = get_args(kind)[0]
+        return st.lists(_field(element), max_size=VERSIONS_MAX if element is Marks else 3).map(tuple)
     if isinstance(kind, type) and issubclass(kind, msgspec.Struct):
         return any_message(kind)
     return st.one_of(*map(_field, get_args(kind)))

@@ -11,6 +11,7 @@ import pytest
 from totora.core.configuration import Configuration, Member
 from totora.core.version_numbers import library_version
 from totora.errors import InvalidRequest
+from totora.schema.declarations import Declarations, Fact
 from totora.schema.entry_types import COMMANDS_NAMED_MAX, EntryTypes, NodeTypes
 from totora.wire.entries import EntryCodec
 from totora.wire.frames import HANDSHAKE_BYTES_MAX
@@ -152,7 +153,11 @@ def test_any_program_fits_in_handshake(name: str, count: int) -> None:
     commands = [command(f"{name}.{number}", ("text", str)) for number in range(count)]
     acceptor, other = node(1, types(*commands)), node(2, types(TAKE))
     longest = msgspec.structs.replace(
-        acceptor.hello("control", 1 << 62), host="h" * 255, incarnation=1 << 62, membership=1 << 62
+        acceptor.hello("control", 1 << 62),
+        host="h" * 255,
+        incarnation=1 << 62,
+        membership=1 << 62,
+        declarations=Declarations.of(Fact((1 << 31) - each, ()) for each in range(20)),
     )
     refusal = check_hello(other.hello("client", 1), acceptor, None)
     assert isinstance(refusal, Refusal)

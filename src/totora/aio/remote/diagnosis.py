@@ -69,7 +69,7 @@ def why_unavailable(found: Statuses) -> str | None:
 
 
 def diagnose(found: Statuses, nodes: Mapping[NodeId, Address] | None = None) -> list[str]:
-    """Sentences about problems, without repetitions.
+    """Sentences about all problems, without repetitions. `totora status --check` fails if there is one.
 
     nodes: the value of --nodes, which is checked too. None: a member has asked the other members.
     """
@@ -81,6 +81,7 @@ def diagnose(found: Statuses, nodes: Mapping[NodeId, Address] | None = None) -> 
     if leader is not None:
         lines += _stopped_voters(found, leader)
     lines += _failed_migration(answered)
+    lines += _disputed_versions(found)
     if leader is not None and leader.upgrade is not None and leader.upgrade.obstacle is not None:
         lines.append(
             f"version {leader.upgrade.version_in_force} stays in force, because {leader.upgrade.obstacle}"
@@ -126,7 +127,10 @@ def _failed_migration(answered: list[NodeStatus]) -> Iterator[str]:
 
 
 def describe_release(found: Statuses) -> list[str]:
-    """What is in force, and whether nodes can go back. Empty: there is no hold, and the program has only one version."""
+    """What is in force, and whether nodes can go back. Problems belong to `diagnose`.
+
+    Empty: there is no hold, and the program has only one version.
+    """
     known = [(status.last_index, status.upgrade) for status in _answered(found) if status.upgrade is not None]
     upgrades = [upgrade for _, upgrade in sorted(known, key=lambda each: each[0])]
     is_held = any(each.held for each in upgrades)
@@ -142,15 +146,14 @@ def describe_release(found: Statuses) -> list[str]:
     if targets:
         is_final = is_held or upgrades[-1].failed_migration
         until = "`totora finalize`" if is_final else "all members are upgraded"
-        if not is_final and any(each.obstacle for each in upgrades):
+        if not is_final and any(_disputed_versions(found)):
+            until = "all members run the same release"
+        elif not is_final and any(each.obstacle for each in upgrades):
             until = "the members agree"
         conditions = (each.back_unless for each in upgrades if each.version_in_force == version)
         if unless := next(filter(None, conditions), None):
             until += f", unless {unless}"
-        return [
-            f"{in_force}: going back to {' and '.join(targets)} is possible until {until}",
-            *_disputed_versions(found),
-        ]
+        return [f"{in_force}: going back to {' and '.join(targets)} is possible until {until}"]
     final = f": going back to version {version - 1} is not possible" if version > 1 else ""
     return [f"{in_force}{final}{'; the next release will be held' if is_held else ''}"]
 
@@ -159,8 +162,9 @@ def _disputed_versions(found: Statuses) -> Iterator[str]:
     """Name the members that run another release with the same version, as seen from one node."""
     for status in _answered(found):
         if peers := [peer for peer in status.peers if peer.disputed_version]:
+            parts = " and ".join(sorted({peer.disputed_part or "commands" for peer in peers}))
             yield (
-                f"version {min(peer.disputed_version for peer in peers)} has other commands on "
+                f"version {min(peer.disputed_version for peer in peers)} has other {parts} on "
                 f"{format_nodes([peer.id for peer in peers])} than on node {status.id}: "
                 "it cannot come into force until all members run the same release"
             )

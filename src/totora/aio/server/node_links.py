@@ -83,8 +83,6 @@ class NodeLinks:
 
     def link_up(self, peer: NodeId, handshake: Hello | Welcome) -> None:
         self.peers.refusals.pop(peer, None)
-        if handshake.program:
-            self.peers.programs[peer] = handshake.program
         self.peers.stored_types[peer] = handshake.stored_types
         self.peers.note_start(peer, handshake.start_id)
         self._log("info", "link_up", peer=peer)
@@ -100,8 +98,7 @@ class NodeLinks:
         )
 
     def link_lost(self, peer: NodeId) -> None:
-        self.peers.programs.pop(peer, None)
-        self.peers.disputed.pop(peer, None)
+        self.peers.handshakes.pop(peer, None)
         self._log("info", "link_lost", peer=peer)
         self._node.guard(self._engine.link_lost, peer)
 

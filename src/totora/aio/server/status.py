@@ -14,6 +14,7 @@ from ...session.explain import explain
 from ...types import NodeId, NodeStatus, PeerStatus, UpgradeStatus, format_address
 from ..api.members import lease_s_of, role_of
 from .health.delays import Delays
+from .peers import Dispute
 from .replica.opening import Opened
 from .replica.replica import Replica
 
@@ -25,7 +26,7 @@ def describe(
     engine: Engine,
     opened: Opened,
     refusals: Mapping[NodeId, str],
-    disputed: Mapping[NodeId, int],
+    disputes: Mapping[NodeId, Dispute],
     now: int,
     replica: Replica | None,
     delays: Delays,
@@ -38,6 +39,7 @@ def describe(
     configuration = raft.configuration
     for member in raft.link_peers:
         progress = role.progress.get(member.id) if isinstance(role, Leader) else None
+        dispute = disputes.get(member.id)
         peers.append(
             PeerStatus(
                 id=member.id,
@@ -48,7 +50,8 @@ def describe(
                 silent_s=None if progress is None else (now - progress.contact_ns) / 1e9,
                 refused=refusals.get(member.id),
                 version=raft.machine_versions.get(member.id, 0),
-                disputed_version=disputed.get(member.id, 0),
+                disputed_version=0 if dispute is None else dispute.version,
+                disputed_part=None if dispute is None else dispute.part,
             )
         )
     cluster_id = raft.cluster_id
@@ -101,5 +104,5 @@ def _with_state(status: NodeStatus, replica: Replica) -> NodeStatus:
         quarantined=auditor.quarantine is not None,
         verifying=auditor.is_verifying,
         unacknowledged=tuple(each.difference for each in auditor.audit.found),
-        code_disagrees=any(each.program == replica.context.program for each in auditor.audit.found),
+        code_disagrees=auditor.code_disagrees,
     )

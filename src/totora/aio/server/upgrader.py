@@ -6,7 +6,7 @@ It works while this node leads. The core keeps the log still during migrations (
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple, cast
 
@@ -29,10 +29,11 @@ from ...errors import ConfigurationError, RaftError, Unavailable
 from ...machines.migrations import MigrationFailed
 from ...ports import Timer
 from ...session.engine import Engine
-from ...types import LogIndex, NodeId, Term, UpgradeStatus
+from ...types import LogIndex, Term, UpgradeStatus
 from ...wire.texts import escaped
 from .apply.notes import Note
 from .execution.migration import LeaderMigration
+from .peers import SOURCE_CODE, Peers
 from .replica.context import Context
 from .replica.every_node.trial import Trial
 from .replica.full_comparison import PAUSE_NS, FullComparison
@@ -81,25 +82,15 @@ class _Poll(NamedTuple):
 
 
 class Upgrader:
-    """The upgrades of one node. replica: None: it has no state machine.
-
-    programs: the fingerprints of the programs of the peers. disputed: see `Peers`.
-    """
+    """The upgrades of one node. replica: None: it has no state machine."""
 
     def __init__(
-        self,
-        engine: Engine,
-        replica: Replica | None,
-        programs: Mapping[NodeId, int],
-        log: Callable[..., None],
-        do_members_agree: Callable[[], bool | None],
-        disputed: Mapping[NodeId, int],
+        self, engine: Engine, replica: Replica | None, peers: Peers, log: Callable[..., None]
     ) -> None:
-        self._do_members_agree, self._disputed = do_members_agree, disputed
-        self._engine, self._replica, self._programs, self._log = engine, replica, programs, log
+        self._engine, self._replica, self._peers, self._log = engine, replica, peers, log
         self._trial: Trial | LeaderMigration | None = None
         self._attempts = Counter[int]()
-        self._is_waiting = False
+        self._is_waiting = self._is_forced = False
         self._resolve: Callable[[UpgradeStatus | RaftError], None] | None = None
         self._outcome: _Outcome | None = None
         self._poll: _Poll | None = None
@@ -173,14 +164,14 @@ class Upgrader:
         if (final_version(state), final_rules(state)) == (summary.machine_version, summary.rules):
             resolve(self.status())
         elif self._replica is None:
-            self._begin(resolve)
+            self._begin(resolve, force=force)
         else:
             context = self._replica.context
             self._poll = _Poll(resolve, force, context.clock.now_ns() + ANSWER_NS)
             self.review()
 
-    def _begin(self, resolve: Callable[[UpgradeStatus | RaftError], None]) -> None:
-        self._resolve = resolve
+    def _begin(self, resolve: Callable[[UpgradeStatus | RaftError], None], *, force: bool) -> None:
+        self._resolve, self._is_forced = resolve, force
         self._engine.upgrade(UpgradeBegun())
         self.review()
 
@@ -203,7 +194,7 @@ class Upgrader:
         except (ConfigurationError, Unavailable) as error:
             poll.resolve(error)
         else:
-            self._begin(poll.resolve)
+            self._begin(poll.resolve, force=poll.force)
 
     def _require_ready(self, *, force: bool) -> None:
         raft = self._engine.raft
@@ -223,27 +214,33 @@ class Upgrader:
         for id in ids:
             if id not in raft.machine_versions:
                 raise Unavailable(f"node {id} cannot be reached: start it, or remove it from the cluster")
-            if id in self._disputed:
-                raise ConfigurationError(
-                    f"node {id} has other commands in version {self._disputed[id]} than node {raft.id}: "
-                    "start the same release on all members first"
-                )
+        if other := self._other_release(raft.machine_versions[raft.id], force=force):
+            raise ConfigurationError(other)
         for what, known in ("version", raft.machine_versions), ("rules", raft.rules_known):
             if len({known[id] for id in ids}) > 1:
                 listed = ", ".join(f"node {id} knows {what} {known[id]}" for id in ids)
                 raise ConfigurationError(f"{listed}: start the new release on all members first")
+
+    def _other_release(self, target: int, *, force: bool) -> str | None:
+        """How the releases of the members differ up to this version, with the remedy; None: it may come into force."""
+        remedy = "start the same release on all members first"
         if self._awaits_types:
-            raise ConfigurationError(f"{_OTHER_TYPES}: start the same release on all members first")
-        if force or self._replica is None or not needs_trial(raft.state, final_version(raft.state)):
-            return
-        # A success here says nothing about another migration.
-        program = self._replica.context.program
-        for id in ids:
-            if self._programs.get(id, program) != program:
-                raise ConfigurationError(
-                    f"node {id} has other source code than node {raft.id}: start the same release on all members "
-                    "first, or use --force if their migrations are the same"
-                )
+            return f"{_OTHER_TYPES}: {remedy}"
+        for id, (version, part) in self._peers.disputes().items():
+            if version > program_of(target):
+                continue
+            found = (
+                f"node {id} has other {part} in version {version} than node {self._engine.raft.id}: {remedy}"
+            )
+            if part != SOURCE_CODE:
+                return found
+            if not force:
+                return f"{found}, or use --force if their migrations are the same"
+        return None
+
+    @property
+    def _is_disputed(self) -> bool:
+        return self._other_release(final_version(self._engine.raft.state), force=self._is_forced) is not None
 
     def _answer(self) -> None:
         """Answer the operator when the outcome is executed here, or cannot be expected any more."""
@@ -257,6 +254,7 @@ class Upgrader:
 
     def _respond(self, answer: UpgradeStatus | RaftError) -> None:
         resolve, self._resolve, self._outcome = self._resolve, None, None
+        self._is_forced = False
         if resolve is not None:
             resolve(answer)
 
@@ -274,7 +272,8 @@ class Upgrader:
         """Take the next step of the comparison for the present members and their release, or begin one."""
         raft, context = self._engine.raft, replica.context
         ids = [member.id for member in raft.configuration.members]
-        releases = [(id, raft.machine_versions.get(id), self._programs.get(id)) for id in ids]
+        programs = {id: handshake.program for id, handshake in self._peers.handshakes.items()}
+        releases = [(id, raft.machine_versions.get(id), programs.get(id)) for id in ids]
         subject = raft.current_term, raft.role_name, final_rules(raft.state), releases
         if self._comparison is None or subject != self._compared:
             self._comparison, self._compared = FullComparison(replica), subject
@@ -358,7 +357,8 @@ class Upgrader:
         raft = self._engine.raft
         leader = raft.role
         is_next = batch.first_index == raft.log.last_index + 1 or self._is_alone(batch)
-        return isinstance(leader, Leader) and leader.upgrade is batch and is_next and not leader.is_leaving
+        is_begun = isinstance(leader, Leader) and leader.upgrade is batch and not leader.is_leaving
+        return is_begun and is_next and not self._is_disputed
 
     def _is_alone(self, batch: Batch) -> bool:
         """Whether this upgrade has migrations that only the leader runs. It does if it will execute the next commands alone."""
@@ -383,7 +383,7 @@ class Upgrader:
             isinstance(state.role, Leader)
             and self._migrates_alone(final_version(state), final_rules(state))
             and not awaits_first_version(state)
-            and self._do_members_agree() is False
+            and self._peers.have_same_types() is False
         )
 
     def _prepare(self, batch: Batch) -> None:
@@ -424,7 +424,7 @@ class Upgrader:
     def _is_forbidden(self) -> bool:
         """Only an operator repeats a failed attempt, or a test of a program. Nobody begins one that must fail."""
         is_test = self._replica is not None and self._replica.context.applier.local.is_trial
-        return (bool(self._failure) and self._resolve is None and not is_test) or self._awaits_types
+        return (bool(self._failure) and self._resolve is None and not is_test) or self._is_disputed
 
     def _may_attempt(self, batch: Batch) -> bool:
         """Count an attempt, or end the upgrade."""
@@ -451,7 +451,7 @@ class Upgrader:
             lambda: self._is_wanted(batch) and self._is_fit,
             lambda error: self._decide(batch, error, None),
             partial(self._migrated, batch),
-            self._do_members_agree,
+            self._peers.have_same_types,
         )
         self._trial.start()
 

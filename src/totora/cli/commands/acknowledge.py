@@ -20,7 +20,7 @@ from ..support.text import escape, to_json
 def acknowledge(options: ClusterOptions, node_id: NodeId) -> None:
     """Print the differences between replicas that a node has found, and make it forget them. Until then, they stay in the
     status and keep a new version from coming into force, even if the node has repaired itself. This changes no state, so a
-    difference that still exists is still reported.
+    difference that still exists is still reported. It is refused while the code of the node causes such a difference.
 
     --json: an object with id and acknowledged.
     """

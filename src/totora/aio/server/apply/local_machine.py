@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final, Generic, TypeAlias, TypeVar, cast
 
+from ....machines.declarations import declarations_of
 from ....machines.own import group_of
 from ....machines.signature import Signature
 from ....machines.timers import TIMERS
@@ -25,6 +26,7 @@ class LocalMachine(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
     is_trial: it only tests a program on a copy of the data. It checks all stored values, and it leaves timers
         pending, because its state would otherwise depend on the time and the duration of the test.
     objects: those that the machine consists of; None: it is another kind.
+    declarations: those of these objects.
     program: the fingerprint of its program. state: saves and restores it.
     """
 
@@ -42,6 +44,7 @@ class LocalMachine(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         self.signature: Final = signature
         self.is_trial: Final = is_trial
         self.program: Final = fingerprint_of(signature.classes)
+        self.declarations: Final = None if self.objects is None else declarations_of(self.objects.objects)
         self.takes_snapshots: Final = isinstance(machine, SnapshotMachine)
         self.time: Final = MachineTime(machine, has_objects=signature.has_objects)
         self.state: Final = MachineState(

@@ -80,6 +80,10 @@ class Checkpoints:
         self.is_disputed = label.is_disputed and bool(context.raft.link_peers)
         is_inherited = label.program != context.program
         self._base_index = index_of(opened.checkpoint) if is_inherited else label.base_index
+        is_changed = context.program != LIBRARY_ONLY and (is_inherited or opened.origin.skipped is not None)
+        last_index = context.raft.log.last_index
+        self.changed_index: Final = last_index if is_changed else min(label.changed_index, last_index)
+        """See `Label`."""
         self._outdated_index = opened.origin.outdated_index
         self._saved_label: Label | None = self._label
         self.newest = opened.checkpoint
@@ -123,7 +127,12 @@ class Checkpoints:
         has_peers = bool(self._context.raft.link_peers)
         mismatch, is_disputed = (self.mismatch, self.is_disputed) if has_peers else (None, False)
         return Label(
-            self._context.program, self.quarantine, mismatch, self._base_index, is_disputed=is_disputed
+            self._context.program,
+            self.quarantine,
+            mismatch,
+            self._base_index,
+            is_disputed=is_disputed,
+            changed_index=self.changed_index,
         )
 
     def _is_complete(self) -> bool:

@@ -132,7 +132,6 @@ class Auditor:
         """A later program has saved a state since this one ran, so this one counts as changed."""
         self._is_unchanged = context.program in (last_program, LIBRARY_ONLY) and not self._has_gone_back
         is_changed = last_program is not None and not self._is_unchanged
-        self._changed_index = context.raft.log.last_index if is_changed else 0
         self.last_comparison: tuple[LogIndex, LogIndex] = 0, 0
         """The last mark at which the states were compared, and the entry with the leader's checksums."""
         self.awaits_skipped = self._has_gone_back
@@ -212,6 +211,21 @@ class Auditor:
         if self._undecided:
             return f"the members differ, and {NO_MAJORITY}: {self._undecided}"
         return f"this node differs from a leader: {self._unranked}" if self._unranked else None
+
+    @property
+    def code_disagrees(self) -> bool:
+        """Whether this program is the likely cause of a present difference, or of one that no operator has seen."""
+        is_recorded = any(each.program == self._context.program for each in self.audit.found)
+        return is_recorded or (bool(self._undecided) and self._has_newest_program)
+
+    def acknowledge(self, resolve: Callable[[tuple[str, ...] | RaftError], None]) -> None:
+        """Forget the recorded differences, unless that would make the node ready while its program still causes one."""
+        is_present = self._undecided or self._mismatch or self._checkpoints.is_disputed
+        if is_present and self.code_disagrees and not self._is_outvoted:
+            found = self.difference or _DISPUTED
+            resolve(ConfigurationError(f"the difference still exists ({found}): {CHOOSE_A_STATE}"))
+        else:
+            self.audit.acknowledge(resolve)
 
     @property
     def is_contradicted(self) -> bool:
@@ -490,7 +504,7 @@ class Auditor:
             applied_index=self._applier.applied_index,
             failed_mark_index=self.comparer.failed_mark_index,
             program=self._context.program,
-            changed_index=self._changed_index,
+            changed_index=self._checkpoints.changed_index,
         )
 
     def forget_answers(self) -> None:
@@ -588,7 +602,8 @@ class Auditor:
         """Whether the members run different programs, and that of this node came last, as in a rolling upgrade."""
         reports = self._reports.in_service.values()
         others = [each.changed_index for each in reports if each.program != self._context.program]
-        return bool(others) and self._changed_index > 0 and self._changed_index >= max(others)
+        own = self._checkpoints.changed_index
+        return bool(others) and own > 0 and own >= max(others)
 
     def _log_undecided(self) -> None:
         """Called after a while, because the deciding report usually follows at once."""

@@ -112,7 +112,9 @@ class Repair:
         def create() -> SnapshotWriter:
             files.inspect()
             files.keep_only(files.found()[: COPIES_MAX - 1])
-            return files.create(index, term, Label(self._context.program))
+            return files.create(
+                index, term, Label(self._context.program, changed_index=self._checkpoints.changed_index)
+            )
 
         def saved(job: SaveJob) -> None:
             if job.snapshot is None and is_required:

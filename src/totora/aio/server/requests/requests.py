@@ -380,7 +380,7 @@ class Requests:
         if self._replica is None:
             resolve(())
         else:
-            self._replica.auditor.audit.acknowledge(resolve)
+            self._replica.auditor.acknowledge(resolve)
 
     def begin_backup(
         self,
