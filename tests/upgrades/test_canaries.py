@@ -1,13 +1,15 @@
 """Releases that add the same field with different defaults and types, and that are taken back, in any order."""
 
+import asyncio
 import random
+from itertools import permutations
 
 import pytest
 
 from tests.levels import by_level
 from tests.upgrades.shop import LINES, OLD, run
 from tests.upgrades.transactional_edits import changed
-from totora import InvalidRequest
+from totora import ConfigurationError, InvalidRequest
 
 SOLD = "class Sold:\n    id: int\n"
 STRUCTS = {
@@ -170,3 +172,86 @@ def test_field_that_a_struct_leaves_out_does_not_get_the_former_default(record, 
             assert [await cluster.shop(id).is_used() for id in (1, 2, 3)] == [expected] * 3
 
     run(scenario, with_default("'a'"))
+
+
+def with_field(line, *edits):
+    reads = {NOTES: "def is_used(self) -> str", 'bool("USED")': "repr(self.rows[1].note)"}
+    return changed(OLD, {LINES: f"{LINES}    {line}\n"}, reads, *edits)
+
+
+@pytest.mark.parametrize(
+    ("first", "later"),
+    [
+        ("int | None = None", "int = 30"),
+        ("str = '7'", "int = 0"),
+        ("str | msgspec.UnsetType = msgspec.UNSET", "str | msgspec.UnsetType = 'b'"),
+    ],
+)
+def test_release_that_would_change_the_first_default_is_refused(first, later):
+    async def scenario(cluster):
+        await cluster.start(with_field(f"note: {first}", STRUCTS), 1, 2, 3)
+        await cluster.lead(1)
+        with pytest.raises(ConfigurationError, match=r"`note` had the default .* when all members had it"):
+            await cluster.start(with_field(f"note: {later}", STRUCTS), 3)
+
+    run(scenario, changed(OLD, STRUCTS))
+
+
+def with_address(city, more=""):
+    record = (
+        f"class Address(msgspec.Struct, frozen=True, omit_defaults=True):\n    city: str = {city!r}\n{more}\n"
+    )
+    return with_field(
+        "note: Address = Address()", {"@dataclass\nclass Mail": record + "@dataclass\nclass Mail"}
+    )
+
+
+@pytest.mark.parametrize(
+    ("first", "later"),
+    [
+        (with_field("note: str = 'a'"), with_field("note: str = 'b'\n    other: int = 0")),
+        (with_address("a"), with_address("b")),
+        (with_address("a"), with_address("a", "    code: int = 0\n")),
+    ],
+    ids=["another default", "another default inside", "another field inside"],
+)
+def test_next_release_writes_beside_a_field_that_was_never_stored(first, later):
+    async def scenario(cluster):
+        await cluster.start(first, 1, 2, 3)
+        await cluster.lead(1)
+        await cluster.start(later, 3)
+        await cluster.lead(3)
+        await cluster.shop(3).sell(2)
+        for id in 1, 2, 3:
+            assert "'a'" in await cluster.shop(id).is_used()
+
+    run(scenario)
+
+
+def test_equal_value_of_another_type_is_no_default():
+    async def scenario(cluster):
+        await cluster.start(
+            with_field("note: int | bool = 0", {'"USE"': "self.rows[1].note = False"}), 1, 2, 3
+        )
+        await cluster.lead(1)
+        await cluster.shop().use()
+        assert await cluster.shop().is_used() == "False"
+
+    run(scenario)
+
+
+def test_first_default_is_recorded_while_writes_are_in_flight():
+    async def scenario(cluster):
+        await cluster.start(with_field("note: str = 'a'"), 1, 2)
+        await cluster.lead(1)
+        for one, other in permutations(cluster.hosts.values(), 2):
+            cluster.world.network.set_distance(one.name, other.name, 10_000_000)
+        await cluster.start(with_field("note: str = 'a'"), 3)
+        calls = []
+        while cluster.shop().__totora__.group.agreed["Shop", "rows"].common is None:
+            assert len(calls) < 400
+            calls.append(cluster.shop().double(0))
+            await cluster.world.sleep(0.01)
+        await asyncio.gather(*calls, return_exceptions=True)
+
+    run(scenario)

@@ -54,6 +54,10 @@ class Fitting:
     def __call__(self, data: bytes) -> bytes:
         return self._fit(self._source.kind, self._target.kind, data)
 
+    def convert(self, source: Kind, target: Kind, data: bytes) -> bytes:
+        """Convert a value of one of the types in the source."""
+        return self._fit(source, target, data)
+
     def keeps(self, source: Kind, target: Kind, data: bytes) -> bool:
         """Whether one of the types in the target reads a value of one of those in the source as it is."""
         try:
@@ -153,7 +157,7 @@ class Fitting:
         for field, paired in pairs:
             value = values.get(field.name)
             if paired is None:
-                if value is not None and not (is_default(field, value) or are_equal(value, field.default)):
+                if value is not None and not _has_default(field, value):
                     raise Unfit(f".{field.attribute}")
                 values.pop(field.name, None)
                 continue
@@ -171,6 +175,13 @@ class Fitting:
             if not field.optional and field.name not in values:
                 raise Unfit(f".{field.name}")
         return values
+
+
+def _has_default(field: Field, value: bytes) -> bool:
+    """0, 0.0 and False are equal, but are different values of a type that has several of them."""
+    members = members_of(field.kind)
+    is_ambiguous = "any" in members or sum(each in members for each in ("bool", "int", "float")) > 1
+    return is_default(field, value) or (not is_ambiguous and are_equal(value, field.default))
 
 
 def without_ignored(schema: Schema, version: int, *, drops_fields: bool = False) -> Schema:

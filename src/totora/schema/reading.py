@@ -8,7 +8,7 @@ from typing import Final, NamedTuple, TypeAlias
 from msgspec.structs import replace
 
 from .compatibility import paired_fields
-from .defaults import are_equal
+from .defaults import are_equal, format_default
 from .fitting import Fitting, Unfit
 from .schema import Compound, Field, Record, Schema, members_of
 from .translation import FromStored, Rewriter, ToStored
@@ -31,12 +31,19 @@ class _Default(NamedTuple):
     fits: bool
 
 
+def _stored_defaults(schema: Schema) -> Callable[[Field], bytes | None]:
+    """Gives the constant default of a field in its stored form, with the defaults that structs in it omit; None: it has none."""
+    to_stored, complete = ToStored(schema).rewrite, Fitting(schema, schema).convert
+    return lambda field: (
+        complete(field.kind, field.kind, to_stored(field.kind, field.default)) if field.default else None
+    )
+
+
 def _defaults(former: Schema, now: Schema) -> Iterator[tuple[Record, Field, _Default]]:
     """Each field of `now` for which `former` has a constant default, with its record."""
-    to_stored, fitting = ToStored(former).rewrite, Fitting(former, now)
+    default_of, fitting = _stored_defaults(former), Fitting(former, now)
     for record, old, new in paired_fields(former, now):
-        if old.default:
-            value = to_stored(old.kind, old.default)
+        if (value := default_of(old)) is not None:
             yield record, new, _Default(value, fitting.keeps(old.kind, new.kind, value))
 
 
@@ -47,12 +54,24 @@ def absent_values(own: Schema, agreed: Schema, common: Schema | None) -> dict[Fi
         for record, field, default in _defaults(former, own):
             if default.fits or former is agreed:
                 found.setdefault((record, field), default.value)
-    to_stored = ToStored(own).rewrite
+    default_of = _stored_defaults(own)
     return {
         (record, field.name): value
         for (record, field), value in found.items()
-        if not (field.default and are_equal(value, to_stored(field.kind, field.default)))
+        if not are_equal(value, default_of(field))
     }
+
+
+def lost_first_default(own: Schema, agreed: Schema, common: Schema | None) -> str | None:
+    """A field that only `common` has recorded, and whose first default `own` cannot express; None: there is none."""
+    if common is None:
+        return None
+    agreed_fields = {(record, new) for record, _, new in paired_fields(agreed, own)}
+    kept = {(record, field) for record, field, default in _defaults(common, own) if default.fits}
+    for record, old, new in paired_fields(common, own):
+        if (record, new) not in agreed_fields and (record, new) not in kept and (old.default or new.default):
+            return f"`{new.attribute}` had the default {format_default(old.default)}"
+    return None
 
 
 def with_first_defaults(own: Schema, agreed: Schema, common: Schema | None) -> Schema:
@@ -73,14 +92,14 @@ class _Completion(Rewriter):
     """Adds the fields that a record lacks. Raises Unfit for one of `values` that has None there."""
 
     def __init__(self, own: Schema, schema: Schema, values: Mapping[FieldName, bytes | None]) -> None:
-        to_stored = ToStored(own).rewrite
+        default_of = _stored_defaults(own)
 
         def missing(record: Record) -> Iterator[tuple[Field, bytes | None]]:
             for field in record.fields:
                 if (record, field.name) in values:
                     yield field, values[record, field.name]
                 elif record.in_order and field.default:  # Each field gives the next one its position.
-                    yield field, to_stored(field.kind, field.default)
+                    yield field, default_of(field)
 
         changed = {record for record, _ in values}
         self._edits: Final = {id(each): list(missing(each)) for each in schema.records if each in changed}
@@ -116,9 +135,9 @@ class Reading(_Completion):
     """
 
     def __init__(self, own: Schema, values: Schema, agreed: Schema, common: Schema | None) -> None:
-        absent, to_stored = absent_values(own, agreed, common), ToStored(own).rewrite
+        absent, default_of = absent_values(own, agreed, common), _stored_defaults(own)
         defaults = {
-            (record, field.name): field.default and to_stored(field.kind, field.default)
+            (record, field.name): default_of(field)
             for record in own.records
             for field in record.fields
             if (record, field.name) in absent

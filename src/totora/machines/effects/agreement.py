@@ -18,7 +18,7 @@ from ..containers.rows import Rows
 from ..drafts.draft import Draft, Encoded
 from ..events import event_schema
 from ..objects import Objects
-from ..snapshots.agreed_types import JOBS, Place
+from ..snapshots.agreed_types import JOBS, Place, reads_all_of
 from .tables import tables_of
 
 EARLIER_MAX: Final = 16
@@ -125,6 +125,7 @@ class Agreement:
         if place not in self._checks:
             if place not in self._agreed:
                 raise _NotAgreed(f"{'.'.join(place)} is new, and cannot be changed")
+            self._adopt_common(place)
             check = _Check(place, self._own[place], self._agreed[place], self._version)
             self._checks[place] = check if check.is_needed else None
         return None if (found := self._checks[place]) is None else use(found)
@@ -132,21 +133,27 @@ class Agreement:
     def _is_table(self, place: Place) -> bool:
         return place in self._stores and self._stores[place].keys is not None
 
+    def _adopt_common(self, place: Place) -> None:
+        """A later release builds on a type that all members have had. So the release before that type need not return."""
+        own, common = self._own[place], self._agreed[place].common
+        if common is not None and own != common and reads_all_of(own, common):
+            self._record(place, self._following(self._agreed[place], common, None))
+
     def _adopt(self, place: Place) -> None:
         own, is_table = self._own[place], self._is_table(place)
         agreed = Agreed(own.at(self._version), self._version, place in self._stores, is_table)
         if (before := self._agreed.get(place)) is not None:
             schema = with_first_defaults(agreed.schema, before.schema, before.common)
-            former = (*before.earlier, before.schema)
-            agreed = replace(
-                agreed,
-                schema=schema,
-                earlier=tuple(each for each in former if _loses_fields(each, schema, self._version))[
-                    -EARLIER_MAX:
-                ],
-                common=before.common if _has_further_fields(own, schema) else None,
+            common = before.common if _has_further_fields(own, schema) else None
+            agreed = self._following(
+                replace(agreed, schema=before.schema, earlier=before.earlier), schema, common
             )
         self._record(place, agreed)
+
+    def _following(self, before: Agreed, schema: Schema, common: Schema | None) -> Agreed:
+        former = (*before.earlier, before.schema)
+        earlier = tuple(each for each in former if _loses_fields(each, schema, self._version))
+        return replace(before, schema=schema, earlier=earlier[-EARLIER_MAX:], common=common)
 
     def _record(self, place: Place, agreed: Agreed) -> None:
         self._agreed[place] = agreed

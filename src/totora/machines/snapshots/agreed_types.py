@@ -14,6 +14,7 @@ import msgspec
 
 from ...schema.catalog import CATALOG_BYTES_MAX, VALUES, ObjectTypes
 from ...schema.compatibility import SchemaComparison, Use
+from ...schema.schema import Schema
 from ..changes import Agreed
 from ..encoding.state import PART
 
@@ -40,11 +41,14 @@ def described(name: str, types: ObjectTypes, agreed: Mapping[Place, Agreed]) -> 
     attributes = dict(types.attributes)
     for stored, own in types.attributes.items():
         found = agreed.get((name, stored))
-        if found is not None:
-            comparison = SchemaComparison(found.schema, own, Use.STATE)
-            if not (comparison.conflicts or comparison.dropped or comparison.lost):
-                attributes[stored] = found.schema
+        if found is not None and reads_all_of(own, found.schema):
+            attributes[stored] = found.schema
     return msgspec.structs.replace(types, attributes=attributes)
+
+
+def reads_all_of(own: Schema, other: Schema) -> bool:
+    comparison = SchemaComparison(other, own, Use.STATE)
+    return not (comparison.conflicts or comparison.dropped or comparison.lost)
 
 
 def agreed_part(owner: str, agreed: Mapping[Place, Agreed]) -> bytes:

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from ...schema.reading import Reading
+from ...errors import ConfigurationError
+from ...schema.reading import Reading, lost_first_default
 from ...schema.schema import Schema
 from ..changes import Agreed
 from ..encoding.state import state_of
@@ -14,11 +15,16 @@ from ..tables.store import stores_of
 
 
 def read_as(replica: Replicated, stored: str, agreed: Agreed) -> Steps[None]:
-    """Use this agreed type for one attribute, if the class of the object has it."""
+    """Use this agreed type for one attribute, if the class of the object has it. Raises ConfigurationError."""
     attribute = state_of(type(replica)).stored.get(stored)
     if attribute is None:
         return
     own = attribute.schema
+    if (lost := lost_first_default(own, agreed.schema, agreed.common)) is not None:
+        raise ConfigurationError(
+            f"{attribute.label}: {lost} when all members had it, and stored values that lack it would change: keep a "
+            "type and a default that allow this value, or give the field another name"
+        )
 
     def reading(values: Schema) -> Reading | None:
         found = Reading(own, values, agreed.schema, agreed.common)

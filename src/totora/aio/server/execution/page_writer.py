@@ -57,8 +57,9 @@ class PageWriter:
         return self._are_rows_due() or self._are_types_due()
 
     def _are_types_due(self) -> bool:
-        log, appender = self._raft.log, self._appender
-        appended = min(max(appender.pages_index, appender.last_index), log.last_index)
+        """The applied state may lack types that are in the log. So it asks again only when its last pages are applied."""
+        log = self._raft.log
+        appended = min(self._appender.pages_index, log.last_index)
         return self._applier.applied_index >= appended and self._types.are_due(log.summary.machine_version)
 
     def _are_rows_due(self) -> bool:
