@@ -17,6 +17,20 @@ from ...sim.simulation import Plan, WorkloadName
 from ..support.options import Seeds, json_option
 from .runs import print_faults, read_case, replay, run_campaign, unknown_kinds
 
+WORKLOADS: Final = (
+    "log",
+    "kv",
+    "dict",
+    "holding",
+    "timers",
+    "tally",
+    "accounts",
+    "reports",
+    "receipts",
+    "names",
+)
+"""Those of `WorkloadName`. The help must not import the simulator, which takes long."""
+
 OF_A_PLAN: Final = ("seconds", "faults", "workload", "size", "transport", "rate")
 OF_A_CAMPAIGN: Final = ("seeds", "hours", "minutes", "jobs", "ledger", "shrink", "cases")
 OF_A_REPLAY: Final = ("trace", "history")
@@ -69,11 +83,10 @@ OF_A_REPLAY: Final = ("trace", "history")
 @click.option("--list-faults", is_flag=True, help="List the kinds of faults.")
 @click.option(
     "--workload",
-    type=click.Choice(
-        ["log", "kv", "dict", "holding", "timers", "tally", "accounts", "reports", "receipts", "names", "all"]
-    ),
+    type=click.Choice([*WORKLOADS, "all"]),
+    metavar="NAME",
     show_default="all; log with --replay",
-    help="Requests of the clients. all: each seed with each workload.",
+    help=f"Requests of the clients: {', '.join(WORKLOADS)}. all: each seed with each workload.",
 )
 @click.option(
     "--size", type=click.IntRange(1, 9), metavar="N", help="Number of nodes. Default: chosen by the seed."
