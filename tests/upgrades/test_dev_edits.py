@@ -133,7 +133,7 @@ def run_each(sources, kind, folder, *, crashes=False):
             bookings.book.wait(module["Order"](guest, module["Tier"].BASIC))
             drafts.put.wait(guest, module["Job"](guest))
             if crashes:
-                shutil.copytree(data, following, ignore=shutil.ignore_patterns("checkpoint*"))
+                shutil.copytree(data, following, ignore=shutil.ignore_patterns("*checkpoint*"))
         if not crashes:
             data.rename(following)
 
