@@ -17,20 +17,7 @@ from ...sim.simulation import Plan, WorkloadName
 from ..support.options import Seeds, json_option
 from .runs import print_faults, read_case, replay, run_campaign, unknown_kinds
 
-WORKLOADS: Final = (
-    "log",
-    "kv",
-    "dict",
-    "holding",
-    "timers",
-    "tally",
-    "accounts",
-    "reports",
-    "receipts",
-    "names",
-)
-"""Those of `WorkloadName`. The help must not import the simulator, which takes long."""
-
+WORKLOADS: Final = get_args(WorkloadName)
 OF_A_PLAN: Final = ("seconds", "faults", "workload", "size", "transport", "rate")
 OF_A_CAMPAIGN: Final = ("seeds", "hours", "minutes", "jobs", "ledger", "shrink", "cases")
 OF_A_REPLAY: Final = ("trace", "history")
@@ -188,7 +175,7 @@ def simulate(
         return
     _refuse(context, OF_A_REPLAY, "belongs to --replay")
     run_campaign(
-        [replace(plan, workload=each) for each in get_args(WorkloadName) if workload in (None, "all", each)],
+        [replace(plan, workload=each) for each in WORKLOADS if workload in (None, "all", each)],
         _seeds(context, seeds, has_end=hours is not None or minutes is not None),
         jobs=jobs,
         hours=hours,
