@@ -175,9 +175,9 @@ class Table(TableView[K, V], MutableMapping[K, V]):
     __totora_not_plain__: ClassVar[str] = "derive the class from Transactional, or use a dict"
     """The remedy if this type is used in a plain class."""
 
-    def __new__(cls, *values: object, **named: object) -> Self:
+    def __new__(cls, *_: object, **__: object) -> Self:
         """`Table()` is only for the body of a class, so that its indexes can name the table."""
-        if values or named:
+        if _ or __:
             raise ConfigurationError(_ONLY_AS_ATTRIBUTE)
         return cast(Self, DeclaredTable())
 
