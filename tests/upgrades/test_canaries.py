@@ -7,9 +7,9 @@ from itertools import permutations
 import pytest
 
 from tests.levels import by_level
-from tests.upgrades.shop import LINES, OLD, run
+from tests.upgrades.shop import ADDITIONS, LINES, NOTE, OLD, run
 from tests.upgrades.transactional_edits import changed
-from totora import ConfigurationError, InvalidRequest
+from totora import ConfigurationError, InvalidRequest, VersionTooNew
 
 SOLD = "class Sold:\n    id: int\n"
 STRUCTS = {
@@ -253,5 +253,51 @@ def test_first_default_is_recorded_while_writes_are_in_flight():
             calls.append(cluster.shop().double(0))
             await cluster.world.sleep(0.01)
         await asyncio.gather(*calls, return_exceptions=True)
+
+    run(scenario)
+
+
+def test_release_that_also_changes_a_default_stores_no_unused_addition():
+    new = changed(ADDITIONS["an enum member"], NOTE, {"    count: int = 1\n": "    count: int = 2\n"})
+
+    async def scenario(cluster):
+        await cluster.start(new, 1, 2, 3)
+        await cluster.lead(1)
+        await cluster.shop().sell(2)
+        await cluster.start(OLD, 3)
+        await cluster.lead(1)
+        with pytest.raises(VersionTooNew):
+            await cluster.shop().use()
+
+    run(scenario)
+
+
+def test_replay_passes_a_first_default_that_was_taken_back():
+    right = with_field("note: int = 0")
+
+    async def scenario(cluster):
+        for source in with_field("note: str = ''"), OLD, right:
+            await cluster.start(source, 1, 2, 3)
+            await cluster.lead(1)
+        await cluster.hosts[3].stop()
+        for name in cluster.hosts[3].disk.list():
+            if "checkpoint" in name:
+                cluster.hosts[3].disk.remove(name)
+        await cluster.start(right, 3)
+        assert await cluster.shop(3).is_used() == "0"
+
+    run(scenario)
+
+
+def test_record_that_was_never_stored_may_change():
+    def with_city(city):
+        record = f"@dataclass\nclass Address:\n    city: {city}\n\n@dataclass\nclass Mail"
+        return with_field("note: Address | None = None", {"@dataclass\nclass Mail": record})
+
+    async def scenario(cluster):
+        for city in "str", "str = ''", "int":
+            await cluster.start(with_city(city), 1, 2, 3)
+            await cluster.lead(1)
+            assert await cluster.shop().is_used() == "None"
 
     run(scenario)

@@ -225,3 +225,26 @@ def test_repair_chooses_no_side(way, is_noticed):
         assert (site.problems(), await site.unready()) == ("", [])
 
     site.run(scenario)
+
+
+def test_member_that_has_joined_with_other_code_is_not_ready_during_a_dispute():
+    site = Site("plain")
+    harmless = site.first.replace("return self.accounts", "return 0 + self.accounts")
+
+    async def scenario():
+        await site.roll(harmless, 1, 2, 3)
+        await site.pay(1)
+        await site.hosts[3].stop()
+        async with site.client() as client:
+            await client.members.remove(3)
+            site.hosts[3].wipe()
+            await site.start(unmarked(harmless), 3, hold=True)
+            await client.members.add(3, site.world.addresses[3])
+        await site.world.sleep(WINDOW_S)
+        await site.hosts[2].stop()
+        await site.world.sleep(WINDOW_S)
+        await site.pay(10)
+        await site.world.sleep(3 * WINDOW_S)
+        assert [status.id for status in site.statuses() if status.code_disagrees] == [3]
+
+    site.run(scenario)

@@ -67,9 +67,12 @@ def lost_first_default(own: Schema, agreed: Schema, common: Schema | None) -> st
     if common is None:
         return None
     agreed_fields = {(record, new) for record, _, new in paired_fields(agreed, own)}
-    kept = {(record, field) for record, field, default in _defaults(common, own) if default.fits}
+    stored = {record for record, _ in agreed_fields}
+    kept = agreed_fields | {
+        (record, field) for record, field, default in _defaults(common, own) if default.fits
+    }
     for record, old, new in paired_fields(common, own):
-        if (record, new) not in agreed_fields and (record, new) not in kept and (old.default or new.default):
+        if record in stored and (record, new) not in kept and (old.default or new.default):
             return f"`{new.attribute}` had the default {format_default(old.default)}"
     return None
 

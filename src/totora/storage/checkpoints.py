@@ -35,7 +35,7 @@ class Label(msgspec.Struct, frozen=True, array_like=True):
     base_index: the program has executed all entries after this one itself.
     is_complete: the file is known to restore all data of the program.
     is_disputed: the members have differed without a majority, and none has confirmed this state since.
-    changed_index: the last entry in the log when the program followed another one on this node; 0: not known.
+    changed_index: the last entry in the log when the program came to this node; 0: not known.
     """
 
     program: int

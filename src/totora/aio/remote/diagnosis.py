@@ -8,7 +8,7 @@ from typing import Final, TypeAlias
 
 from ...errors import RaftError, Unavailable
 from ...session.differences import CHOOSE_A_STATE, NO_MAJORITY, describe_unacknowledged
-from ...types import BEHIND, Address, NodeId, NodeStatus, format_address
+from ...types import BEHIND, SOURCE_CODE, Address, NodeId, NodeStatus, format_address
 
 Statuses: TypeAlias = Mapping[NodeId, NodeStatus | RaftError]
 """The status of each node that was asked, or the reason why there is none."""
@@ -163,10 +163,13 @@ def _disputed_versions(found: Statuses) -> Iterator[str]:
     for status in _answered(found):
         if peers := [peer for peer in status.peers if peer.disputed_version]:
             parts = " and ".join(sorted({peer.disputed_part or "commands" for peer in peers}))
+            force = "; if their migrations are the same, run `totora finalize --force`" * (
+                parts == SOURCE_CODE
+            )
             yield (
                 f"version {min(peer.disputed_version for peer in peers)} has other {parts} on "
                 f"{format_nodes([peer.id for peer in peers])} than on node {status.id}: "
-                "it cannot come into force until all members run the same release"
+                f"it cannot come into force until all members run the same release{force}"
             )
             return
 

@@ -29,11 +29,11 @@ from ...errors import ConfigurationError, RaftError, Unavailable
 from ...machines.migrations import MigrationFailed
 from ...ports import Timer
 from ...session.engine import Engine
-from ...types import LogIndex, Term, UpgradeStatus
+from ...types import SOURCE_CODE, LogIndex, Term, UpgradeStatus
 from ...wire.texts import escaped
 from .apply.notes import Note
 from .execution.migration import LeaderMigration
-from .peers import SOURCE_CODE, Peers
+from .peers import Peers
 from .replica.context import Context
 from .replica.every_node.trial import Trial
 from .replica.full_comparison import PAUSE_NS, FullComparison

@@ -110,7 +110,7 @@ class Agreement:
         try:
             return self._use_check(place, use)
         except _NotAgreed as error:
-            if self.adopt_version():
+            if self.adopt_version() or self._adopt_common(place):
                 return self._fitted(place, use)
             if self._version < self._latest:
                 raise VersionTooNew(self._latest, f"{error} before that version is in force") from None
@@ -125,7 +125,6 @@ class Agreement:
         if place not in self._checks:
             if place not in self._agreed:
                 raise _NotAgreed(f"{'.'.join(place)} is new, and cannot be changed")
-            self._adopt_common(place)
             check = _Check(place, self._own[place], self._agreed[place], self._version)
             self._checks[place] = check if check.is_needed else None
         return None if (found := self._checks[place]) is None else use(found)
@@ -133,11 +132,18 @@ class Agreement:
     def _is_table(self, place: Place) -> bool:
         return place in self._stores and self._stores[place].keys is not None
 
-    def _adopt_common(self, place: Place) -> None:
-        """A later release builds on a type that all members have had. So the release before that type need not return."""
-        own, common = self._own[place], self._agreed[place].common
-        if common is not None and own != common and reads_all_of(own, common):
-            self._record(place, self._following(self._agreed[place], common, None))
+    def _adopt_common(self, place: Place) -> bool:
+        """Take the type that all members have had, if this is a later release that builds on it.
+
+        The release before that type is then two releases back, and need not return.
+        """
+        own, agreed = self._own[place], self._agreed.get(place)
+        if agreed is None or agreed.common is None or not reads_all_of(own, agreed.common):
+            return False
+        if with_first_defaults(own, agreed.schema, None) == agreed.common:
+            return False
+        self._record(place, self._following(agreed, agreed.common, None))
+        return True
 
     def _adopt(self, place: Place) -> None:
         own, is_table = self._own[place], self._is_table(place)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+
 from ...errors import ConfigurationError
 from ...schema.reading import Reading, lost_first_default
 from ...schema.schema import Schema
@@ -12,19 +14,26 @@ from ..replicated import Replicated
 from ..steps import Steps, collect
 from ..tables.attribute import RowAttribute
 from ..tables.store import stores_of
+from .agreed_types import Place
+
+
+def require_first_defaults(objects: Mapping[str, Replicated], agreed: Mapping[Place, Agreed]) -> None:
+    """Raises ConfigurationError if this program would change the values that lack a field."""
+    for (name, stored), each in agreed.items():
+        attribute = state_of(type(objects[name])).stored.get(stored) if name in objects else None
+        if attribute is not None and (lost := lost_first_default(attribute.schema, each.schema, each.common)):
+            raise ConfigurationError(
+                f"{attribute.label}: {lost} when all members had it, and stored values that lack it would change: keep a "
+                "type and a default that allow this value, or give the field another name"
+            )
 
 
 def read_as(replica: Replicated, stored: str, agreed: Agreed) -> Steps[None]:
-    """Use this agreed type for one attribute, if the class of the object has it. Raises ConfigurationError."""
+    """Use this agreed type for one attribute, if the class of the object has it."""
     attribute = state_of(type(replica)).stored.get(stored)
     if attribute is None:
         return
     own = attribute.schema
-    if (lost := lost_first_default(own, agreed.schema, agreed.common)) is not None:
-        raise ConfigurationError(
-            f"{attribute.label}: {lost} when all members had it, and stored values that lack it would change: keep a "
-            "type and a default that allow this value, or give the field another name"
-        )
 
     def reading(values: Schema) -> Reading | None:
         found = Reading(own, values, agreed.schema, agreed.common)

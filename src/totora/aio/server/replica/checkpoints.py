@@ -82,8 +82,9 @@ class Checkpoints:
         self._base_index = index_of(opened.checkpoint) if is_inherited else label.base_index
         is_changed = context.program != LIBRARY_ONLY and (is_inherited or opened.origin.skipped is not None)
         last_index = context.raft.log.last_index
-        self.changed_index: Final = last_index if is_changed else min(label.changed_index, last_index)
+        self.changed_index = last_index if is_changed else min(label.changed_index, last_index)
         """See `Label`."""
+        self._was_empty: Final = not last_index
         self._outdated_index = opened.origin.outdated_index
         self._saved_label: Label | None = self._label
         self.newest = opened.checkpoint
@@ -106,6 +107,11 @@ class Checkpoints:
             self._completeness = Completeness(
                 cast("Objects", context.applier.machine).objects, signature.classes
             )
+
+    def caught_up(self, index: LogIndex) -> None:
+        """The cluster had this entry when the node started. If the node has joined, its program has come then."""
+        if self._was_empty and self._context.program != LIBRARY_ONLY:
+            self.changed_index = index
 
     @property
     def index(self) -> LogIndex:

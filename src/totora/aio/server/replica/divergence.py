@@ -600,10 +600,12 @@ class Auditor:
     @property
     def _has_newest_program(self) -> bool:
         """Whether the members run different programs, and that of this node came last, as in a rolling upgrade."""
-        reports = self._reports.in_service.values()
-        others = [each.changed_index for each in reports if each.program != self._context.program]
-        own = self._checkpoints.changed_index
-        return bool(others) and own > 0 and own >= max(others)
+        program = self._context.program
+        came_at = {program: self._checkpoints.changed_index}
+        for each in self._reports.in_service.values():
+            came_at[each.program] = min(each.changed_index, came_at.get(each.program, each.changed_index))
+        own = came_at.pop(program)
+        return bool(came_at) and own > 0 and own >= max(came_at.values())
 
     def _log_undecided(self) -> None:
         """Called after a while, because the deciding report usually follows at once."""

@@ -13,6 +13,7 @@ from ....core.rules import Rule
 from ....core.summary import Snapshot
 from ....core.version_numbers import program_of
 from ....errors import ConfigurationError, NodeStopped, RaftError
+from ....machines.snapshots.agreed_values import require_first_defaults
 from ....ports import Timer
 from ....schema.catalog import Catalog
 from ....types import LogIndex, NodeId
@@ -45,7 +46,8 @@ class Replica:
         if (objects := context.applier.local.objects) is not None:
             objects.previous.releases = (Catalog.decode(opened.types.schemas) or Catalog()).releases
         self._timer: Timer | None = None
-        self._is_expedited = self._is_stopped = False
+        self._is_expedited = self._is_stopped = self._has_caught_up = False
+        self._checked_types: object = None
 
     def _may_save(self) -> bool:
         return self.auditor.may_save()
@@ -65,6 +67,8 @@ class Replica:
             if each.first_index > self._applier.applied_index
         ):
             self._refuse_plain_classes()
+        else:
+            self._check_first_defaults()
         context.guard(self.auditor.audit.discard_rejected)
         self.auditor.audit.write()
         self._arm()
@@ -113,6 +117,16 @@ class Replica:
         if objects is not None and objects.agreed:
             self._refuse_plain_classes()
 
+    def _check_first_defaults(self) -> None:
+        """Call it only for the present state, because the log may have types that later entries have replaced."""
+        objects = self._applier.local.objects
+        if objects is not None and objects.agreed is not self._checked_types:
+            self._checked_types = objects.agreed
+            try:
+                require_first_defaults(objects.objects, objects.agreed)
+            except ConfigurationError as error:
+                self.context.fail(error)
+
     def _refuse_plain_classes(self) -> None:
         """The leader alone has executed commands, so they may not be deterministic. Only the user can tell."""
         objects = self._applier.local.objects
@@ -141,9 +155,14 @@ class Replica:
             self.auditor.comparer.compare(batch.first_index, note)
             self.expedite()
 
-    def applied(self, _: LogIndex) -> None:
+    def applied(self, index: LogIndex) -> None:
         """More entries are executed."""
         self._require_same_way()
+        if not self._has_caught_up and (old_index := self.context.engine.old_index) and index >= old_index:
+            self._has_caught_up = True
+            self.checkpoints.caught_up(old_index)
+        if self._has_caught_up:
+            self._check_first_defaults()
         if self._is_expedited:
             self.auditor.review_check()
         self._write_note()
