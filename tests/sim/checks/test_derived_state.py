@@ -32,7 +32,8 @@ def simulation(*kinds, workload="kv", record=None):
     """A short run with small segments, in which these faults begin after the first election."""
     plan = Plan(seed=0, seconds=6, faults=kinds, size=3, transport="tcp", workload=workload)
     made = Simulation(plan, faults=[Fault(kind, 3 * S, 3 * S, 1) for kind in kinds], record=record)
-    made.world.settings = Settings(segment_bytes=4096, snapshot_bytes=1024)
+    execute_on = made.world.settings.execute_on
+    made.world.settings = Settings(segment_bytes=4096, snapshot_bytes=1024, execute_on=execute_on)
     return made
 
 
