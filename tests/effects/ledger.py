@@ -84,7 +84,7 @@ class Ledgers:
 
     def __init__(self, seed=1, **settings):
         RUNS.clear()
-        self.world = World(seed, settings=replace(Settings(), **settings))
+        self.world = World(seed, settings=replace(Settings(segment_bytes=4 << 20), **settings))
         self.hosts, self.objects = self.world.hosts, {}
 
     def run(self, scenario):

@@ -65,7 +65,9 @@ class LaterShop(Shop):
 
 class Shops:
     def __init__(self, seed=1, size=3, count=0, **settings):
-        self.world = World(seed, size=size, limit_s=200, settings=Settings(**settings))
+        self.world = World(
+            seed, size=size, limit_s=200, settings=Settings(**{"segment_bytes": 4 << 20} | settings)
+        )
         self.hosts, self.shops, self.count = self.world.hosts, {}, count
 
     def run(self, scenario):

@@ -104,7 +104,7 @@ class Shop(Transactional):
 
 
 def on_each_node(execute_on, check):
-    world, shops = World(1, settings=replace(Settings(), execute_on=execute_on)), {}
+    world, shops = World(1, settings=replace(Settings(segment_bytes=4 << 20), execute_on=execute_on)), {}
 
     async def scenario(_):
         for id, host in world.hosts.items():

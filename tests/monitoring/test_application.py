@@ -47,7 +47,7 @@ class Shops:
     """Three simulated nodes."""
 
     def __init__(self, execute_on):
-        self.world = World(1, settings=replace(Settings(), **execute_on))
+        self.world = World(1, settings=replace(Settings(segment_bytes=4 << 20), **execute_on))
         self.shops, self.queues = {}, {}
 
     def run(self, scenario):

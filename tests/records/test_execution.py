@@ -56,7 +56,7 @@ def price(name, value, expected=None):
 
 def run(execute_on, scenario):
     """The scenario gets the records, the ledger and the prices of each node."""
-    world, nodes = World(1, settings=Settings(execute_on=execute_on)), []
+    world, nodes = World(1, settings=Settings(segment_bytes=4 << 20, execute_on=execute_on)), []
     DECODED.clear()
 
     async def whole(_):

@@ -16,7 +16,7 @@ from totora.machines.effects.applying import EffectsApplier
 from totora.sim import Cluster, Divergence, NondeterminismError
 from totora.sim.env.clock import EPOCH_NS
 
-ONCE = Settings(execute_on="leader")
+ONCE = Settings(segment_bytes=4 << 20, execute_on="leader")
 
 
 @dataclass

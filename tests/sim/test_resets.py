@@ -106,7 +106,13 @@ def run(scenario):
             await scenario(scene)
 
     # An election would repeat all requests, and so hide a lost one.
-    settings = Settings(election_min_s=5, election_max_s=10, heartbeat_s=0.5, request_timeout_s=TIMEOUT_S)
+    settings = Settings(
+        election_min_s=5,
+        election_max_s=10,
+        heartbeat_s=0.5,
+        request_timeout_s=TIMEOUT_S,
+        segment_bytes=64 << 10,
+    )
     World(1, size=3, machine=lambda: Objects([Counter()]), settings=settings).run(main)
 
 
@@ -157,11 +163,11 @@ def test_repeated_transfer_reports_its_success(is_named, moment_s, reset):
 
 def test_messages_that_wait_for_a_handshake_are_limited(monkeypatch):
     async def scenario(scene):
-        monkeypatch.setattr("totora.aio.links.streams.BUFFERED_BYTES_MAX", 100)
+        monkeypatch.setattr("totora.aio.links.streams.BUFFERED_BYTES_MAX", 1_000)
         scene.waiting, links = scene.leader, probe.links(scene.leader.running)
         scene.time_out(scene.leader, scene.follower)
         await scene.world.sleep(0.1)
-        taken = [links.send(scene.follower.id, RequestRead(number, False)) for number in range(100)]
+        taken = [links.send(scene.follower.id, RequestRead(number, False)) for number in range(1_000)]
         assert taken[0]
         assert not taken[-1]
         monkeypatch.undo()
