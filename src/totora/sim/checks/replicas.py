@@ -332,6 +332,15 @@ class _Restorable(_Replica):
         """Only read for replicated objects."""
         return self.machine.stored
 
+    @property
+    def previous(self) -> Any:
+        """Only read for replicated objects."""
+        return self.machine.previous
+
+    def can_run_once(self, version: int) -> bool:
+        """Only called for replicated objects."""
+        return bool(self.machine.can_run_once(version))
+
     def restore(self, parts: Iterator[bytes]) -> None:
         self.applied = msgspec.msgpack.decode(next(parts))[2]
         self.machine.restore(parts)
