@@ -257,14 +257,20 @@ def test_first_default_is_recorded_while_writes_are_in_flight():
     run(scenario)
 
 
-def test_release_that_also_changes_a_default_stores_no_unused_addition():
-    new = changed(ADDITIONS["an enum member"], NOTE, {"    count: int = 1\n": "    count: int = 2\n"})
-
+@pytest.mark.parametrize(
+    ("before", "edit"),
+    [
+        (OLD, {"    count: int = 1\n": "    count: int = 2\n"}),
+        (changed(OLD, NOTE), {'note: str = ""': "note: str = 'b'"}),
+    ],
+    ids=["of an agreed field", "of a field that was never stored"],
+)
+def test_release_that_also_changes_a_default_stores_no_unused_addition(before, edit):
     async def scenario(cluster):
-        await cluster.start(new, 1, 2, 3)
-        await cluster.lead(1)
-        await cluster.shop().sell(2)
-        await cluster.start(OLD, 3)
+        for source in before, changed(ADDITIONS["an enum member"], NOTE, edit):
+            await cluster.start(source, 1, 2, 3)
+            await cluster.lead(1)
+        await cluster.start(before, 3)
         await cluster.lead(1)
         with pytest.raises(VersionTooNew):
             await cluster.shop().use()
@@ -301,3 +307,17 @@ def test_record_that_was_never_stored_may_change():
             assert await cluster.shop().is_used() == "None"
 
     run(scenario)
+
+
+def test_first_field_of_a_record_keeps_its_first_default():
+    def with_paid(line):
+        record = f"@dataclass(frozen=True)\nclass Paid:\n    {line}\n\n@dataclass\nclass Mail"
+        return with_field("note: Paid = Paid()", {"@dataclass\nclass Mail": record})
+
+    async def scenario(cluster):
+        await cluster.start(with_paid("by: str = 'card'"), 1, 2, 3)
+        await cluster.lead(1)
+        with pytest.raises(ConfigurationError, match="`by` had the default 'card'"):
+            await cluster.start(with_paid("by: int = 0"), 3)
+
+    run(scenario, with_paid("pass"))

@@ -227,7 +227,7 @@ def test_repair_chooses_no_side(way, is_noticed):
     site.run(scenario)
 
 
-def test_member_that_has_joined_with_other_code_is_not_ready_during_a_dispute():
+def test_no_node_is_blamed_if_the_order_of_the_programs_is_unknown():
     site = Site("plain")
     harmless = site.first.replace("return self.accounts", "return 0 + self.accounts")
 
@@ -238,13 +238,14 @@ def test_member_that_has_joined_with_other_code_is_not_ready_during_a_dispute():
         async with site.client() as client:
             await client.members.remove(3)
             site.hosts[3].wipe()
-            await site.start(unmarked(harmless), 3, hold=True)
+            await site.start(harmless.replace("+= cents", "+= cents + (cents == 10)"), 3, hold=True)
             await client.members.add(3, site.world.addresses[3])
         await site.world.sleep(WINDOW_S)
         await site.hosts[2].stop()
         await site.world.sleep(WINDOW_S)
         await site.pay(10)
         await site.world.sleep(3 * WINDOW_S)
-        assert [status.id for status in site.statuses() if status.code_disagrees] == [3]
+        assert "differ" in site.problems()
+        assert not any(status.code_disagrees for status in site.statuses())
 
     site.run(scenario)

@@ -7,7 +7,7 @@ from typing import Final, NamedTuple, TypeAlias
 
 from msgspec.structs import replace
 
-from .compatibility import paired_fields
+from .compatibility import SchemaComparison, Use, paired_fields
 from .defaults import are_equal, format_default
 from .fitting import Fitting, Unfit
 from .schema import Compound, Field, Record, Schema, members_of
@@ -67,7 +67,7 @@ def lost_first_default(own: Schema, agreed: Schema, common: Schema | None) -> st
     if common is None:
         return None
     agreed_fields = {(record, new) for record, _, new in paired_fields(agreed, own)}
-    stored = {record for record, _ in agreed_fields}
+    stored = {own.records[new] for _, new in SchemaComparison(agreed, own, Use.STATE).compared}
     kept = agreed_fields | {
         (record, field) for record, field, default in _defaults(common, own) if default.fits
     }

@@ -19,11 +19,15 @@ from ..core.log import RaftLog, Recovered
 from ..core.summary import LogSummary, Snapshot
 from ..errors import StorageError
 from ..ports import Disk
-from ..types import LogIndex, Term
+from ..types import NUMBER_MAX, LogIndex, Term
 from .segment import named
 from .snapshots import SnapshotFiles, SnapshotWriter, index_of
 
 _NO_SUMMARY: Final = LogSummary(Configuration.unknown()).encode()
+
+
+JOINED: Final = NUMBER_MAX
+"""See `Label.changed_index`."""
 
 
 class Label(msgspec.Struct, frozen=True, array_like=True):
@@ -35,7 +39,8 @@ class Label(msgspec.Struct, frozen=True, array_like=True):
     base_index: the program has executed all entries after this one itself.
     is_complete: the file is known to restore all data of the program.
     is_disputed: the members have differed without a majority, and none has confirmed this state since.
-    changed_index: the last entry in the log when the program came to this node; 0: not known.
+    changed_index: the last entry in the log when the program followed another one on this node; 0: it is the first one.
+        JOINED: it came with this node, so it may be older or newer than the programs of the others.
     """
 
     program: int

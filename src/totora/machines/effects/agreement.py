@@ -140,7 +140,7 @@ class Agreement:
         own, agreed = self._own[place], self._agreed.get(place)
         if agreed is None or agreed.common is None or not reads_all_of(own, agreed.common):
             return False
-        if with_first_defaults(own, agreed.schema, None) == agreed.common:
+        if with_first_defaults(own, agreed.schema, agreed.common) == agreed.common:
             return False
         self._record(place, self._following(agreed, agreed.common, None))
         return True

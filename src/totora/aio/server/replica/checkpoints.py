@@ -18,7 +18,7 @@ from msgspec.structs import replace
 from ....core.summary import Snapshot
 from ....core.version_numbers import program_of
 from ....machines.objects import Objects
-from ....storage.checkpoints import Label
+from ....storage.checkpoints import JOINED, Label
 from ....types import FAR_NS, LogIndex
 from ...system.rate_limit import RateLimiter
 from ...user_code.every_node.completeness import Completeness
@@ -82,9 +82,10 @@ class Checkpoints:
         self._base_index = index_of(opened.checkpoint) if is_inherited else label.base_index
         is_changed = context.program != LIBRARY_ONLY and (is_inherited or opened.origin.skipped is not None)
         last_index = context.raft.log.last_index
-        self.changed_index = last_index if is_changed else min(label.changed_index, last_index)
-        """See `Label`."""
-        self._was_empty: Final = not last_index
+        former_index = (
+            label.changed_index if label.changed_index == JOINED else min(label.changed_index, last_index)
+        )
+        self._changed_index: Final = last_index if is_changed else former_index
         self._outdated_index = opened.origin.outdated_index
         self._saved_label: Label | None = self._label
         self.newest = opened.checkpoint
@@ -108,10 +109,10 @@ class Checkpoints:
                 cast("Objects", context.applier.machine).objects, signature.classes
             )
 
-    def caught_up(self, index: LogIndex) -> None:
-        """The cluster had this entry when the node started. If the node has joined, its program has come then."""
-        if self._was_empty and self._context.program != LIBRARY_ONLY:
-            self.changed_index = index
+    @property
+    def changed_index(self) -> LogIndex:
+        """See `Label`."""
+        return JOINED if self._context.engine.has_joined else self._changed_index
 
     @property
     def index(self) -> LogIndex:

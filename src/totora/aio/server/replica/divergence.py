@@ -24,6 +24,7 @@ from ....core.rules import Rule
 from ....errors import ConfigurationError, RaftError, RepairFailed, ReplayMismatch
 from ....session.differences import CHOOSE_A_STATE, NO_MAJORITY, describe_unacknowledged
 from ....storage.audit import Found
+from ....storage.checkpoints import JOINED
 from ....types import LogIndex, NodeId, RepairStatus
 from ...user_code.program import LIBRARY_ONLY
 from .audit_keeper import AuditKeeper
@@ -605,7 +606,7 @@ class Auditor:
         for each in self._reports.in_service.values():
             came_at[each.program] = min(each.changed_index, came_at.get(each.program, each.changed_index))
         own = came_at.pop(program)
-        return bool(came_at) and own > 0 and own >= max(came_at.values())
+        return bool(came_at) and 0 < own < JOINED and own >= max(came_at.values())
 
     def _log_undecided(self) -> None:
         """Called after a while, because the deciding report usually follows at once."""

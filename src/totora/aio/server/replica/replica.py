@@ -160,7 +160,6 @@ class Replica:
         self._require_same_way()
         if not self._has_caught_up and (old_index := self.context.engine.old_index) and index >= old_index:
             self._has_caught_up = True
-            self.checkpoints.caught_up(old_index)
         if self._has_caught_up:
             self._check_first_defaults()
         if self._is_expedited:
