@@ -253,3 +253,31 @@ def test_new_cluster_serves_nothing_until_a_leader_has_run_the_migrations(hold: 
     c.advance(150)
     assert last_entries(c, 2) == [(Kind.EFFECTS, 0, 7), (Kind.NOOP, 2, 7)]
     assert read_indexes(c) == [c.log(1)[-1].last_index]
+
+
+@pytest.mark.parametrize(
+    ("conversion", "rules", "ahead"),
+    [(2, Rule.EFFECTS, 1), (3, Rule.EFFECTS, 0), (2, Rule.TRANSACTIONS, 0)],
+    ids=["held conversion", "later conversion", "earlier release"],
+)
+def test_batch_says_that_all_members_have_a_held_conversion(conversion: int, rules: int, ahead: int) -> None:
+    ids = 1, 2, 3
+    c = Cluster(
+        3,
+        settings=Settings(hold=True),
+        machine_versions=dict.fromkeys(ids, 1),
+        rules=dict.fromkeys(ids, rules),
+    )
+    c.elect(1)
+    c.advance(150)
+    for id in ids:
+        c.crash(id)
+    for id in ids:
+        c.machine_versions[id] = 2
+        c.restart(id)
+        c.nodes[id].state.conversion_versions = (conversion,)
+    c.elect(1)
+    c.advance(150)
+    c.propose(1, b"x")
+    assert in_force(c) == {1}
+    assert (c.log(1)[-1].kind, c.log(1)[-1].versions_ahead) == (Kind.ENTRIES, ahead)
