@@ -28,8 +28,9 @@ from bench.harness.output import emit
 from bench.harness.usage import Usage
 from support.ports import free_addresses
 from support.processes import Processes
+from support.settling import highest_term, settled
 from support.waiting import HANG_S
-from totora import Client, NodeStatus, Service, Settings, Table, Transactional, command
+from totora import Client, Service, Settings, Table, Transactional, command
 
 __all__ = ["main", "measure", "service"]
 
@@ -72,11 +73,6 @@ def _line(number: int) -> str:
     return json.dumps(record, separators=(",", ":")).removesuffix("}")
 
 
-async def _term(client: Client[Any]) -> int:
-    statuses = await client.statuses(timeout_s=HANG_S)
-    return max(each.term for each in statuses.values() if isinstance(each, NodeStatus))
-
-
 def _totora(words: Sequence[str]) -> resource.struct_rusage:
     """Run a command, and return what it has used."""
     quiet = [(os.POSIX_SPAWN_OPEN, 1, os.devnull, os.O_WRONLY, 0)]
@@ -87,14 +83,14 @@ def _totora(words: Sequence[str]) -> resource.struct_rusage:
 
 
 async def _run(words: Sequence[str], records: int, pids: list[int], client: Client[Any]) -> Figures:
-    term, usage, began_s = await _term(client), Usage(pids), time.monotonic()
+    term, usage, began_s = await highest_term(client), Usage(pids), time.monotonic()
     used = await asyncio.to_thread(_totora, words)
     return Figures(
         time.monotonic() - began_s,
         (used.ru_utime + used.ru_stime) * 1e6 / records,
         usage.cpu_us(records),
         used.ru_maxrss / 1_024,
-        await _term(client) - term,
+        await highest_term(client) - term,
     )
 
 
@@ -110,6 +106,7 @@ async def measure(records: int, parent: Path) -> dict[str, Figures]:
             processes.start(id, [*TOTORA, *run])
         async with Client(nodes, objects=[ledger], settings=SETTINGS) as client:
             await ledger.total()
+            await settled(client, processes)
             for name in "import", "export":
                 words = [name, str(folder / name), "--objects=bench.records:service", listed]
                 found[name] = await _run(words, records, processes.pids, client)

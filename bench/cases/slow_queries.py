@@ -24,7 +24,8 @@ from bench.harness.usage import Usage
 from bench.workloads.ledgers import SETTINGS, TRANSACTIONAL, Ledger, TransactionalLedger, key_of
 from support.ports import free_addresses
 from support.processes import Processes
-from totora import Address, Client, Node, NodeStatus, Service
+from support.settling import highest_term, settled
+from totora import Address, Client, Node, Service
 
 __all__ = ["main"]
 
@@ -95,10 +96,6 @@ def measure_short(source: str, queries: int, folder: Path) -> None:
 # -- writes beside a scan
 
 
-async def _term(client: Client[Any]) -> int:
-    return max(each.term for each in (await client.statuses()).values() if isinstance(each, NodeStatus))
-
-
 async def _beside(
     client: Client[Any], ledger: Ledger, name: str, work: Callable[[], Awaitable[object]]
 ) -> None:
@@ -108,7 +105,7 @@ async def _beside(
         for _ in range(SCANS):
             await work()
 
-    term, began_s, writes_s = await _term(client), time.monotonic(), list[float]()
+    term, began_s, writes_s = await highest_term(client), time.monotonic(), list[float]()
     task = asyncio.ensure_future(repeat())
     while not task.done():
         sent_s = time.monotonic()
@@ -119,7 +116,7 @@ async def _beside(
     emit(
         beside=name,
         query_s=(time.monotonic() - began_s) / SCANS,
-        elections=await _term(client) - term,
+        elections=await highest_term(client) - term,
         writes=len(writes_s),
         median_ms=1e3 * writes_s[len(writes_s) // 2],
         p99_ms=1e3 * writes_s[len(writes_s) * 99 // 100],
@@ -132,6 +129,7 @@ async def measure_scan(rows: int, folder: Path) -> None:
     with Processes(folder) as processes:
         _start(processes, nodes, folder)
         async with Client(nodes, objects=[ledger], settings=SETTINGS) as client:
+            await settled(client, processes)
             await ledger.fill(rows)
             await ledger.total()  # Meanwhile the checkpoints end.
             await _beside(client, ledger, "nothing", lambda: asyncio.sleep(rows / 2e6))

@@ -30,8 +30,9 @@ from bench.harness.output import emit
 from bench.harness.usage import Usage
 from support.ports import free_addresses
 from support.processes import Processes
+from support.settling import highest_term, settled
 from support.waiting import HANG_S
-from totora import Address, Client, Context, Events, NodeStatus, Replicated, Service, Settings, command
+from totora import Address, Client, Context, Events, Replicated, Service, Settings, command
 
 __all__ = ["main", "measure_deadline", "measure_idle", "measure_writes", "service"]
 
@@ -91,10 +92,6 @@ class _Cluster(NamedTuple):
         for first in range(0, timers, TIMERS_PER_COMMAND):
             await self.tally.add_at(when, min(TIMERS_PER_COMMAND, timers - first))
 
-    async def term(self) -> int:
-        statuses = await self.client.statuses(timeout_s=HANG_S)
-        return max(each.term for each in statuses.values() if isinstance(each, NodeStatus))
-
 
 @asynccontextmanager
 async def _running(count: int, parent: Path) -> AsyncGenerator[_Cluster]:
@@ -106,6 +103,7 @@ async def _running(count: int, parent: Path) -> AsyncGenerator[_Cluster]:
             processes.start(id, [*run, f"--id={id}", f"--data={folder / str(id)}"])
         async with Client(nodes, objects=[tally, news], settings=SETTINGS) as client:
             await tally.add(0)
+            await settled(client, processes)
             yield _Cluster(nodes, processes.pids, client, tally, news)
 
 
@@ -157,7 +155,7 @@ async def measure_deadline(timers: int, folder: Path) -> int:
         began_s = time.monotonic()
         await cluster.write(timers, max(IN_FLIGHT))
         delay_s = commands_s = time.monotonic() - began_s
-        term = await cluster.term()
+        term = await highest_term(cluster.client)
         while True:
             total = await cluster.tally.add(0) + timers
             deadline = datetime.now(UTC) + timedelta(seconds=delay_s)
@@ -170,7 +168,7 @@ async def measure_deadline(timers: int, folder: Path) -> int:
         await asyncio.sleep(left_s)
         longest_s = await _write_until(cluster.tally, total)
         timers_s = (datetime.now(UTC) - deadline).total_seconds()
-        elections = await cluster.term() - term
+        elections = await highest_term(cluster.client) - term
     emit(
         due=timers,
         elections=elections,

@@ -19,7 +19,7 @@ from collections.abc import Iterator
 from importlib import import_module
 from itertools import cycle
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 from bench.harness.folders import ROOT, scratch
 from bench.harness.options import argument_parser
@@ -28,7 +28,8 @@ from bench.harness.usage import Usage, memory_bytes
 from bench.workloads.ledgers import CLASSES, MIGRATED, SETTINGS, Ledger, key_of
 from support.ports import free_addresses
 from support.processes import Processes
-from totora import Address, Client, Node, NodeStatus, Service
+from support.settling import settled
+from totora import Address, Client, Node, Service
 
 __all__ = ["main"]
 
@@ -157,34 +158,24 @@ def measure_large(kind: str, rows: int, folder: Path) -> None:
 # -- a migration
 
 
-async def _term_when_applied(client: Client[Any], count: int) -> int:
-    """Wait until this number of nodes have a leader, and have executed the same entries. Returns their term."""
-    while True:
-        statuses = [each for each in (await client.statuses()).values() if isinstance(each, NodeStatus)]
-        positions = {(each.term, each.applied_index) for each in statuses}
-        if len(statuses) == count and len(positions) == 1 and any(each.role == "leader" for each in statuses):
-            return statuses[0].term
-        await asyncio.sleep(POLL_S)
-
-
 async def measure_migration(kind: str, rows: int, folder: Path) -> None:
     nodes, ledger, last = free_addresses(3), CLASSES[kind](kind), key_of(rows - 1)
     with Processes(folder) as processes:
         _start(processes, kind, nodes, folder, *nodes)
         async with Client(nodes, objects=[ledger], settings=SETTINGS) as client:
             await ledger.fill(rows)
-            await _term_when_applied(client, 3)
+            await settled(client, processes)
         processes.kill_all(signal.SIGTERM)
         # The migration begins when the last member runs the new version.
         _start(processes, f"{kind}_migrated", nodes, folder, 1, 2)
         ledger = MIGRATED[kind](kind)
         async with Client(nodes, objects=[ledger], settings=SETTINGS) as client:
             assert await ledger.currency(last) == "EUR", "the migration has not run yet"
-            term, began_s = await _term_when_applied(client, 2), time.monotonic()
+            term, began_s = (await settled(client, processes)).term, time.monotonic()
             _start(processes, f"{kind}_migrated", nodes, folder, 3)
             while await ledger.currency(last) != "eur":  # noqa: ASYNC110 - other processes change it
                 await asyncio.sleep(POLL_S)
-            elections = await _term_when_applied(client, 3) - term
+            elections = (await settled(client, processes)).term - term
     emit(kind=kind, elections=elections, migration_s=time.monotonic() - began_s)
 
 

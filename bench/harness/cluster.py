@@ -14,10 +14,14 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any, Final, TypeAlias
 
+import msgspec
+
 from bench.harness.folders import ROOT
 from support.ports import free_addresses
 from support.processes import Processes
+from support.settling import agreed_leader
 from support.waiting import eventually_in_thread
+from totora import NodeStatus
 
 __all__ = ["Answer", "Cluster", "Worker", "python", "running", "worker_processes"]
 
@@ -158,15 +162,13 @@ class Cluster:
             worker.answer()
 
     def leader(self) -> Worker:
-        """Return the leader, once all nodes know it and it has committed its whole log."""
+        """Return the leader, once all nodes are linked and follow it, and it has committed its whole log."""
         return eventually_in_thread("the nodes have a leader", self._find_leader)
 
     def _find_leader(self) -> Worker | None:
-        statuses = {id: worker.ask("status") for id, worker in self.workers.items()}
-        id, *others = {status["leader"] for status in statuses.values()}
-        if others or id not in statuses or statuses[id]["commit_index"] != statuses[id]["last_index"]:
-            return None
-        return self.workers[id]
+        statuses = {id: msgspec.convert(each.ask("status"), NodeStatus) for id, each in self.workers.items()}
+        leader = agreed_leader(statuses, self.workers)
+        return self.workers[leader.id] if leader and leader.commit_index == leader.last_index else None
 
     def stop(self) -> None:
         for worker in self.workers.values():

@@ -22,6 +22,7 @@ from typing import Final, TypeAlias
 
 from bench.harness.cluster import Cluster, running
 from bench.harness.options import argument_parser
+from support.settling import make_leader
 from totora import Client
 from totora.objects import Dict, Locks
 
@@ -117,7 +118,7 @@ async def callers(logs: Cluster, objects: Cluster) -> AsyncGenerator[list[Caller
     async with AsyncExitStack() as connected:
         for client in (client for caller in found for client in (caller.log, caller.objects)):
             await connected.enter_async_context(client)
-            await client.transfer(min(logs.nodes))
+            await make_leader(client, min(logs.nodes))
         await found[0].log.propose(b"entry")
         yield found
 

@@ -30,31 +30,19 @@ from bench.workloads.ledgers import ROWS_PER_COMMAND, SETTINGS
 from bench.workloads.monitors import CLASSES, Check, Monitor, id_of, name_of
 from support.ports import free_addresses
 from support.processes import Processes
-from totora import Client, NodeStatus
+from support.settling import make_leader, settled
+from totora import Client
 
 __all__ = ["main", "targets"]
 
 T = TypeVar("T")
 
 IN_FLIGHT: Final = 64
-POLL_S: Final = 0.1
 RATIOS_MAX: Final = {"insert_us": 1.3, "change_us": 1.3, "other_us": 1.3, "lookup_us": 1.3, "start_s": 1.0}
 """Of declared indexes to second tables."""
 LOOKUPS: Final = 1_000
 GROWTH_MAX: Final = 5.0
 """Of a command with four times the lookups."""
-
-
-async def _settled(client: Client[Any], processes: Processes) -> NodeStatus:
-    """Wait until all nodes have applied the same entries. Returns the status of the leader."""
-    while True:
-        for id in processes.running:
-            processes.assert_running(id)
-        found = [each for each in (await client.statuses()).values() if isinstance(each, NodeStatus)]
-        leaders = [each for each in found if each.role == "leader"]
-        if leaders and [each.applied_index for each in found] == [leaders[0].last_index] * 3:
-            return leaders[0]
-        await asyncio.sleep(POLL_S)
 
 
 async def _each(call: Callable[[T], Awaitable[object]], arguments: Iterable[T], in_flight: int) -> None:
@@ -74,7 +62,7 @@ async def _calls(
     async def measure(name: str, call: Callable[[T], Awaitable[object]], arguments: Sequence[T]) -> None:
         usage = Usage(processes.pids)
         await _each(call, arguments, IN_FLIGHT)
-        await _settled(client, processes)  # The work of the followers counts.
+        await settled(client, processes)  # The work of the followers counts.
         found.setdefault(name, []).append(usage.cpu_us(len(arguments)))
 
     def some(number: int) -> list[int]:
@@ -101,20 +89,20 @@ async def _measure(kind: str, rows: int, calls: int, rounds: int, folder: Path) 
         for id, command in commands.items():
             processes.start(id, command)
         async with Client(nodes, objects=[monitor], settings=SETTINGS) as client:
-            first = await _settled(client, processes)
+            first = await settled(client, processes)
             starts = range(0, rows, ROWS_PER_COMMAND)
             await _each(lambda start: monitor.load(start, min(start + ROWS_PER_COMMAND, rows)), starts, 2)
-            leader = await _settled(client, processes)
+            leader = await settled(client, processes)
             await asyncio.gather(*map(client.snapshot, nodes))  # No checkpoint is due during the calls then.
             follower = next(id for id in nodes if id != leader.id)
             await asyncio.to_thread(processes.kill, follower, signal.SIGTERM)
             pid = processes.start(follower, commands[follower]).pid
             usage = Usage([pid])
-            await _settled(client, processes)
+            await settled(client, processes)
             figures = {"start_s": usage.cpu_us(1) / 1e6, "memory_mib": memory_bytes(pid) / (1 << 20)}
-            await client.transfer(follower)
+            await make_leader(client, follower)
             await monitor.ping(id_of(0))
-            figures["elections"] = (await _settled(client, processes)).term - first.term - 1
+            figures["elections"] = (await settled(client, processes)).term - first.term - 1
             if kind != "none":
                 figures |= await _calls(client, processes, monitor, rows, calls, rounds)
     return figures

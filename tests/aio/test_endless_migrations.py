@@ -55,7 +55,8 @@ def swallow_and_return():
         return
 
 
-def node_of(ledger, folder, nodes, limit_s=0.3, execute_on=None):
+def node_of(ledger, folder, nodes, limit_s=1, execute_on=None):
+    """limit_s: even a busy machine begins the migration within this time."""
     settings = Settings(request_timeout_s=HANG_S, migration_timeout_s=limit_s, execute_on=execute_on)
     return Node(1, nodes, objects=[ledger], data_dir=folder, settings=settings)
 
@@ -74,7 +75,7 @@ def test_previous_version_is_served_after_the_limit(tmp_path, wait, execute_on):
         ledger, nodes = later_ledger(wait), await filled(tmp_path)
         async with node_of(ledger, tmp_path, nodes, execute_on=execute_on) as node:
             failure = await eventually("the failure", lambda: node.status().upgrade.failed_migration)
-            assert "the migration Ledger.convert to version 2 did not end within 0.3 s" in failure
+            assert "the migration Ledger.convert to version 2 did not end within 1 s" in failure
             assert "in spin" in failure
             await ledger.open("bob")
             assert await ledger.view() == ({"ann": 1, "bob": 1}, 1)

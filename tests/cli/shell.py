@@ -14,6 +14,7 @@ from typing import Any, Final
 
 from support.ports import free_addresses
 from support.processes import Processes
+from support.settling import settled_leader
 from support.waiting import HANG_S, eventually_in_thread
 from tests.programs import Program
 from totora import Client, NodeId, NodeStatus
@@ -165,18 +166,12 @@ class Cluster:
         return {id: status for id, status in found.items() if isinstance(status, NodeStatus)}
 
     def wait_until_replicated(self) -> None:
-        """Wait until the running nodes are linked with each other, and have stored and applied the whole log."""
-        running = self._processes.running
-
-        def is_replicated() -> bool:
-            found = self.statuses().values()
-            ends = {
-                end for each in found for end in (each.last_index, each.durable_index, each.applied_index)
-            }
-            is_linked = all(peer.linked for each in found for peer in each.peers if peer.id in running)
-            return len(found) == len(running) and is_linked and len(ends) == 1 and ends != {0}
-
-        eventually_in_thread("all nodes have the whole log", is_replicated, every_s=0.05)
+        """Wait until the running nodes are linked, follow one leader, and have stored and applied the whole log."""
+        eventually_in_thread(
+            "all nodes have the whole log",
+            lambda: settled_leader(self.statuses(), self._processes.running),
+            every_s=0.05,
+        )
 
     def failure(self, id: NodeId) -> str:
         """Wait until a node has failed, and return what it wrote to stderr."""

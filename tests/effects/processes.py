@@ -1,4 +1,4 @@
-"""Nodes with default settings as separate processes. Each runs this module, and prints a `Report` ten times per second."""
+"""Nodes as separate processes. Each runs this module, and prints a `Report` ten times per second."""
 
 import asyncio
 import json
@@ -8,10 +8,12 @@ import time
 
 import msgspec
 
+from support.long_timeouts import TIMEOUTS
 from support.ports import free_addresses
 from support.processes import Processes
+from support.settling import agreed_leader
 from support.waiting import eventually
-from totora import Node, NodeStatus
+from totora import Node, NodeStatus, Settings
 
 REPORT_S = 0.1
 TICK_S = 0.01
@@ -28,9 +30,12 @@ class Report(msgspec.Struct):
 
 
 class Nodes(Processes):
-    def __init__(self, folder):
+    """long_timeouts: for tests that allow no election, because a busy machine can stall a node for the default timeout."""
+
+    def __init__(self, folder, *, long_timeouts=False):
         super().__init__(folder)
         self.addresses = free_addresses(3)
+        self._settings = TIMEOUTS if long_timeouts else {}
 
     def reports(self, id):
         self.assert_running(id)
@@ -45,21 +50,21 @@ class Nodes(Processes):
         """program: a function that returns the objects."""
         for id in ids:
             name, folder = f"{program.__module__}:{program.__name__}", str(self._folder / f"node-{id}")
-            self.start(id, [sys.executable, "-m", __name__, json.dumps([id, self.addresses, folder, name])])
+            setup = json.dumps([id, self.addresses, folder, name, self._settings])
+            self.start(id, [sys.executable, "-m", __name__, setup])
         await eventually("the nodes start", lambda: all(map(self.status, ids)))
 
     async def leader(self):
         def agreed():
-            leaders = {self.status(id).leader for id in self.running}
-            return len(leaders) == 1 and leaders <= self.running.keys() and leaders.pop()
+            return agreed_leader({id: self.status(id) for id in self.running}, self.running)
 
-        return await eventually("all nodes follow one leader", agreed)
+        return (await eventually("all nodes are linked and follow one leader", agreed)).id
 
 
-async def serve(id, nodes, data_dir, program):
+async def serve(id, nodes, data_dir, program, settings):
     addresses = {int(peer): tuple(address) for peer, address in nodes.items()}
     objects = pkgutil.resolve_name(program)()
-    async with Node(id, addresses, objects=objects, data_dir=data_dir) as node:
+    async with Node(id, addresses, objects=objects, data_dir=data_dir, settings=Settings(**settings)) as node:
         stopped, used_s = asyncio.ensure_future(node.stopped()), time.process_time()
         while not stopped.done():
             pause_s = 0.0

@@ -1,4 +1,4 @@
-"""A migration changes very many rows on three real nodes with default timeouts."""
+"""A migration changes very many rows on three real nodes. None of them pauses for long enough to cause an election."""
 
 import pytest
 
@@ -37,5 +37,5 @@ def test_many_migrated_rows_commit_without_an_election(tmp_path):
         assert {nodes.status(id).term for id in nodes.running} == {term}
         assert max(report.pause_s for report in nodes.reports(leader)[known:]) < PAUSE_S_MAX
 
-    with Nodes(tmp_path) as nodes:
+    with Nodes(tmp_path, long_timeouts=True) as nodes:
         run(scenario(nodes))

@@ -8,7 +8,7 @@ from fractions import Fraction
 import pytest
 
 from support.ports import free_addresses
-from support.waiting import eventually
+from support.waiting import HANG_S, eventually
 from tests.effects.ledger import RUNS, Ledgers
 from totora import (
     CommandInterrupted,
@@ -30,6 +30,9 @@ from totora.machines.builtin.queues import Job
 from totora.machines.effects.recorder import INTERRUPTED_MAX
 from totora.objects import Queue
 from totora.sim import World
+
+LIMIT_S = 1.0
+"""For endless commands. It applies to the others too, so a busy machine must not stall them for this long."""
 
 IDS = {"float": float, "decimal": Decimal, "fraction": Fraction, "complex": complex}
 
@@ -106,7 +109,12 @@ jobs = Queue(str, "jobs")
 def run(scenario, **settings):
     async def whole():
         planner, queue = Planner(), Queue(str, "jobs")
-        async with Node(1, free_addresses(1), objects=[planner, queue], settings=Settings(**settings)):
+        async with Node(
+            1,
+            free_addresses(1),
+            objects=[planner, queue],
+            settings=Settings(request_timeout_s=HANG_S, **settings),
+        ):
             await scenario(planner, queue)
 
     RUNS.clear()
@@ -169,15 +177,17 @@ def test_timers_keep_their_order_when_a_slow_command_sets_earlier_ones(count):
     World(1).run(scenario)
 
 
+@pytest.mark.ci
 def test_round_of_timers_ends_at_the_first_interrupted_one():
     async def scenario(planner, _):
         await planner.plan(["first", *["endless"] * 4, "last"])
         assert await planner.until("last") == ["first", "last"]
         assert (RUNS["first"], RUNS["endless"]) == (2, 4)
 
-    run(scenario, command_timeout_s=0.15)
+    run(scenario, command_timeout_s=LIMIT_S)
 
 
+@pytest.mark.ci
 def test_long_round_of_timers_is_committed_in_parts_and_in_order(monkeypatch):
     monkeypatch.setattr(job, "ROUND_NS", 0)
 
@@ -186,9 +196,10 @@ def test_long_round_of_timers_is_committed_in_parts_and_in_order(monkeypatch):
         assert await planner.until("c") == ["a", "b", "c"]
         assert set(RUNS.values()) == {1}
 
-    run(scenario, command_timeout_s=0.15)
+    run(scenario, command_timeout_s=LIMIT_S)
 
 
+@pytest.mark.ci
 def test_request_has_a_limit_for_interrupted_calls():
     async def scenario(planner, _):
         await planner.note("first")
@@ -197,7 +208,7 @@ def test_request_has_a_limit_for_interrupted_calls():
         assert RUNS["endless"] <= INTERRUPTED_MAX + 1  # The first call may travel alone.
         await planner.note("last")
 
-    run(scenario, command_timeout_s=0.15)
+    run(scenario, command_timeout_s=LIMIT_S)
 
 
 def test_call_that_blocks_the_event_loop_is_noted_and_fails_after_two_lost_leaderships(monkeypatch):

@@ -8,6 +8,7 @@ import sys
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from support.settling import make_leader
 from support.waiting import HANG_S
 from totora import Context, Events, Node, Replicated, Settings, command, migration, query
 from totora.objects import Dict, Locks, Queue, Set
@@ -83,7 +84,7 @@ async def serve(hold, id, folder, ports):
             return (await node.snapshot()).index > 0
         if what == "lead":
             await forum.view()  # It waits for a leader.
-            return await node.transfer(id)
+            return await make_leader(node, id)
         state = await forum.view(), await values.size(), await seen.size(), await jobs.count()
         return state, node.status().diverged
 

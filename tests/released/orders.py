@@ -17,8 +17,9 @@ from datetime import datetime
 from pathlib import Path
 from uuid import UUID
 
+from support.settling import make_leader
 from support.waiting import HANG_S
-from totora import Client, Context, Events, Node, RaftError, Settings, Table, Transactional, command, query
+from totora import Client, Context, Events, Node, Settings, Table, Transactional, command, query
 from totora.objects import Queue
 
 
@@ -86,9 +87,7 @@ async def serve(hold, id, folder, nodes):
     async def answer(what):
         if what == "lead":
             await shop.progress()  # It waits for a leader.
-            with suppress(RaftError):  # An election may come in between.
-                return await node.transfer(id)
-            return None
+            return await make_leader(node, id)
         if what == "snapshot":
             return (await node.snapshot()).index
         if what == "status":

@@ -45,7 +45,7 @@ class Site:
         """Restart a node with this package, and let it lead while the clients work."""
         (self.nodes[id].kill if is_killed else self.nodes[id].end)()
         self.start(id, source)
-        eventually_in_thread("it leads", lambda: self.nodes[id].get("lead") == id)
+        assert self.nodes[id].get("lead") == id
         self.work()
 
     def work(self):

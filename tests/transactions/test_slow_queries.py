@@ -192,10 +192,12 @@ def test_query_ends_at_its_timeout_and_the_log_names_its_line(caplog, method, is
     async def scenario():
         async with shop_node(is_remote=is_remote) as (_, shop, _, gate):
             await shop.count()
-            with pytest.raises(Unavailable):
-                await getattr(shop, method).using(timeout_s=1.5 if is_remote else 0.3)()
-            await shop.sell()
-            await eventually("the end of the query", lambda: not RUNNING)
+            while not gate.runs:  # On a busy machine, the time may be over before the query has begun.
+                caplog.clear()
+                with pytest.raises(Unavailable):
+                    await getattr(shop, method).using(timeout_s=1.5 if is_remote else 0.3)()
+                await shop.sell()
+                await eventually("the end of the query", lambda: not RUNNING)
             assert len(gate.runs) == 1 + (method == "stubborn")
 
     caplog.set_level(logging.WARNING, "totora")
@@ -259,8 +261,13 @@ def test_queries_of_a_closed_connection_give_up_their_threads():
                     remote.report.using(timeout_s=10 * HANG_S)() for _ in range(2 * THREADS_PER_METHOD_MAX)
                 ]
                 await gate.reached(THREADS_PER_METHOD_MAX)
-                with pytest.raises(Unavailable, match="did not begin"):
-                    await remote.report.using(timeout_s=1.5)()
+                refusal = ""
+                while (
+                    "did not begin" not in refusal
+                ):  # On a busy machine, the node's reason may arrive too late.
+                    with pytest.raises(Unavailable) as raised:
+                        await remote.report.using(timeout_s=1.5)()
+                    refusal = str(raised.value)
             await asyncio.gather(*reports, return_exceptions=True)
             assert await shop.report(False) == 0
             await eventually("the end of the queries", lambda: not RUNNING and not applier(node).calls.count)

@@ -10,7 +10,7 @@ from itertools import count
 import pytest
 
 from support.ports import free_addresses
-from support.waiting import HANG_S
+from support.waiting import HANG_S, eventually
 from tests import probe
 from tests.levels import by_level
 from tests.upgrades.deployment import SETTINGS, WINDOW_S
@@ -459,7 +459,8 @@ def test_migration_that_ignores_its_interruption_lets_the_node_continue(tmp_path
         settings = replace(SETTINGS, migration_timeout_s=0.01, heartbeat_s=0.02)
         async with Node(1, nodes, objects=objects, data_dir=tmp_path, settings=settings) as node:
             await users.add.using(timeout_s=HANG_S)([2])
-            assert "Users.wait to version 2 did not end" in node.status().upgrade.failed_migration
+            failure = await eventually("the failure", lambda: node.status().upgrade.failed_migration)
+            assert "Users.wait to version 2 did not end" in failure
             may_end.set()
             return await users.view()
 
