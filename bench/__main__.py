@@ -34,7 +34,7 @@ class Plan(NamedTuple):
 
 
 CASES: Final = {
-    "web_workers": Plan(280, "--seconds 0.4", "--rounds 1 --seconds 0.1 --workers 1,2"),
+    "web_workers": Plan(330, "--seconds 0.4", "--rounds 1 --seconds 0.1 --workers 1,2"),
     "compare": Plan(115, "--seconds 0.6 --without raft-rs", "--rounds 1 --seconds 0.2"),
     "failover": Plan(20, "--trials 3", "--trials 1"),
     "etcd_api": Plan(55, "", "--rounds 1 --seconds 0.3"),
@@ -53,8 +53,8 @@ CASES: Final = {
         "--pending 2000 --listeners 10 --due 1000 --writes 300 --rounds 3",
     ),
     "slow_queries": Plan(25, "--rounds 1", "--rows 2000 --queries 50 --rounds 1"),
-    "records": Plan(170, "", "--records 2000"),
-    "transactions": Plan(280, "", "--rows 2000 --transfers 400 --rounds 1"),
+    "records": Plan(90, "", "--records 2000"),
+    "transactions": Plan(220, "", "--rows 2000 --transfers 400 --rounds 1"),
 }
 """The benchmarks whose duration varies most come last, where they get the time that the others have left."""
 

@@ -2,20 +2,22 @@
 
     python -m bench.web_workers [--rounds 9] [--seconds 0.5] [--workers 1,12] [--calls write read]
         [--styles blocking asyncio] [--links plain TLS]
-        [--systems totora 'totora (Replicated)' PostgreSQL Redis]
+        [--systems totora 'totora (lease reads)' 'totora (Replicated)' PostgreSQL Redis]
 
 Each worker is a process with one call in flight. A write increments one of 1,000 counters and returns
 its value; a read returns one. The systems take turns for each load of each round. Prints one JSON line
 for each system and load, with a value for each round, and the medians on stderr. The system
 "totora / PostgreSQL" has the ratios within each round. Systems that are not installed are skipped. A system
 that fails is reported, and the others go on. "totora" runs a transactional class, and
-"totora (Replicated)" a plain one.
+"totora (Replicated)" a plain one. A majority confirms their reads. "totora (lease reads)" runs the transactional
+class with a leader lease, and only its reads are measured.
 """
 
 from __future__ import annotations
 
 import os
 import sys
+from collections import deque
 from collections.abc import Generator, Sequence
 from contextlib import ExitStack, contextmanager
 from itertools import product
@@ -28,7 +30,7 @@ from bench.harness.folders import scratch
 from bench.harness.options import argument_parser, numbers
 from bench.harness.output import emit, reporting_failure
 from bench.harness.usage import family_processor_s
-from bench.systems.web.servers import SYSTEMS, Servers, create_certificates, missing, running
+from bench.systems.web.servers import LEASED, SYSTEMS, Servers, create_certificates, missing, running
 
 __all__ = ["main"]
 
@@ -38,7 +40,13 @@ CHOICES: Final = {
     "links": ["plain", "TLS"],
     "systems": list(SYSTEMS),
 }
-RATIOS: Final = (("totora", "PostgreSQL"), ("totora (Replicated)", "PostgreSQL"), ("totora", "Redis"))
+RATIOS: Final = (
+    ("totora", "PostgreSQL"),
+    (LEASED, "PostgreSQL"),
+    ("totora (Replicated)", "PostgreSQL"),
+    ("totora", "Redis"),
+    (LEASED, "Redis"),
+)
 WARM_UP_S: Final = 0.2
 
 
@@ -122,8 +130,9 @@ def compare(systems: Sequence[str], loads: Sequence[Load], rounds: int, seconds:
                 )
         os.sync()  # Otherwise the files that the servers have prepared are written during the load.
         for number, load in product(range(rounds), loads):
-            first = number % len(systems)
-            for system in (*systems[first:], *systems[:first]):
+            turns = deque(system for system in systems if system != LEASED or load.call == "read")
+            turns.rotate(-number)
+            for system in turns:
                 # A deployment that fails is not put back, because its workers may still owe answers.
                 if deployment := deployments.pop((system, load.link), None):
                     with reporting_failure(f"{system}, {load.link}"):

@@ -48,17 +48,25 @@ def _group(figure: Comparison, top: int) -> Iterator[str]:
         yield (
             f"{_text(MARGIN, top, name)}"
             f'<rect x="{BARS_LEFT}" y="{top + 3}" width="{scale * median(samples):.1f}" height="13" '
-            f'class="{"own" if name == "totora" else "other"}"/>'
+            f'class="{"own" if name.startswith("totora") else "other"}"/>'
             f'<path d="M{low:.1f} {top + 9.5}H{high:.1f}" class="range"/>'
             f"{_text(WIDTH - MARGIN, top, samples.median, 'end')}"
         )
+
+
+def _figures(results: Results) -> list[Comparison]:
+    """Lease reads are a bar beside the confirmed ones."""
+    main = main_figures(results)
+    leased = {"totora, lease": main.lease_reads.own} if main.lease_reads.own else {}
+    reads = main.reads._replace(others=leased | main.reads.others)
+    return [main.latency, main.writes, reads, main.log, main.failover]
 
 
 def chart(results: Results) -> str:
     """Figures that were not measured for totora are left out."""
     elements: list[str] = []
     top = MARGIN
-    for figure in main_figures(results):
+    for figure in _figures(results):
         if figure.own:
             elements += (rows := list(_group(figure, top)))
             top += len(rows) * ROW + MARGIN

@@ -1,4 +1,4 @@
-"""The five main figures, and the sentences about them in the README and on the performance page."""
+"""The main figures, and the sentences about them in the README and on the performance page."""
 
 from __future__ import annotations
 
@@ -9,6 +9,8 @@ from typing import Final, NamedTuple
 from bench.harness.loads import Load
 from bench.report.markdown import listed, paragraph, with_trial_warning
 from bench.report.results import Results, Samples
+from bench.report.web_workers import most_workers
+from bench.systems.web.servers import LEASED
 
 __all__ = ["BUSY", "LIBRARIES", "Comparison", "MainFigures", "headline", "main_figures", "opening"]
 
@@ -44,31 +46,30 @@ class MainFigures(NamedTuple):
     latency: Comparison
     writes: Comparison
     reads: Comparison
+    lease_reads: Comparison
     log: Comparison
     failover: Comparison
 
 
-def _workers(results: Results) -> int:
-    return max(results["web_workers"].distinct("workers"), default=1)
-
-
 def main_figures(results: Results) -> MainFigures:
     def compare(title: str, case: str, field: str, systems: Sequence[str], **where: object) -> Comparison:
-        own, *others = (results[case].samples(field, system=name, **where) for name in ("totora", *systems))
-        measured = {name: samples for name, samples in zip(systems, others, strict=True) if samples}
+        """systems: the first one is totora."""
+        own, *others = (results[case].samples(field, system=name, **where) for name in systems)
+        measured = {name: samples for name, samples in zip(systems[1:], others, strict=True) if samples}
         return Comparison(title, field.endswith("_ms"), own, measured)
 
-    def web(title: str, field: str, call: str, workers: int) -> Comparison:
+    def web(title: str, field: str, call: str, workers: int, own: str = "totora") -> Comparison:
         where = {"call": call, "workers": workers, "style": "blocking", "link": "plain"}
-        return compare(title, "web_workers", field, DATABASES, **where)
+        return compare(title, "web_workers", field, (own, *DATABASES), **where)
 
-    many = _workers(results)
+    many = most_workers(results)
     return MainFigures(
         web("One write of a web worker, ms", "p50_ms", "write", 1),
         web(f"Writes per second, {many} workers", "per_s", "write", many),
         web(f"Reads per second, {many} workers", "per_s", "read", many),
-        compare("Log entries per second", "compare", "per_s", LIBRARIES, load=BUSY),
-        compare("Failover after kill -9, ms", "failover", "failover_ms", ("PySyncObj", "etcd")),
+        web(f"Lease reads per second, {many} workers", "per_s", "read", many, LEASED),
+        compare("Log entries per second", "compare", "per_s", ("totora", *LIBRARIES), load=BUSY),
+        compare("Failover after kill -9, ms", "failover", "failover_ms", ("totora", "PySyncObj", "etcd")),
     )
 
 
@@ -81,7 +82,7 @@ def _sentence(figure: Comparison, text: str, subject: str, *, compares: bool = T
 
 def opening(results: Results) -> str:
     """The chart, and a sentence for each main figure."""
-    figures, many = main_figures(results), _workers(results)
+    figures, many = main_figures(results), most_workers(results)
     sentences = [
         _sentence(
             figures.latency,
@@ -99,6 +100,12 @@ def opening(results: Results) -> str:
             "The rate of reads from web workers",
         ),
         _sentence(
+            figures.lease_reads,
+            "With [a lease](guide/consistency.md#lease-reads), which keeps reads current unless a clock stops "
+            "or drifts by more than 10 %, it answers {} per second",
+            "The rate of [lease reads](guide/consistency.md#lease-reads)",
+        ),
+        _sentence(
             figures.log,
             "[The log](#other-raft-libraries) commits {} small entries per second with 1,024 in flight",
             "The rate of [the log](#other-raft-libraries)",
@@ -109,7 +116,7 @@ def opening(results: Results) -> str:
             "[Failover](#failover)",
         ),
     ]
-    image = "![A bar chart of the figures that the next five sentences give](performance.svg)"
+    image = "![A bar chart of the figures that the next six sentences give](performance.svg)"
     warning = [with_trial_warning(results, "")] if results.is_trial else []
     items = "\n".join(paragraph(f"* {sentence}", indent="  ") for sentence in sentences)
     return "\n\n".join([image, *warning, items])
@@ -127,8 +134,14 @@ def headline(results: Results) -> str:
         )
     ]
     if figures.writes.own:
-        text = f"With {_workers(results)} web workers, totora answers {{}} writes per second"
+        text = f"With {most_workers(results)} web workers, totora answers {{}} writes per second"
         sentences.append(_sentence(figures.writes, text, ""))
+    if figures.reads.own:
+        leased = figures.lease_reads.own
+        more = f", or {leased.median} with a lease, which relies on clocks" if leased else ""
+        sentences.append(
+            f"It answers {figures.reads.own.median} reads per second that a majority confirms{more}."
+        )
     sentences += [
         _sentence(
             figures.log,

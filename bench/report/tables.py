@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from itertools import product
 from statistics import median
 from typing import Final, TypeAlias
 
@@ -11,6 +10,7 @@ from bench.report.markdown import NOT_MEASURED, listed, paragraph, table, with_t
 from bench.report.results import Case, Results, Samples, format_number
 from bench.report.summary import BUSY, LIBRARIES, headline, opening
 from bench.report.transactions import COSTS, SCANS
+from bench.report.web_workers import web_worker_ratios, web_worker_targets, web_workers
 
 __all__ = ["BLOCKS"]
 
@@ -106,54 +106,6 @@ def variants(results: Results) -> str:
     return table([BUSY, "requests/s"], rows)
 
 
-def web_workers(results: Results) -> str:
-    case = results["web_workers"]
-    columns = {
-        "per_s": "calls/s",
-        "p50_ms": "p50, ms",
-        "worker_us": "worker, µs",
-        "servers_us": "servers, µs",
-    }
-    rows = [
-        [line["call"], line["workers"], line["system"], *(Samples(line[field]) for field in columns)]
-        for line in case.select(style="blocking", link="plain")
-        if "/" not in line["system"]
-    ]
-    return table(["call", "workers", "system", *columns.values()], rows)
-
-
-def web_worker_ratios(results: Results) -> str:
-    case = results["web_workers"]
-    many, styles, links = (
-        max(case.distinct("workers"), default=1),
-        case.distinct("style"),
-        case.distinct("link"),
-    )
-    figures = [
-        (f"writes per second, {many} workers", "per_s", "write", many),
-        (f"reads per second, {many} workers", "per_s", "read", many),
-        ("latency of a write, 1 worker", "p50_ms", "write", 1),
-        ("latency of a read, 1 worker", "p50_ms", "read", 1),
-        (f"the worker's time for a write, {many} workers", "worker_us", "write", many),
-        (f"the servers' time for a write, {many} workers", "servers_us", "write", many),
-    ]
-
-    def ratios(system: str) -> str:
-        rows = [
-            [
-                title,
-                *(
-                    case.samples(field, system=system, call=call, workers=workers, style=style, link=link)
-                    for style, link in product(styles, links)
-                ),
-            ]
-            for title, field, call, workers in figures
-        ]
-        return table([system, *map(", ".join, product(styles, links))], rows)
-
-    return "\n\n".join(ratios(name) for name in case.distinct("system") if "/" in name) or NOT_MEASURED
-
-
 def libraries(results: Results) -> str:
     return _comparison(results["compare"], *LIBRARIES)
 
@@ -244,6 +196,17 @@ def scans(results: Results) -> str:
     case = results["transactions"]
     header = ["a scan of all rows, µs for each", "plain", "transactional", "ratio"]
     return table(header, [figure.cells(case) for figure in SCANS if case.lines])
+
+
+def slow_queries(results: Results) -> str:
+    columns = {
+        "query_s": "it takes, s",
+        "median_ms": "write: p50, ms",
+        "p99_ms": "p99, ms",
+        "longest_ms": "longest, ms",
+        "elections": "elections",
+    }
+    return _columns(results["slow_queries"], "beside", columns)
 
 
 def records(results: Results) -> str:
@@ -372,6 +335,7 @@ def states(results: Results) -> str:
 MEASURED_BY: Final[dict[Block, str]] = {
     web_workers: "web_workers",
     transactions: "transactions",
+    slow_queries: "slow_queries",
     throughput: "compare",
     libraries: "compare",
     own_clients: "compare",
@@ -391,7 +355,16 @@ MEASURED_BY: Final[dict[Block, str]] = {
 BLOCKS: Final[dict[str, Block]] = {
     **{
         block.__name__: block
-        for block in (headline, opening, machine, variants, web_worker_ratios, scans, others)
+        for block in (
+            headline,
+            opening,
+            machine,
+            variants,
+            web_worker_targets,
+            web_worker_ratios,
+            scans,
+            others,
+        )
     },
     **{block.__name__: _after_command(name, block) for block, name in MEASURED_BY.items()},
 }

@@ -16,6 +16,7 @@ from bench.report.recording import run_case
 from bench.report.results import Case, Results, Samples
 from bench.report.summary import headline, opening
 from bench.report.tables import BLOCKS
+from bench.systems.web.servers import LEASED
 from support.waiting import HANG_S
 
 
@@ -82,12 +83,23 @@ def with_web_workers(**factors):
 def test_sentences_are_true_whichever_system_wins(factor, time, rate):
     results = with_web_workers(totora=1, Redis=factor)
     _, *sentences = (" ".join(each.split()) for each in opening(results).split("\n* "))
-    assert len(sentences) == 5
+    assert len(sentences) == 6
     assert sentences[0].endswith(f"takes 2.00 ms: {time}.")
     assert sentences[1].endswith(f"1,000 writes per second: {rate}.")
     readme = " ".join(headline(results).split())
     assert readme.startswith("**Figures.** A write through `Service` takes 2.00 ms.")
     assert rate in readme
+
+
+def test_lease_reads_are_shown_beside_confirmed_ones_with_their_guarantees():
+    results = with_web_workers(totora=1, Redis=2, **{LEASED: 3})
+    confirmed, leased = (" ".join(each.split()) for each in opening(results).split("\n* ")[3:5])
+    assert "1,000 reads per second, each confirmed by a majority: fewer than Redis" in confirmed
+    assert "more than 10 %, it answers 3,000 per second: more than Redis" in leased
+    assert "a majority confirms, or 3,000 with a lease, which relies" in " ".join(headline(results).split())
+    texts = [each.text for each in ET.fromstring(chart(results)).findall("{*}text")]
+    first = texts.index("Reads per second, 12 workers") + 2
+    assert texts[first : first + 6] == ["totora", "1,000", "totora, lease", "3,000", "Redis", "2,000"]
 
 
 def test_bars_are_proportional_to_the_figures():
@@ -99,11 +111,11 @@ def test_bars_are_proportional_to_the_figures():
 @pytest.mark.parametrize("seed", range(5))
 def test_pages_show_what_failed_benchmarks_have_measured(seed):
     results, chance = with_web_workers(totora=1, Redis=2), random.Random(seed)
-    for case in results.cases.values():
+    for case in (results.cases.setdefault(name, Case()) for name in CASES):
         case.lines = [line for line in case.lines if chance.random() < seed / 5] + [{"error": "full"}]
         case.errors = [chance.choice(["timeout", "exit code 1"])]
     text = "\n".join(block(results) for block in (*BLOCKS.values(), chart))
-    assert set(re.findall(r"\*\*`bench\.(\w+)`", text)) == set(results.cases)
+    assert set(re.findall(r"\*\*`bench\.(\w+)`", text)) == set(CASES)
 
 
 @pytest.mark.parametrize("hanging", CASES)

@@ -19,12 +19,16 @@ from support.postgresql import NOT_AS_ROOT, postgresql_folder
 from support.processes import Processes
 from support.waiting import HANG_S, eventually_in_thread
 
-__all__ = ["PROGRAMS", "SYSTEMS", "Servers", "create_certificates", "missing", "running"]
+__all__ = ["LEASED", "PROGRAMS", "SYSTEMS", "Servers", "create_certificates", "missing", "running"]
 
 TOTORA: Final = (sys.executable, "-m", "totora.cli")
 POLL_S: Final = 0.1
+LEASED: Final = "totora (lease reads)"
+"""A cluster of its own, so that the others keep the default settings."""
+LEASE_S: Final = 0.5
 PROGRAMS: Final = {
     "totora": "bench.systems.web.counters",
+    LEASED: "bench.systems.web.counters",
     "totora (Replicated)": "bench.systems.web.plain_counters",
 }
 """The module of each system that runs on totora."""
@@ -77,11 +81,11 @@ def create_certificates(folder: Path) -> Path:
     return folder
 
 
-def _start_totora(module: str, servers: Servers) -> None:
+def _start_totora(system: str, servers: Servers) -> None:
     for id in (1, 2, 3):
         servers.start(
             id,
-            *(*TOTORA, "run", f"{module}:service", "--json", "--id", id),
+            *(*TOTORA, "run", f"{PROGRAMS[system]}:service", "--json", "--id", id),
             *("--nodes", _nodes(servers.ports), "--data", servers.folder / str(id)),
             *servers.tls_options(id, "--tls-cert", "--tls-key", "--tls-ca"),
         )
@@ -91,6 +95,11 @@ def _start_totora(module: str, servers: Servers) -> None:
         return all(events) and any('"became_leader"' in text for text in events)
 
     servers.wait_for("all nodes run and have a leader", have_a_leader)
+    if system == LEASED:
+        tls = servers.tls_options(1, "--tls-cert", "--tls-key", "--tls-ca")
+        _run(
+            *TOTORA, "members", "lease", LEASE_S, "--nodes", _nodes(servers.ports), "--timeout", HANG_S, *tls
+        )
 
 
 def _start_postgresql(servers: Servers) -> None:
@@ -141,7 +150,7 @@ def _start_redis(servers: Servers) -> None:
 
 
 SYSTEMS: Final[dict[str, Callable[[Servers], None]]] = {
-    **{system: partial(_start_totora, module) for system, module in PROGRAMS.items()},
+    **{system: partial(_start_totora, system) for system in PROGRAMS},
     "PostgreSQL": _start_postgresql,
     "Redis": _start_redis,
 }

@@ -17,8 +17,9 @@ from functools import partial
 from importlib import import_module
 from typing import Any, Final, NamedTuple
 
-from bench.systems.web.servers import PROGRAMS
+from bench.systems.web.servers import LEASED, PROGRAMS
 from support.ports import HOST
+from totora import Leased
 from totora.aio.system.loops import new_event_loop
 
 KEYS: Final = [f"key{number}" for number in range(1_000)]
@@ -34,15 +35,14 @@ class Calls(NamedTuple):
     awaited: dict[str, Callable[[str], Awaitable[object]]]
 
 
-async def _totora(module: str, ports: list[int], certificates: str | None) -> Calls:
+async def _totora(system: str, ports: list[int], certificates: str | None) -> Calls:
     os.environ["TOTORA_NODES"] = ",".join(f"{id}={HOST}:{port}" for id, port in enumerate(ports, 1))
     if certificates:
         for name, file in (("CERT", "client.pem"), ("KEY", "client.key"), ("CA", "ca.pem")):
             os.environ[f"TOTORA_TLS_{name}"] = f"{certificates}/{file}"
-    counters = import_module(module).counters
-    return Calls(
-        {"write": counters.add.wait, "read": counters.get.wait}, {"write": counters.add, "read": counters.get}
-    )
+    counters = import_module(PROGRAMS[system]).counters
+    get = counters.get.using(read=Leased()) if system == LEASED else counters.get
+    return Calls({"write": counters.add.wait, "read": get.wait}, {"write": counters.add, "read": get})
 
 
 async def _postgresql(ports: list[int], certificates: str | None) -> Calls:
@@ -81,7 +81,7 @@ async def _redis(ports: list[int], certificates: str | None) -> Calls:
 
 
 CLIENTS: Final[dict[str, Callable[[list[int], str | None], Coroutine[Any, Any, Calls]]]] = {
-    **{system: partial(_totora, module) for system, module in PROGRAMS.items()},
+    **{system: partial(_totora, system) for system in PROGRAMS},
     "PostgreSQL": _postgresql,
     "Redis": _redis,
 }
