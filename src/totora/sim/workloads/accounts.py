@@ -7,7 +7,6 @@ whole state of the replica must equal the state that the model had after as many
 from __future__ import annotations
 
 import random
-from collections import Counter
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
@@ -15,7 +14,7 @@ from typing import Any, Final, Literal, NamedTuple, TypeAlias, cast
 
 import msgspec
 
-from ...errors import ConfigurationError, InvalidRequest, NodeStopped, NotAppended, OutcomeUnknown
+from ...errors import ConfigurationError, InvalidRequest
 from ...machines.context import Context
 from ...machines.objects import Objects
 from ...machines.own import name_of_call
@@ -25,19 +24,16 @@ from ...machines.transaction import Transaction
 from ...machines.transactional import Transactional
 from ...objects.events import Events
 from ...objects.queues import Queue
-from ...trace.history.operations import Operation
 from ...types import Entry, NodeId
-from ..env.clock import S
-from ..env.gate import Gate, spend_command_time
+from ..env.gate import spend_command_time
 from ..env.sampling import pick
 from ..world import Host, World
-from .load import run_inside
+from .callers import CallersWorkload, Turn
 
 NAMES: Final = tuple("abcdefgh")
 EXECUTE: Final = "Bank.execute"
 HISTORY: Final = 8
 DELAY_MAX_S: Final = 4.0
-POLL_S: Final = 0.1
 TIMEOUT_S: Final = 5.0
 
 Step: TypeAlias = Literal[
@@ -264,20 +260,15 @@ class _Machine(Objects):
         )
 
 
-class AccountsWorkload:
+class AccountsWorkload(CallersWorkload[_Machine]):
     """Clients that together send about `rate_per_s` commands and queries per second."""
 
     patience_s: float = TIMEOUT_S + 2 * DELAY_MAX_S
-    history: Sequence[Operation] = ()
+    poll_s = 0.1
 
     def __init__(self, world: World, *, clients: int = 4, rate_per_s: float = 5.0) -> None:
-        self.world = world
-        self.counts: Counter[str] = Counter()
-        self._clients, self._pause_s = clients, clients / rate_per_s
-        self._model = _Model()
-        self._handles: dict[Gate, Bank] = {}
-        self._last_number = self._until_ns = 0
-        self.entry_type: Any = self.machine().signature.command
+        self._model, self._last_number = _Model(), 0
+        super().__init__(world, clients, rate_per_s)
         world.settings = replace(world.settings, execute_on="all")
 
     def machine(self) -> _Machine:
@@ -298,20 +289,12 @@ class AccountsWorkload:
 
     # -- clients
 
-    def begin(self, seconds: float) -> None:
-        self._until_ns = self.world.loop.now_ns + round(seconds * S)
-        self._tasks = [self.world.task(self._client(self.world.fork())) for _ in range(self._clients)]
+    def _new_handle(self) -> _Machine:
+        return _Machine(lambda _: None)
 
-    async def _client(self, rng: random.Random) -> None:
-        while self.world.loop.now_ns < self._until_ns:
-            if (host := self.world.any_member(rng)) is not None:
-                if host.gate not in self._handles:
-                    handle = _Machine(lambda _: None)
-                    handle.bind(host.running)
-                    self._handles[host.gate] = handle.bank
-                call = self._ask if rng.random() < 0.2 else partial(self._send, self._order(rng))
-                await run_inside(host, partial(self._count_outcome, call, self._handles[host.gate]), POLL_S)
-            await self.world.sleep(5 * self._pause_s * rng.random() ** 4)
+    def _turn(self, rng: random.Random, handle: _Machine) -> Turn:
+        call = self._ask if rng.random() < 0.2 else partial(self._send, self._order(rng))
+        return partial(self._call, call, handle.bank)
 
     def _order(self, rng: random.Random) -> Order:
         self._last_number += 1
@@ -319,12 +302,8 @@ class AccountsWorkload:
         later = tuple(each for each in _steps(rng) if each[0] != "set timer")
         return Order(self._last_number, _steps(rng), later, DELAY_MAX_S * (0.01 + rng.random() ** 2), cancels)
 
-    async def _count_outcome(self, call: Callable[[Bank], Awaitable[str]], bank: Bank) -> None:
-        try:
-            outcome = await call(bank)
-        except (NotAppended, OutcomeUnknown, NodeStopped) as error:
-            outcome = type(error).__name__
-        self.counts[outcome] += 1
+    async def _call(self, call: Callable[[Bank], Awaitable[str]], bank: Bank) -> None:
+        await self._count_outcome(call(bank))
 
     async def _send(self, order: Order, bank: Bank) -> str:
         try:

@@ -6,15 +6,14 @@ Each command and query compares the indexes with a sorted scan of the rows that 
 from __future__ import annotations
 
 import random
-from collections import Counter
 from collections.abc import Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final, Literal, TypeAlias, cast
 
 import msgspec
 
-from ...errors import CommandInterrupted, NodeStopped, NotAppended, NotUnique, OutcomeUnknown, Unavailable
+from ...errors import NotUnique
 from ...machines.indexes.index import Index
 from ...machines.objects import Objects
 from ...machines.replicated import command, query
@@ -22,20 +21,17 @@ from ...machines.tables.table import Table
 from ...machines.transaction import Transaction
 from ...machines.transactional import Transactional
 from ...session.requests import Stale
-from ...trace.history.operations import Operation
 from ...types import Entry, NodeId
 from ..env.clock import MS, S
-from ..env.gate import Gate, spend_command_time
+from ..env.gate import spend_command_time
 from ..env.sampling import pick
 from ..world import Host, World
-from .load import run_inside
+from .callers import CallersWorkload, Turn, check_equal_replicas
 
 NAME: Final = "Registry"
 PEOPLE: Final = 10
 NAMES: Final = tuple("abcdefghijkl")
-POLL_S: Final = 0.05
 TIMEOUTS_S: Final = (0.3, 2.0, 5.0, 5.0)
-COMMAND_TIMEOUT_S: Final = 2.0
 
 DURATIONS_NS: Final = (*[0] * 30, *[10 * MS] * 6, 200 * MS, 200 * MS, 1 * S, 3_600 * S)
 """How long a group of commands, or a query, takes. The last one stands for code that never ends."""
@@ -136,52 +132,30 @@ class RankedRegistry(Registry):
         return [*super()._indexes(), (self.by_rank, ("rank", "name"))]
 
 
-class NamesWorkload:
+class NamesWorkload(CallersWorkload[Objects]):
     """Clients that together send about `rate_per_s` calls per second. Each start of a node chooses its release."""
 
     patience_s: float = max(TIMEOUTS_S)
-    history: Sequence[Operation] = ()
 
     def __init__(self, world: World, *, clients: int = 6, rate_per_s: float = 5.0) -> None:
-        self.world = world
-        self.counts: Counter[str] = Counter()
-        self._clients, self._pause_s = clients, clients / rate_per_s
         self._rng = world.fork()
-        self._handles: dict[Gate, Registry] = {}
-        self._until_ns = 0
-        self.entry_type: Any = self.machine().signature.command
-        world.settings = replace(world.settings, command_timeout_s=COMMAND_TIMEOUT_S)
-        for host in world.hosts.values():
-            host.query_ns = self._duration_ns
-
-    def _duration_ns(self) -> int:
-        return pick(self._rng, DURATIONS_NS) if self.world.loop.now_ns < self._until_ns else 0
+        super().__init__(world, clients, rate_per_s)
+        self._slow_down_calls(self._rng, DURATIONS_NS)
 
     def machine(self) -> Objects:
         return Objects([pick(self._rng, (Registry, RankedRegistry))()])
 
     # -- clients
 
-    def begin(self, seconds: float) -> None:
-        self._until_ns = self.world.loop.now_ns + round(seconds * S)
-        self._tasks = [self.world.task(self._client(self.world.fork())) for _ in range(self._clients)]
+    def _new_handle(self) -> Objects:
+        return Objects([Registry()])
 
-    async def _client(self, rng: random.Random) -> None:
-        while self.world.loop.now_ns < self._until_ns:
-            if (host := self.world.any_member(rng)) is not None:
-                if host.gate not in self._handles:
-                    self._handles[host.gate] = Registry()
-                    Objects([self._handles[host.gate]]).bind(host.running)
-                await run_inside(host, partial(self._call, rng, self._handles[host.gate]), POLL_S)
-            await self.world.sleep(5 * self._pause_s * rng.random() ** 4)
+    def _turn(self, rng: random.Random, handle: Objects) -> Turn:
+        return partial(self._call, rng, cast(Registry, handle.objects[NAME]))
 
     async def _call(self, rng: random.Random, registry: Registry) -> None:
         call = self._ask if rng.random() < 0.4 else self._change
-        try:
-            outcome = await call(rng, registry, pick(rng, TIMEOUTS_S))
-        except (NotAppended, OutcomeUnknown, NodeStopped, Unavailable, CommandInterrupted) as error:
-            outcome = type(error).__name__
-        self.counts[outcome] += 1
+        await self._count_outcome(call(rng, registry, pick(rng, TIMEOUTS_S)))
 
     async def _change(self, rng: random.Random, registry: Registry, timeout_s: float) -> str:
         steps = tuple(
@@ -208,9 +182,7 @@ class NamesWorkload:
         return Registry.change.messages[f"{NAME}.change"]((), True)
 
     def check(self, log: Sequence[Entry[Any]], hosts: Sequence[Host]) -> None:
-        machines = [cast(Objects, host.machine) for host in hosts]
-        for machine in machines:
-            registry = cast(Registry, machine.objects[NAME])
+        for host in hosts:
+            registry = cast(Registry, cast(Objects, host.machine).objects[NAME])
             Transaction(registry.__totora__, writes=False).run(registry.verified_count)
-        checksums = [each.checksums() for each in machines]
-        assert all(each == checksums[0] for each in checksums), f"all replicas are equal: {checksums}"
+        check_equal_replicas(hosts)

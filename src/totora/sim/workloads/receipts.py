@@ -12,14 +12,13 @@ import secrets
 import time
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterator, Sequence
-from dataclasses import replace
 from functools import partial
 from typing import Any, Final, cast
 from uuid import UUID, uuid4
 
 import msgspec
 
-from ...errors import CommandInterrupted, NodeStopped, NotAppended, OutcomeUnknown, RaftError, Unavailable
+from ...errors import CommandInterrupted, NotAppended, RaftError
 from ...machines.context import Context
 from ...machines.effects.records import Effects
 from ...machines.objects import Objects
@@ -32,20 +31,17 @@ from ...machines.transactional import Transactional
 from ...objects.events import Events
 from ...objects.queues import Queue
 from ...session.requests import Stale
-from ...trace.history.operations import Operation
 from ...types import Entry, LogIndex, NodeId, Term
 from ..env.clock import MS, S
-from ..env.gate import Gate, spend_command_time
+from ..env.gate import spend_command_time
 from ..env.sampling import pick
 from ..world import Host, World
-from .load import run_inside
+from .callers import CallersWorkload, Turn, check_equal_replicas
 
 NAME: Final = "Till"
 HISTORY: Final = 8
 DELAY_MAX_S: Final = 4.0
-POLL_S: Final = 0.05
 TIMEOUTS_S: Final = (0.3, 2.0, 5.0, 5.0)
-COMMAND_TIMEOUT_S: Final = 2.0
 
 FAILING_TIMERS: Final = 10
 """The timer of an order fails if its number is a multiple of this."""
@@ -235,31 +231,21 @@ class _Book:
         assert is_committed, f"a caller sees only what is committed: receipt {position}, {id}"
 
 
-class ReceiptsWorkload:
+class ReceiptsWorkload(CallersWorkload[_Machine]):
     """Clients that together send about `rate_per_s` groups of calls per second. Each start of a node chooses its release."""
 
     patience_s: float = max(TIMEOUTS_S) + 2 * DELAY_MAX_S
-    history: Sequence[Operation] = ()
 
     def __init__(self, world: World, *, clients: int = 6, rate_per_s: float = 5.0) -> None:
-        self.world = world
-        self.counts: Counter[str] = Counter()
-        self._clients, self._pause_s = clients, clients / rate_per_s
         self._rng = world.fork()
         self._book = _Book(lambda index, term: world.is_committed is None or world.is_committed(index, term))
-        self._handles: dict[Gate, _Machine] = {}
         self._keyed: list[Order] = []
         self._outcomes: dict[int, Receipt | str] = {}
         self._not_appended: set[int] = set()
         self._jobs: dict[int, str] = {}
-        self._acknowledged = self._last_number = self._until_ns = 0
-        self.entry_type: Any = self.machine().signature.command
-        world.settings = replace(world.settings, command_timeout_s=COMMAND_TIMEOUT_S)
-        for host in world.hosts.values():
-            host.query_ns = self._duration_ns
-
-    def _duration_ns(self) -> int:
-        return pick(self._rng, DURATIONS_NS) if self.world.loop.now_ns < self._until_ns else 0
+        self._acknowledged = self._last_number = 0
+        super().__init__(world, clients, rate_per_s)
+        self._slow_down_calls(self._rng, DURATIONS_NS)
 
     def machine(self) -> _Machine:
         return _Machine(pick(self._rng, (Till, EditedTill)), self.world.abort_on_error(self._check_replica))
@@ -277,18 +263,11 @@ class ReceiptsWorkload:
 
     # -- clients
 
-    def begin(self, seconds: float) -> None:
-        self._until_ns = self.world.loop.now_ns + round(seconds * S)
-        self._tasks = [self.world.task(self._client(self.world.fork())) for _ in range(self._clients)]
+    def _new_handle(self) -> _Machine:
+        return _Machine(Till, lambda _: None)
 
-    async def _client(self, rng: random.Random) -> None:
-        while self.world.loop.now_ns < self._until_ns:
-            if (host := self.world.any_member(rng)) is not None:
-                if host.gate not in self._handles:
-                    self._handles[host.gate] = _Machine(Till, lambda _: None)
-                    self._handles[host.gate].bind(host.running)
-                await run_inside(host, partial(self._send_group, rng, self._handles[host.gate]), POLL_S)
-            await self.world.sleep(5 * self._pause_s * rng.random() ** 4)
+    def _turn(self, rng: random.Random, handle: _Machine) -> Turn:
+        return partial(self._send_group, rng, handle)
 
     async def _send_group(self, rng: random.Random, handle: _Machine) -> None:
         """Calls of one turn of the event loop are in one proposal."""
@@ -296,13 +275,6 @@ class ReceiptsWorkload:
         timeout_s = pick(rng, TIMEOUTS_S)
         calls = [pick(rng, kinds)(rng, handle, timeout_s) for _ in range(pick(rng, (1, 1, 1, 2, 4)))]
         await asyncio.gather(*map(self._count_outcome, calls))
-
-    async def _count_outcome(self, call: Awaitable[str]) -> None:
-        try:
-            outcome = await call
-        except (NotAppended, OutcomeUnknown, NodeStopped, Unavailable, CommandInterrupted) as error:
-            outcome = type(error).__name__
-        self.counts[outcome] += 1
 
     def _next_number(self) -> int:
         self._last_number += 1
@@ -386,8 +358,7 @@ class ReceiptsWorkload:
         jobs = [*self._jobs.items(), *((each.job, str(each.id)) for each in book.receipts if each.job)]
         for host in hosts:
             self._check_final(cast(_Machine, host.machine), jobs)
-        checksums = [cast(_Machine, host.machine).checksums() for host in hosts]
-        assert all(each == checksums[0] for each in checksums), f"all replicas are equal: {checksums}"
+        check_equal_replicas(hosts)
 
     def _check_final(self, machine: _Machine, jobs: Sequence[tuple[int, str]]) -> None:
         receipts = machine.read(lambda: list(machine.till.receipts.values()))

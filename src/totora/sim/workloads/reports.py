@@ -20,16 +20,14 @@ from ...machines.tables.table import Table
 from ...machines.transactional import Transactional
 from ...machines.waiting import not_yet, wake
 from ...objects.events import Events
-from ...trace.history.operations import Operation
 from ...types import Entry, NodeId
 from ..env.clock import MS, S
-from ..env.gate import Gate, spend_command_time
+from ..env.gate import spend_command_time
 from ..env.sampling import pick
 from ..world import Host, World
-from .load import run_inside
+from .callers import CallersWorkload, Turn
 
 PAGES: Final = 8
-POLL_S: Final = 0.05
 TIMEOUT_S: Final = 3.0
 DURATIONS_NS: Final = (0, 0, 0, 10 * MS, 200 * MS, 1 * S, 2500 * MS, 3_600 * S)
 """How long a query takes. The last one stands for a query that never ends."""
@@ -110,20 +108,15 @@ class _Machine(Objects):
         super().__init__([self.journal, self.clerk])
 
 
-class ReportsWorkload:
+class ReportsWorkload(CallersWorkload[_Machine]):
     """Clients that together send about `rate_per_s` commands and queries per second, if none is slow."""
 
     patience_s: float = TIMEOUT_S
-    history: Sequence[Operation] = ()
 
     def __init__(self, world: World, *, clients: int = 12, rate_per_s: float = 5.0) -> None:
-        self.world = world
-        self.counts: Counter[str] = Counter()
-        self._clients, self._pause_s = clients, clients / rate_per_s
-        self._handles: dict[Gate, _Machine] = {}
         self._runs: Counter[int] = Counter()
-        self._acknowledged = self._last_number = self._until_ns = 0
-        self.entry_type: Any = self.machine().signature.command
+        self._acknowledged = self._last_number = 0
+        super().__init__(world, clients, rate_per_s)
         world.settings = replace(world.settings, execute_on="all")
         for host in world.hosts.values():
             host.query_ns = partial(pick, world.fork(), DURATIONS_NS)
@@ -135,20 +128,11 @@ class ReportsWorkload:
         self._runs[number] += 1
         assert self._runs[number] == 1, f"a slow query runs once: report {number}"
 
-    def begin(self, seconds: float) -> None:
-        self._until_ns = self.world.loop.now_ns + round(seconds * S)
-        self._tasks = [self.world.task(self._client(self.world.fork())) for _ in range(self._clients)]
+    def _new_handle(self) -> _Machine:
+        return _Machine(lambda _: None)
 
-    async def _client(self, rng: random.Random) -> None:
-        while self.world.loop.now_ns < self._until_ns:
-            if (host := self.world.any_member(rng)) is not None:
-                if host.gate not in self._handles:
-                    self._handles[host.gate] = _Machine(lambda _: None)
-                    self._handles[host.gate].bind(host.running)
-                await run_inside(
-                    host, partial(self._call, self._choose(rng, self._handles[host.gate])), POLL_S
-                )
-            await self.world.sleep(5 * self._pause_s * rng.random() ** 4)
+    def _turn(self, rng: random.Random, handle: _Machine) -> Turn:
+        return partial(self._call, self._choose(rng, handle))
 
     def _choose(self, rng: random.Random, handle: _Machine) -> Callable[[], Awaitable[int]]:
         self._last_number += 1
