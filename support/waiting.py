@@ -26,9 +26,9 @@ def run(scenario: Awaitable[T], hang_s: float = 4 * HANG_S) -> T:
     return asyncio.run(bounded())
 
 
-async def eventually(what: str, condition: Callable[[], T | None]) -> T:
+async def eventually(what: str, condition: Callable[[], T | None], timeout_s: float = HANG_S) -> T:
     """Return the first true result of `condition`."""
-    deadline = time.monotonic() + HANG_S
+    deadline = time.monotonic() + timeout_s
     while not (result := condition()):
         assert time.monotonic() < deadline, f"never: {what}"
         await asyncio.sleep(LOOK_S)

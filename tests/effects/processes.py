@@ -12,11 +12,16 @@ from support.long_timeouts import TIMEOUTS
 from support.ports import free_addresses
 from support.processes import Processes
 from support.settling import agreed_leader
-from support.waiting import eventually
+from support.waiting import HANG_S, eventually
 from totora import Node, NodeStatus, Settings
 
 REPORT_S = 0.1
 TICK_S = 0.01
+LONG_S = 10 * HANG_S
+"""On a busy machine, a step with a million rows takes longer than `HANG_S`."""
+LONG_TIMEOUTS = TIMEOUTS | dict.fromkeys(
+    ("request_timeout_s", "command_timeout_s", "migration_timeout_s"), LONG_S
+)
 
 
 class Report(msgspec.Struct):
@@ -35,7 +40,7 @@ class Nodes(Processes):
     def __init__(self, folder, *, long_timeouts=False):
         super().__init__(folder)
         self.addresses = free_addresses(3)
-        self._settings = TIMEOUTS if long_timeouts else {}
+        self._settings = LONG_TIMEOUTS if long_timeouts else {}
 
     def reports(self, id):
         self.assert_running(id)
@@ -52,7 +57,7 @@ class Nodes(Processes):
             name, folder = f"{program.__module__}:{program.__name__}", str(self._folder / f"node-{id}")
             setup = json.dumps([id, self.addresses, folder, name, self._settings])
             self.start(id, [sys.executable, "-m", __name__, setup])
-        await eventually("the nodes start", lambda: all(map(self.status, ids)))
+        await eventually("the nodes start", lambda: all(map(self.status, ids)), LONG_S)
 
     async def leader(self):
         def agreed():

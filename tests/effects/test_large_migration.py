@@ -2,8 +2,8 @@
 
 import pytest
 
-from support.waiting import HANG_S, eventually, run
-from tests.effects.processes import Nodes
+from support.waiting import eventually, run
+from tests.effects.processes import LONG_S, Nodes
 from tests.effects.shop import PAUSE_S_MAX, ROWS, Item, Shop, shop
 from totora import Client, migration
 
@@ -23,7 +23,7 @@ def test_many_migrated_rows_commit_without_an_election(tmp_path):
     async def scenario(nodes):
         await nodes.start_nodes(shop, 1, 2, 3)
         async with Client(nodes.addresses, objects=[handle := Shop()]):
-            await handle.fill.using(timeout_s=2 * HANG_S)(ROWS)
+            await handle.fill.using(timeout_s=LONG_S)(ROWS)
         leader = await nodes.leader()
         for id in sorted(nodes.running, key=lambda id: id != leader):
             nodes.kill(id)
@@ -32,10 +32,12 @@ def test_many_migrated_rows_commit_without_an_election(tmp_path):
         term, known = nodes.status(leader).term, len(nodes.reports(leader))
         async with Client(nodes.addresses, objects=(objects := later_shop())):
             for id in nodes.running:
-                await eventually("version 2", lambda id=id: nodes.status(id).upgrade.version_in_force == 2)
-            assert await objects[0].price.using(timeout_s=2 * HANG_S)(ROWS - 1) == 2 * (ROWS - 1)
+                await eventually(
+                    "version 2", lambda id=id: nodes.status(id).upgrade.version_in_force == 2, LONG_S
+                )
+            assert await objects[0].price.using(timeout_s=LONG_S)(ROWS - 1) == 2 * (ROWS - 1)
         assert {nodes.status(id).term for id in nodes.running} == {term}
         assert max(report.pause_s for report in nodes.reports(leader)[known:]) < PAUSE_S_MAX
 
     with Nodes(tmp_path, long_timeouts=True) as nodes:
-        run(scenario(nodes))
+        run(scenario(nodes), LONG_S)

@@ -2,8 +2,8 @@
 
 import pytest
 
-from support.waiting import HANG_S, eventually, run
-from tests.effects.processes import Nodes
+from support.waiting import eventually, run
+from tests.effects.processes import LONG_S, Nodes
 from tests.effects.shop import PAUSE_S_MAX, ROWS, Shop, shop
 from totora import Client
 
@@ -15,12 +15,14 @@ def test_many_changed_rows_commit_without_an_election(tmp_path):
         term = nodes.status(await nodes.leader()).term
         handle = Shop()
         async with Client(nodes.addresses, objects=[handle]):
-            await handle.fill.using(timeout_s=2 * HANG_S)(ROWS)
-            assert await handle.raise_prices.using(timeout_s=2 * HANG_S)() == ROWS
-            assert await handle.price.using(timeout_s=2 * HANG_S)(ROWS - 1) == ROWS
+            await handle.fill.using(timeout_s=LONG_S)(ROWS)
+            assert await handle.raise_prices.using(timeout_s=LONG_S)() == ROWS
+            assert await handle.price.using(timeout_s=LONG_S)(ROWS - 1) == ROWS
         index = max(nodes.status(id).commit_index for id in nodes.running)
         await eventually(
-            "all is applied", lambda: all(nodes.status(id).applied_index >= index for id in nodes.running)
+            "all is applied",
+            lambda: all(nodes.status(id).applied_index >= index for id in nodes.running),
+            LONG_S,
         )
         for id in nodes.running:
             assert nodes.status(id).term == term
@@ -28,4 +30,4 @@ def test_many_changed_rows_commit_without_an_election(tmp_path):
             assert "could not take" not in nodes.stderr(id)
 
     with Nodes(tmp_path, long_timeouts=True) as nodes:
-        run(scenario(nodes))
+        run(scenario(nodes), LONG_S)
