@@ -1,6 +1,6 @@
-"""Measure a transactional class beside a plain one: transfers, scans, a large table, and its migration.
+"""Measure a transactional class beside a plain one: transfers, scans, a large table, its migration, and backlogs.
 
-    python -m bench.transactions [--rows 1000000] [--parts scans calls large migration]
+    python -m bench.transactions [--rows 1000000] [--parts scans calls large backlogs migration]
 
 Prints one JSON line for each figure, class and round. docs/performance.md has the method and the targets.
 """
@@ -15,17 +15,18 @@ import signal
 import subprocess
 import sys
 import time
-from collections.abc import Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from importlib import import_module
 from itertools import cycle
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 from bench.harness.folders import ROOT, scratch
 from bench.harness.options import argument_parser
 from bench.harness.output import emit, reporting_failure
 from bench.harness.usage import Usage, memory_bytes
-from bench.workloads.ledgers import CLASSES, MIGRATED, SETTINGS, Ledger, key_of
+from bench.workloads.backlogs import BACKLOGS, Backlogs
+from bench.workloads.ledgers import CLASSES, MIGRATED, SETTINGS, TRANSACTIONAL, Ledger, key_of
 from support.ports import free_addresses
 from support.processes import Processes
 from support.settling import settled
@@ -33,7 +34,7 @@ from totora import Address, Client, Node, Service
 
 __all__ = ["main"]
 
-PARTS: Final = ("scans", "calls", "large", "migration")
+PARTS: Final = ("scans", "calls", "large", "backlogs", "migration")
 ACCOUNTS: Final = 1_000
 """The number of rows while transfers are measured, and of the changed rows of a large table."""
 IN_FLIGHT: Final = 64
@@ -118,21 +119,27 @@ async def measure_scans(module: str, rows: int, rounds: int, folder: Path) -> No
 # -- a large table
 
 
+async def _pause_ms(node: Node[Any], call: Callable[[], Awaitable[object]]) -> float:
+    """The longest call during a snapshot, which saves the state in the same way as a checkpoint, and can be requested."""
+    snapshot, longest_s = node.snapshot(), 0.0
+    while not snapshot.done():
+        began_s = time.monotonic()
+        await call()
+        longest_s = max(longest_s, time.monotonic() - began_s)
+    await snapshot
+    return 1e3 * longest_s
+
+
 async def _checkpoints(kind: str, rows: int, folder: Path) -> dict[str, float]:
-    """A snapshot saves the state in the same way as a checkpoint, and can be requested."""
-    ledger, pairs, longest_s = CLASSES[kind](kind), _pairs(rows), 0.0
+    ledger, pairs = CLASSES[kind](kind), _pairs(rows)
     async with Node(1, free_addresses(1), objects=[ledger], data_dir=folder, settings=SETTINGS) as node:
         await ledger.fill(rows)
-        snapshot, repeated = node.snapshot(), cycle(pairs)
-        while not snapshot.done():
-            began_s = time.monotonic()
-            await ledger.transfer(*next(repeated), 1)
-            longest_s = max(longest_s, time.monotonic() - began_s)
-        await snapshot
+        repeated = cycle(pairs)
+        pause_ms = await _pause_ms(node, lambda: ledger.transfer(*next(repeated), 1))
         await asyncio.gather(*(ledger.transfer(*pair, 1) for pair in pairs))
         began_s = time.process_time()
         await node.snapshot()
-        return {"pause_ms": 1e3 * longest_s, "checkpoint_s": time.process_time() - began_s}
+        return {"pause_ms": pause_ms, "checkpoint_s": time.process_time() - began_s}
 
 
 async def _restart(kind: str, rows: int, folder: Path) -> dict[str, float]:
@@ -144,15 +151,29 @@ async def _restart(kind: str, rows: int, folder: Path) -> dict[str, float]:
         return {"restart_s": ready_s - began_s, "process_s": ready_s, "memory_mib": grown_mib}
 
 
-STEPS: Final = {"checkpoints": _checkpoints, "restart": _restart}
+async def _backlog(kind: str, count: int, folder: Path) -> dict[str, float]:
+    backlogs = Backlogs()
+    async with Node(
+        1, free_addresses(1), objects=backlogs.objects, data_dir=folder, settings=SETTINGS
+    ) as node:
+        await backlogs.fill(kind, count)
+        return {f"{kind}_pause_ms": await _pause_ms(node, backlogs.shop.touch)}
+
+
+STEPS: Final = {"checkpoints": _checkpoints, "restart": _restart, "backlog": _backlog}
+
+
+def _run_step(step: str, kind: str, rows: int, folder: Path) -> Any:
+    """Each step has a new process, so that it inherits no memory."""
+    options = ["--step", step, kind, f"--rows={rows}", f"--folder={folder}"]
+    return json.loads(
+        subprocess.check_output([sys.executable, "-m", "bench.transactions", *options], cwd=ROOT)
+    )
 
 
 def measure_large(kind: str, rows: int, folder: Path) -> None:
-    """Each step has a new process, so that it inherits no memory."""
-    for step in STEPS:
-        options = ["--step", step, kind, f"--rows={rows}", f"--folder={folder}"]
-        output = subprocess.check_output([sys.executable, "-m", "bench.transactions", *options], cwd=ROOT)
-        emit(kind=kind, rows=rows, **json.loads(output))
+    for step in ("checkpoints", "restart"):
+        emit(kind=kind, rows=rows, **_run_step(step, kind, rows, folder))
 
 
 # -- a migration
@@ -181,7 +202,9 @@ async def measure_migration(kind: str, rows: int, folder: Path) -> None:
 
 def main(arguments: list[str] | None = None) -> int:
     parser = argument_parser(__doc__, folder=True)
-    parser.add_argument("--rows", type=int, default=1_000_000, help="a scan reads a fiftieth of them")
+    parser.add_argument(
+        "--rows", type=int, default=1_000_000, help="a scan reads a fiftieth; a backlog has half"
+    )
     parser.add_argument(
         "--transfers", type=int, default=10_000, help="in a round; a fortieth through Service"
     )
@@ -206,6 +229,9 @@ def main(arguments: list[str] | None = None) -> int:
     for kind in CLASSES if "large" in options.parts else ():
         with reporting_failure(f"the large {kind} table"), scratch(options.folder) as folder:
             measure_large(kind, rows, folder)
+    for kind in BACKLOGS if "backlogs" in options.parts else ():
+        with reporting_failure(f"the backlog of {kind}"), scratch(options.folder) as folder:
+            emit(kind=TRANSACTIONAL, **_run_step("backlog", kind, rows // 2, folder))
     for kind in CLASSES if "migration" in options.parts else ():
         with reporting_failure(f"the {kind} migration"), scratch(options.folder) as folder:
             asyncio.run(measure_migration(kind, rows, folder))

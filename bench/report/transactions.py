@@ -18,6 +18,7 @@ class Figure(NamedTuple):
     field: str
     ratio_max: float | None = None
     value_max: float | None = None
+    has_plain: bool = True
 
     def samples(self, case: Case) -> tuple[Samples, Samples]:
         """Those of the plain class, and of the transactional one."""
@@ -36,6 +37,8 @@ class Figure(NamedTuple):
     def cells(self, case: Case) -> list[object]:
         """The title, both classes, and their ratio."""
         ratio, samples = self.ratio(case), self.samples(case)
+        if not self.has_plain:
+            return [self.title, "", samples[1], ""]
         shown = format_number(ratio) if ratio is not None and self.value_max is None else ""
         return [self.title, *samples, shown if all(samples) else MISSING]
 
@@ -46,15 +49,17 @@ class Figure(NamedTuple):
         return f"{limit}: **missed**" if self.is_missed(case) else limit
 
 
+PAUSE_MS_MAX: Final = 500 * Settings().heartbeat_s
+
 COSTS: Final = (
     Figure("a transfer through `Service`, µs", "service_us", 1.1),
     Figure("a transfer through a node, 64 in flight, µs", "node_us", 1.6),
     Figure("large table: memory, MiB", "memory_mib", 0.5),
     Figure("large table: restart, s", "restart_s", 0.25),
     Figure("the same with the start of Python and all imports, s", "process_s"),
-    Figure(
-        "large table: longest command during a checkpoint, ms", "pause_ms", None, 500 * Settings().heartbeat_s
-    ),
+    Figure("large table: longest command during a checkpoint, ms", "pause_ms", None, PAUSE_MS_MAX),
+    Figure("the same with half as many jobs instead, ms", "jobs_pause_ms", None, PAUSE_MS_MAX, False),
+    Figure("the same with half as many timers instead, ms", "timers_pause_ms", None, PAUSE_MS_MAX, False),
     Figure("large table: a checkpoint after 1,000 changed rows, s", "checkpoint_s", 0.1),
     Figure("large table: elections during a migration on three nodes", "elections", None, 0),
 )

@@ -22,7 +22,12 @@ def test_small_run_fills_the_tables(tmp_path, capsys):
 
 @pytest.mark.parametrize(
     ("field", "plain", "met", "missed"),
-    [("node_us", 10, 16, 17), ("pause_ms", 9_000, 49, 51), ("elections", 3, 0, 1)],
+    [
+        ("node_us", 10, 16, 17),
+        ("pause_ms", 9_000, 49, 51),
+        ("jobs_pause_ms", 0, 49, 51),
+        ("elections", 3, 0, 1),
+    ],
 )
 def test_missed_target_is_reported(field, plain, met, missed):
     for value, count in ((met, 0), (missed, 1)):
