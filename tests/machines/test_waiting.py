@@ -10,6 +10,7 @@ from totora.machines import Barriers, Dictionary, Locks, Objects, Queue, idle_pr
 from totora.machines.builtin import dictionary
 from totora.machines.builtin.dead_letters import DeadLetters
 from totora.machines.builtin.leases import Leases
+from totora.machines.containers.backlog import Backlog
 from totora.machines.containers.fifo import OUTDATED_MAX, Fifo
 from totora.machines.steps import STEP_ITEMS, Unfinished, advance, steps_of
 from totora.machines.waiters import topic_of
@@ -124,12 +125,11 @@ class Counting(dict):
         return super().__iter__()
 
 
-def test_draining_and_paging_scan_nothing():
+def test_draining_and_paging_scan_nothing(monkeypatch):
     Objects([locks := Locks(), jobs := Queue(), letters := DeadLetters(jobs)])
-    tables = [Counting() for _ in range(6)]
     locks.enter.direct("x", 1)
-    jobs.jobs, jobs.ready, jobs.returned, jobs.workers, letters.letters, locks.rooms["x"].waiting = tables
-    jobs.prepare()
+    locks.rooms["x"].waiting = waiting = Counting()
+    monkeypatch.setattr(Backlog, "in_order", lambda _: pytest.fail("a backlog is scanned"))
     for _ in range(100):
         jobs.put.direct(b"")
         locks.enter.direct("x", 1)
@@ -139,7 +139,7 @@ def test_draining_and_paging_scan_nothing():
         jobs.leases.end.direct(jobs.take.direct(1)[0])
         letters.reject.direct(jobs.take.direct(1)[0], "")
         assert [each.id for each in letters.page.direct(n)] == [n + 1]
-    assert max(each.iterations for each in tables) == 1
+    assert waiting.iterations == 1
 
 
 def test_discarded_keys_cost_no_memory():

@@ -68,7 +68,8 @@ def write_first_state(
     def pieces() -> Iterator[bytes]:
         for piece in state.pieces():
             report(state.size_bytes)
-            yield piece.data
+            if piece.data:
+                yield piece.data
 
     disk, base = shared_disk(data_dir), Base(index, 1, summary)
     start_from_snapshot(disk, rng, Settings().segment_bytes, id, base, pieces(), codec.types)

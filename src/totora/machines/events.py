@@ -42,7 +42,7 @@ EVENTS: Final = "(events)"
 
 EVENT_BYTES_MAX: Final = 64 << 10
 HISTORY_MAX: Final = 100_000
-"""A snapshot encodes events other than models in one step, which must be much shorter than an election timeout."""
+"""A snapshot copies the list of the events while commands wait, which takes about a millisecond for this many."""
 HISTORY_BYTES_MAX: Final = 64 << 20
 """A history keeps no more events than needed to reach this size, apart from an eighth that is removed at once."""
 
@@ -123,11 +123,6 @@ def decoded_events(kept: list[Any]) -> list[Any]:
     return kept.decoded() if isinstance(kept, EncodedEvents) else kept
 
 
-def encode_history(events: EncodedEvents, history: History) -> msgspec.Raw:
-    """The value of the attribute in a snapshot. It is the same as for decoded events."""
-    return msgspec.Raw(encode((list(map(msgspec.Raw, events)), history)))
-
-
 class EventLog(Declaration):
     """The declaration of events in a class. Its methods get an object of that class."""
 
@@ -135,16 +130,20 @@ class EventLog(Declaration):
         _require_limit(history)
         self.event_type: Final = event_type
         self._limit: Final = history
-        # In a record, models could not be in a union, and a snapshot would encode all of them in one step.
+        # In a record, models could not be in a union.
         hint = GenericAlias(tuple, (GenericAlias(list, event_type), History))
         super().__init__(hint, ([], History()))
 
     def compared(self, value: Any) -> Iterator[tuple[str, Any]]:
         """All replicas compare the position. Only those that keep the same number of events compare these."""
         events, history = value
-        latest = events[-self._limit :]
+        skipped, suffix = self.compared_from(len(events))
         yield "", ([], History(history.last))
-        yield f"[-{len(latest)}:]", (latest, History())
+        yield suffix, (events[skipped:], History())
+
+    def compared_from(self, count: int) -> tuple[int, str]:
+        """The index of the first compared event among this many, and the suffix of their checksums."""
+        return max(0, count - self._limit), f"[-{min(count, self._limit)}:]"
 
     def shown(self, value: Any) -> Any:
         events, history = value

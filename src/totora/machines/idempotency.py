@@ -8,7 +8,6 @@ Every group of objects has one. It is part of a snapshot only after its first us
 from __future__ import annotations
 
 import sys
-from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
 from functools import lru_cache
@@ -25,6 +24,7 @@ from ..schema.fitting import Fitting, Unfit, without_ignored
 from ..schema.schema import Compound, Schema
 from ..wire.results import KeptOutcome, Results, encode_with_digests
 from .changes import KeyUsed
+from .containers.backlog import Backlog
 from .fingerprints import FINGERPRINT_BYTES
 from .local_failures import is_local
 from .own import group_of, name_of_call
@@ -60,17 +60,16 @@ class Keys(Replicated):
     result_types: the encoded schemas, by their IDs.
     """
 
-    __totora_uncompared__: ClassVar[tuple[str, ...]] = ("outcomes", "result_types", "_kept", "_size_bytes")
+    __totora_uncompared__: ClassVar[tuple[str, ...]] = ("outcomes", "result_types", "_size_bytes")
 
-    keys: dict[str, tuple[bytes, int]]
-    outcomes: dict[str, bytes]
+    keys: Backlog[str, tuple[bytes, int]]
+    outcomes: Backlog[str, bytes]
     result_types: dict[bytes, bytes]
 
     def __init__(self) -> None:
         super().__init__(KEYS)
 
     def prepare(self) -> None:
-        self._order, self._kept = deque(self.keys), deque(self.outcomes)
         self._size_bytes = sum(map(len, self.outcomes.values()))
         used = {outcome[:ID_BYTES] for outcome in self.outcomes.values()}
         self.result_types = {id: schema for id, schema in self.result_types.items() if id in used}
@@ -160,25 +159,23 @@ class Keys(Replicated):
         return KeptOutcome(encode_with_digests([CommandFailed(0, lost)])[0])
 
     def _add_key(self, key: str, fingerprint: bytes, age_ns: int) -> None:
-        for _ in range(min(EXPIRED_MAX, len(self._order))):
-            if len(self._order) < KEYS_MAX and self.keys[self._order[0]][1] + RETENTION_NS > age_ns:
+        for _ in range(min(EXPIRED_MAX, len(self.keys))):
+            oldest, (_, used_ns) = self.keys.first()
+            if len(self.keys) < KEYS_MAX and used_ns + RETENTION_NS > age_ns:
                 break
-            oldest = self._order.popleft()
             del self.keys[oldest]
             if oldest in self.outcomes:
                 self._drop_outcome()
         self.keys[key] = fingerprint, age_ns
-        self._order.append(key)
 
     def _add_outcome(self, key: str, outcome: bytes) -> None:
         self.outcomes[key] = outcome
-        self._kept.append(key)
         self._size_bytes += len(outcome)
         while self._size_bytes > OUTCOMES_BYTES_MAX:
             self._drop_outcome()
 
     def _drop_outcome(self) -> None:
-        self._size_bytes -= len(self.outcomes.pop(self._kept.popleft()))
+        self._size_bytes -= len(self.outcomes.popleft()[1])
 
 
 def full_fingerprint(key: str, fingerprint: bytes, digest: bytes, rules: int) -> bytes:

@@ -17,6 +17,7 @@ from ..core.rules import Rule
 from ..core.version_numbers import library_of
 from ..errors import EntryTooLarge
 from .changes import TimerCancelled, TimeRead, TimerSet
+from .containers.backlog import Backlog
 from .containers.deadlines import Deadlines
 from .late_chains import LateChains
 from .own import group_of, name_of_call
@@ -70,8 +71,8 @@ class Timers(Replicated):
     __totora_uncompared__: ClassVar[tuple[str, ...]] = ("calls", "_size_bytes", "_chains")
     __totora_strict__: ClassVar[tuple[str, ...]] = ("calls",)
 
-    dues: dict[int, int]
-    calls: dict[int, bytes]
+    dues: Backlog[int, int]
+    calls: Backlog[int, bytes]
     last: int
     now_ns: int
     age_ns: int

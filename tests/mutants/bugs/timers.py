@@ -202,7 +202,7 @@ BUGS: Final = (
     _bug(
         "repeated_call_gets_the_latest_outcome",
         "A repeated call gets the first outcome of its key.",
-        (Keys._repeated, "self.outcomes[key]", "self.outcomes[self._kept[-1]]"),
+        (Keys._repeated, "self.outcomes[key]", "list(self.outcomes.values())[-1]"),
         ["each call gets the first outcome"],
         "test_repeated_call_gets_the_first_outcome_at_any_node",
     ),

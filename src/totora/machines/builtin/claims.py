@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from ..containers.backlog import Backlog
 from ..replicated import Replicated, command
 from .dead_letters import DeadLetters
 from .queues import Job
@@ -20,7 +21,7 @@ class Claims(Replicated):
     is_used: whether a command has changed the queue. From then on the log requires `Rule.CLAIMS`.
     """
 
-    unclaimed: dict[int, None]
+    unclaimed: Backlog[int, None]
     is_used: bool
 
     def __init__(self, letters: DeadLetters, name: str | None = None) -> None:

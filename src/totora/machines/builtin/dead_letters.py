@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import msgspec
 
+from ..containers.backlog import Backlog
 from ..containers.pages import page_of
 from ..containers.sorted_keys import SortedKeys
 from ..replicated import Replicated, command, query
@@ -33,8 +34,8 @@ class DeadLetters(Replicated):
     limits: the maximum number of deliveries of a job, by the lease of its worker.
     """
 
-    letters: dict[int, DeadLetter]
-    limits: dict[int, int]
+    letters: Backlog[int, DeadLetter]
+    limits: Backlog[int, int]
 
     def __init__(self, queue: Queue, name: str | None = None) -> None:
         self.queue = queue

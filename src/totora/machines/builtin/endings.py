@@ -8,6 +8,7 @@ from __future__ import annotations
 from typing import Final
 
 from ...core.rules import Rule
+from ..containers.backlog import Backlog
 from ..replicated import Replicated, command
 from ..running import running_here
 from .queues import Queue
@@ -28,9 +29,9 @@ class Endings(Replicated):
     is_used: whether the queue has depended on this object. From then on the log requires `Rule.LIMITED_RETURNS`.
     """
 
-    returns: dict[int, int]
-    last_leases: dict[int, int]
-    errors: dict[int, tuple[str, int]]
+    returns: Backlog[int, int]
+    last_leases: Backlog[int, int]
+    errors: Backlog[int, tuple[str, int]]
     is_used: bool
 
     def __init__(self, queue: Queue, name: str | None = None) -> None:

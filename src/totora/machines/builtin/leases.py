@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from ..containers.backlog import Backlog
 from ..containers.deadlines import Deadlines
 from ..replicated import Replicated, command
 from ..running import count_renewal
@@ -45,8 +46,8 @@ class Leases(Replicated):
     last: the number of the latest lease.
     """
 
-    ttls: dict[int, int]
-    ends: dict[int, int]
+    ttls: Backlog[int, int]
+    ends: Backlog[int, int]
     last: int
 
     def __init__(self, holders: Sequence[LeaseHolder] = ()) -> None:

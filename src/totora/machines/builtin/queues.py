@@ -9,7 +9,7 @@ from typing import Protocol
 import msgspec
 
 from ...schema.value_forms import Form
-from ..containers.fifo import Fifo
+from ..containers.backlog import Backlog
 from ..containers.pages import page_of
 from ..containers.sorted_keys import SortedKeys
 from ..replicated import command, query
@@ -79,11 +79,11 @@ class Queue(LeaseHolder):
     value_form = Form(0)
     """The encoded form of the values, see `Form`; 0: unknown."""
 
-    jobs: dict[int, Job]
-    ready: dict[int, None]
-    returned: dict[int, None]
-    taken: dict[int, int]
-    workers: dict[int, None]
+    jobs: Backlog[int, Job]
+    ready: Backlog[int, None]
+    returned: Backlog[int, None]
+    taken: Backlog[int, int]
+    workers: Backlog[int, None]
     last: int
 
     def __init__(self, name: str | None = None) -> None:
@@ -93,13 +93,12 @@ class Queue(LeaseHolder):
         super().__init__(name)
 
     def prepare(self) -> None:
-        self._ready, self._returned, self._workers = Fifo(self.ready), Fifo(self.returned), Fifo(self.workers)
         self._ids = SortedKeys(self.jobs)
 
     @property
-    def fifos(self) -> tuple[Fifo[None], Fifo[None]]:
+    def fifos(self) -> tuple[Backlog[int, None], Backlog[int, None]]:
         """The jobs that wait, for metrics: `ready` and `returned`."""
-        return self._ready, self._returned
+        return self.ready, self.returned
 
     @command
     def put(self, value: bytes) -> int:
@@ -127,7 +126,7 @@ class Queue(LeaseHolder):
 
     def make_ready(self, id: int) -> None:
         """Put a job that neither waits nor is taken at the end of the queue."""
-        self._ready.append(id, None)
+        self.ready[id] = None
         self._assign_jobs()
 
     def pop(self, id: int) -> Job:
@@ -146,7 +145,7 @@ class Queue(LeaseHolder):
         if not wait and not self.ready and not self.returned:
             return 0, None
         lease = self.leases.grant(ttl_ns)
-        self._workers.append(lease, None)
+        self.workers[lease] = None
         self._assign_jobs()
         return lease, self._job_of(lease)
 
@@ -170,7 +169,7 @@ class Queue(LeaseHolder):
 
     def lease_ended(self, lease: int) -> None:
         if lease in self.workers:
-            self._workers.discard(lease)
+            del self.workers[lease]
             wake(self, lease)
         job = self.taken.pop(lease, None)
         is_undone = self.claims is not None and self.claims.ended(lease, job)
@@ -178,13 +177,13 @@ class Queue(LeaseHolder):
             return
         if job is not None:
             is_passed = self.endings is not None and self.endings.lets_others_pass(job)
-            (self._ready if is_passed else self._returned).append(job, None)
+            (self.ready if is_passed else self.returned)[job] = None
             self._assign_jobs()
 
     def _assign_jobs(self) -> None:
         """Give jobs to waiting workers, in the order in which the workers arrived."""
-        while self.workers and (jobs := self._returned or self._ready):
-            (job, _), (lease, _) = jobs.popleft(), self._workers.popleft()
+        while self.workers and (jobs := self.returned or self.ready):
+            (job, _), (lease, _) = jobs.popleft(), self.workers.popleft()
             self.taken[lease] = job
             wake(self, lease)
             known = self.jobs[job]

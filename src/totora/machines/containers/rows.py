@@ -6,7 +6,7 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Iterator
 from itertools import islice
 from operator import lt
-from typing import Any, Final, Protocol, TypeAlias
+from typing import Any, Final, Protocol, TypeAlias, cast
 
 CHUNK_MAX: Final = 512
 
@@ -27,12 +27,20 @@ class Derived(Protocol):
 
 
 class _Chunk:
-    """A span. Only the `Rows` that has the token `owner` may change it."""
+    """A span. Only the `Rows` that has the token `owner` may change it.
+
+    A chunk that is filled at once has tuples and no owner. The garbage collector stops visiting the items of such tuples, so a
+    full collection does not pause the node for each row.
+    """
 
     __slots__ = ("keys", "owner", "rows")
 
     def __init__(self, keys: list[Any], rows: list[bytes], owner: object) -> None:
         self.keys, self.rows, self.owner = keys, rows, owner
+
+
+def _sealed(keys: list[Any], rows: list[bytes]) -> _Chunk:
+    return _Chunk(cast(Any, tuple(keys)), cast(Any, tuple(rows)), None)
 
 
 class Rows:
@@ -85,6 +93,10 @@ class Rows:
         at = bisect_left(keys, key)
         return chunk.rows[at] if at < len(keys) and keys[at] == key else None
 
+    def first(self) -> bytes:
+        """The row with the smallest key. There must be one."""
+        return self._chunks[0].rows[0]
+
     def put(self, key: Any, row: bytes) -> None:
         """Add or replace a row."""
         index = bisect_right(self._bounds, key)
@@ -108,8 +120,9 @@ class Rows:
             is_last = at == CHUNK_MAX and index == len(self._bounds)
             first_count = at if is_last else len(chunk.keys) // 2
             self._bounds.insert(index, chunk.keys[first_count])
+            first = chunk.keys[:first_count], chunk.rows[:first_count]
             self._chunks[index : index + 1] = (
-                _Chunk(chunk.keys[:first_count], chunk.rows[:first_count], self._token),
+                _sealed(*first) if is_last else _Chunk(*first, self._token),
                 _Chunk(chunk.keys[first_count:], chunk.rows[first_count:], self._token),
             )
 
@@ -133,19 +146,19 @@ class Rows:
         chunk = self._chunks[index]
         if chunk.owner is not self._token:
             self._own_lists()
-            chunk = self._chunks[index] = _Chunk(chunk.keys.copy(), chunk.rows.copy(), self._token)
+            chunk = self._chunks[index] = _Chunk(list(chunk.keys), list(chunk.rows), self._token)
         return chunk
 
     def update(self, keys: list[Any], rows: list[bytes]) -> None:
         """Put many rows. This is fast if nothing is derived, and the keys are in order and follow all others, as in a restore."""
-        is_in_order = all(map(lt, keys, islice(keys, 1, None))) and self._chunks[-1].keys[-1:] < keys[:1]
+        is_in_order = all(map(lt, keys, islice(keys, 1, None))) and [*self._chunks[-1].keys[-1:]] < keys[:1]
         if self.derived is not None or not is_in_order:
             for key, row in zip(keys, rows, strict=True):
                 self.put(key, row)
             return
         self._own_lists()
         for start in range(0, len(keys), CHUNK_MAX):
-            chunk = _Chunk(keys[start : start + CHUNK_MAX], rows[start : start + CHUNK_MAX], self._token)
+            chunk = _sealed(keys[start : start + CHUNK_MAX], rows[start : start + CHUNK_MAX])
             if self.count:
                 self._bounds.append(chunk.keys[0])
                 self._chunks.append(chunk)
@@ -171,6 +184,8 @@ class Rows:
             last = len(chunk.keys) if stop is None else bisect_left(chunk.keys, stop)
             if first < last:
                 keys, rows = chunk.keys[first:last], chunk.rows[first:last]
+                if chunk.owner is None:
+                    keys, rows = list(keys), list(rows)
                 yield (keys[::-1], rows[::-1]) if reverse else (keys, rows)
             if bound is None:
                 return

@@ -23,7 +23,7 @@ STEP_PIECES: Final = 1_024
 def large_part(owner: str, name: str, pieces: Iterable[bytes | memoryview]) -> Generator[None, None, bytes]:
     """The part of a snapshot with this attribute. Its value must not change between the steps."""
     out, size_bytes = BytesIO(), 0
-    out.write(_header(3, is_list=True) + encode(owner) + encode(name))
+    out.write(shortest_head(3, is_list=True) + encode(owner) + encode(name))
     for count, piece in enumerate(pieces, 1):
         size_bytes += out.write(piece)
         if size_bytes >= STEP_BYTES or count % STEP_PIECES == 0:
@@ -34,7 +34,7 @@ def large_part(owner: str, name: str, pieces: Iterable[bytes | memoryview]) -> G
 
 def dict_pieces(value: dict[Any, Any]) -> Iterator[bytes | memoryview]:
     """The encoding of a dictionary of a ready-made object."""
-    yield _header(len(value), is_list=False)
+    yield shortest_head(len(value), is_list=False)
     items = iter(value.items())
     while piece := dict(islice(items, PIECE_ITEMS)):
         yield memoryview(msgspec.msgpack.encode(piece))[1:]
@@ -44,14 +44,14 @@ def model_pieces(value: Any) -> Iterator[bytes]:
     """The encoding of nested lists, tuples and dictionaries of pydantic models, which are converted in Python."""
     if (kind := type(value)) in (list, tuple, dict, defaultdict):
         is_list = kind in (list, tuple)
-        yield _header(len(value), is_list=is_list)
+        yield shortest_head(len(value), is_list=is_list)
         for item in value if is_list else chain.from_iterable(value.items()):
             yield from model_pieces(item)
     else:
         yield encode(value)
 
 
-def _header(count: int, *, is_list: bool) -> bytes:
+def shortest_head(count: int, *, is_list: bool) -> bytes:
     """The shortest header of an array or a map in MessagePack."""
     fixed, short, long = (0x90, 0xDC, 0xDD) if is_list else (0x80, 0xDE, 0xDF)
     if count < 16:

@@ -10,6 +10,7 @@ from contextlib import suppress
 from copy import deepcopy
 from functools import partial
 from itertools import chain
+from types import GenericAlias
 from typing import Any, ClassVar, Final, get_args, get_origin
 
 import msgspec
@@ -23,6 +24,7 @@ from ...schema.schema_reader import schema_of
 from ...schema.translation import FromStored, ToStored
 from ...schema.type_info import has_models
 from ...schema.wide_values import WIDE_ERRORS, encode_wide, wide_pieces
+from ..containers.backlog import Backlog
 from ..containers.buckets import Buckets
 from .builder import Builder, has_wide
 from .large_dicts import large_part, model_pieces
@@ -332,10 +334,7 @@ class Attribute:
         try:
             decoded = self._decode_whole(value, tree)
         except (ValueError, RecursionError) as error:
-            raise ConfigurationError(
-                f"{self.label} is annotated as {self._type}, and the snapshot contains something else: {error}; "
-                "annotate it as what commands put there"
-            ) from error
+            raise self._mismatch(error) from error
         if isinstance(state := getattr(replica, self.name), Buckets):
             if is_first and state:
                 state.clear()
@@ -352,6 +351,35 @@ class Attribute:
         else:
             raise ConfigurationError(f"{self.label} is stored as Buckets: annotate it as Buckets or dict")
         return decoded
+
+    def _mismatch(self, error: Exception) -> ConfigurationError:
+        return ConfigurationError(
+            f"{self.label} is annotated as {self._type}, and the snapshot contains something else: {error}; "
+            "annotate it as what commands put there"
+        )
+
+
+class BacklogAttribute(Attribute):
+    """An attribute with a `Backlog`. Snapshots have it as a dictionary in one part."""
+
+    __slots__ = ("_decode_row",)
+
+    def __init__(self, kind: type, name: str, hint: Any, stored: str) -> None:
+        super().__init__(kind, name, GenericAlias(dict, get_args(hint)), stored)
+        self._decode_row: Final = msgspec.msgpack.Decoder(GenericAlias(tuple, (int, *get_args(hint)))).decode
+
+    def begin(self) -> Backlog[Any, Any]:
+        return Backlog(self._decode_row)
+
+    def is_at_beginning(self, value: Any) -> bool:
+        return not value
+
+    def restore(self, replica: object, value: msgspec.Raw, tree: Builder | None, *, is_first: bool) -> None:
+        try:
+            for _, piece in self._split(value):
+                getattr(replica, self.name).extend(self._decode(piece, None))
+        except ValueError as error:
+            raise self._mismatch(error) from error
 
 
 def wide_refused(label: str) -> SnapshotFailed:
@@ -439,7 +467,10 @@ class StateAttributes:
         self.declarations: Final = {changes.renamed.get(name, name): each for name, each in declared.items()}
         make: type[Attribute] = getattr(kind, "__totora_attribute__", Attribute)
         self.attributes: Final = {
-            name: make(kind, name, hint, changes.renamed.get(name, name)) for name, hint in hints.items()
+            name: (BacklogAttribute if get_origin(hint) is Backlog else make)(
+                kind, name, hint, changes.renamed.get(name, name)
+            )
+            for name, hint in hints.items()
         } | {
             each.attribute: Attribute(kind, each.attribute, each.hint, stored, each)
             for stored, each in self.declarations.items()

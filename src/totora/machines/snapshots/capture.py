@@ -1,14 +1,15 @@
 """`Capture`: one snapshot of replicated objects, from the state to verified parts.
 
-step(), while no command runs    encodes each attribute once, and scans it (`scan`)
-parts(), while commands run      encodes tables, and the buckets whose values cannot change
-verify(), in another thread      decodes each part, and computes the checksums (`checksums`)
+step(), while no command runs      encodes each plain attribute once, and scans it (`scan`)
+fragments(), while commands run    encodes tables, backlogs, events, and the buckets whose values cannot change
+verify(), in another thread        decodes each part, and computes the checksums (`checksums`)
 """
 
 from __future__ import annotations
 
 from collections import defaultdict, deque
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from functools import partial
 from typing import Any, Final, Self
 from zlib import crc32
 
@@ -18,16 +19,19 @@ from ...errors import SnapshotFailed
 from ...schema.models import encode, is_model
 from ..containers.buckets import Buckets
 from ..encoding.large_dicts import PIECE_ITEMS, dict_pieces, large_part
-from ..encoding.state import PART, Attribute, state_of
+from ..encoding.state import PART, Attribute, BacklogAttribute, state_of
 from ..equal_rows import ALL, Extents
-from ..events import EncodedEvents, EventLog, History, encode_history, event_log_at
+from ..events import EncodedEvents, EventLog, event_log_at
 from ..own import is_ready_made
 from ..replicated import Replicated
 from ..tables.attribute import RowAttribute
 from ..tables.store import ONLY_KEY, Store, stores_of
-from .checksums import OF_ROW, OF_ROWS, STRICT, Checksums, add_checksums
+from .backlogs import BacklogCapture
+from .checksums import OF_ROW, STRICT, Checksums, add_checksums
 from .corrections import FACTORIES, Path, encode_corrections
 from .cycles import MARKER, SpanningTree, has_cycle, tree_suffix
+from .fragments import Fragment, whole_parts, without_data
+from .histories import HistoryCapture, Totals
 from .scan import Scan
 from .tables import EqualTableCapture, TableCapture
 
@@ -52,7 +56,7 @@ class Capture:
         self._sort_sets, self._is_ordered = sort_sets, is_ordered
         self._equal: Final = dict(equal or {})
         self._head: list[bytes] = []
-        self._parts = deque[Iterable[bytes]]([self._head])
+        self._parts = deque[Iterable[bytes | Fragment]]([self._head])
         self._scan = Scan()
         self.sums: Final[dict[Path, dict[str, int]]] = {}
         """The checksums of each attribute, after all parts were verified."""
@@ -65,7 +69,9 @@ class Capture:
         self._uncompared: set[Path] = set()
         """The attributes that differ between replicas (`preparing`)."""
         self._table_parts: dict[int, tuple[bytes, Callable[[], None]]] = {}
-        """The IDs of the parts with rows or encoded events that await verification, each with its checksum function."""
+        """The IDs of the parts with rows that await verification, each with its checksum function."""
+        self._encoded_events: dict[Path, Callable[[], None]] = {}
+        """The checksum function of each attribute with such events."""
         self._has_tables = self._is_after_marker = False
         self._steps = self._capture()
         self.losses: Final = self._scan.losses
@@ -82,6 +88,10 @@ class Capture:
     def _on_wide(self, label: str) -> None:
         self.wide_label = label
 
+    def _watch(self, part: bytes) -> None:
+        if self.watch is not None:
+            self.watch(part)
+
     def prepend(self, part: bytes) -> None:
         """Put a part that is no state before all others. `verify` skips it."""
         self._head.insert(0, part)
@@ -92,13 +102,19 @@ class Capture:
 
     def parts(self) -> Iterator[bytes]:
         """The parts of the snapshot. The state may change as soon as this call has returned."""
+        return whole_parts(self.fragments())
+
+    def fragments(self) -> Iterator[Fragment]:
+        """The same bytes in short steps, each with its own verification."""
         deque(self._steps, maxlen=0)
-        return self._each_part()
+        return (
+            each if isinstance(each, Fragment) else Fragment(each, partial(self.verify, each), ends_part=True)
+            for each in self._each_part()
+        )
 
     def verify(self, part: bytes) -> None:
         """Check that a restart can read this part, and add it to the checksums."""
-        if self.watch is not None:
-            self.watch(part)
+        self._watch(part)
         if (own := self._table_parts.pop(id(part), None)) is not None:
             own[1]()
             return
@@ -106,6 +122,9 @@ class Capture:
         if part in self._head or self._is_after_marker:
             return
         name, stored, value = PART.decode(part)
+        if (name, stored) in self._encoded_events:
+            self._encoded_events[name, stored]()
+            return
         kind = type(self.objects[name])
         attribute = state_of(kind).stored.get(stored)
         label, strict = "corrections" if attribute is None else f"{name}.{stored}", self._strict_sums
@@ -135,7 +154,7 @@ class Capture:
 
     @property
     def needs_new_release(self) -> bool:
-        """Whether earlier releases refuse the state, after the last step."""
+        """Whether earlier releases refuse the state. Events may show that only with the last part."""
         return self._has_cycle_or_rejected or self._scan.has_models or self._has_tables
 
     @property
@@ -178,7 +197,7 @@ class Capture:
         }
         return Checksums({name: checksum for sums in kept for name, checksum in sums.items()}, former)
 
-    def _each_part(self) -> Iterator[bytes]:
+    def _each_part(self) -> Iterator[bytes | Fragment]:
         while self._parts:
             yield from self._parts.popleft()
         # Earlier releases keep the log of such a state, which is exact.
@@ -194,35 +213,49 @@ class Capture:
                     self._uncompared.add(path)
                 if isinstance(attribute, RowAttribute):
                     self._capture_rows(attribute, path, stores_of(replica)[attribute.name])
+                elif isinstance(attribute, BacklogAttribute):
+                    yield from self._capture_backlog(attribute, path, replica)
                 elif (log := event_log_at(replica, attribute.stored)) is not None:
-                    yield from self._capture_events(attribute, path, log, replica)
+                    self._capture_events(attribute, path, log, replica)
+                    yield
                 else:
                     yield from self._capture_attribute(attribute, path, getattr(replica, attribute.name))
 
-    def _capture_events(
-        self, attribute: Attribute, path: Path, log: EventLog, replica: Replicated
-    ) -> Iterator[None]:
-        """Encoded events stay bytes. The checksums cover the position, and the events that have the bytes of a leader."""
-        events, history = log.kept(replica), log.history(replica)
-        if not isinstance(events, EncodedEvents) or (self._sort_sets and not attribute.has_one_encoding):
-            yield from self._capture_attribute(attribute, path, (log.events(replica), history))
+    def _capture_backlog(self, attribute: Attribute, path: Path, replica: Replicated) -> Iterator[None]:
+        # Earlier releases save wide values only in so small a dictionary, and give it another head then.
+        if len(items := getattr(replica, attribute.name)) <= PIECE_ITEMS:
+            yield from self._capture_attribute(attribute, path, dict(items))
+            return
+        backlog = BacklogCapture(str(path[0]), attribute, replica, self._strict_sums)
+        self.sums[path] = backlog.checksums
+        self._parts.append(backlog.fragments(self._on_wide))
+
+    def _capture_events(self, attribute: Attribute, path: Path, log: EventLog, replica: Replicated) -> None:
+        owner, kept = str(path[0]), log.kept(replica)
+        is_encoded = isinstance(kept, EncodedEvents) and (attribute.has_one_encoding or not self._sort_sets)
+        value = kept if is_encoded else log.events(replica), log.history(replica)
+        totals = Totals(
+            self.sums.setdefault(path, {}), self._strict_sums, self._former_sums.setdefault(path, {})
+        )
+        history = HistoryCapture(owner, attribute, value, totals, self._watch, is_ordered=self._is_ordered)
+        if not is_encoded:
+            self._parts.append(self._each_decoded(attribute, path, log, history))
             return
         self._scan.has_models |= attribute.has_models
-        label, part = ".".join(path), encode((*path, encode_history(events, history)))
-        sums = self.sums[path] = {label: 0}
-        add_checksums(
-            sums, label, attribute.layout, ([], History(history.last)), 0 if self._is_ordered else None, {}
-        )
-        extent = self._equal.get((str(path[0]), attribute.stored))
-        equal = [] if extent is None else log.equal_events(replica, extent)
+        extent = self._equal.get((owner, attribute.stored))
+        add = partial(history.add_encoded, [] if extent is None else log.equal_events(replica, extent))
+        self._encoded_events[path] = add
+        self._parts += history.of_encoded(), [Fragment(b"", add)]
 
-        def add_bytes() -> None:
-            if equal:
-                sums[f"{label}[-{len(equal)}:]{OF_ROWS}"] = crc32(b"".join(equal))
-
-        self._parts.append([part])
-        self._table_parts[id(part)] = part, add_bytes
-        yield
+    def _each_decoded(
+        self, attribute: Attribute, path: Path, log: EventLog, history: HistoryCapture
+    ) -> Iterator[Fragment]:
+        layout, value = attribute.layout, history.value
+        if layout.is_recursive and (yield from without_data(has_cycle([value], layout))):
+            yield from without_data(self._capture_tree(attribute, path, value))
+        else:
+            yield from history.of_decoded(log, self._on_wide, sort_sets=self._sort_sets)
+            yield from without_data(self._scanned(attribute, path, value))
 
     def _capture_rows(self, attribute: RowAttribute, path: Path, store: Store) -> None:
         """Rows were checked when they were written, and cannot change. So they need no scan, and nothing can fail."""

@@ -132,6 +132,7 @@ class _Column(NamedTuple):
 
     seeds: for each value, the hash of the way to it.
     is_ordered: positions in lists are part of that way. has_key_fields: so are the fields of records that are keys.
+    start: the position of the first item of the outermost collections.
     """
 
     place: _Place
@@ -140,6 +141,7 @@ class _Column(NamedTuple):
     seeds: Iterator[int]
     is_ordered: bool
     has_key_fields: bool
+    start: int
 
 
 class _Sums(NamedTuple):
@@ -175,7 +177,8 @@ def add_checksums(
 ) -> None:
     """Add a decoded value, or a piece of a collection, to the checksums. They are sums modulo 2**32.
 
-    start: the number of items before this piece. None: the order of lists does not count, at any depth.
+    start: the number of items before this piece, also if it is a field of the value.
+        None: the order of lists does not count, at any depth.
     orders: gets the checksums of the order of dictionaries.
     former: gets the checksums that release 0.3.0 has instead for a recursive type, with `STRICT` before an order.
     """
@@ -184,8 +187,8 @@ def add_checksums(
         # The checksums with the fields of keys have them in their names, because an edit may add one.
         label = f"{name}[{fields}]" if fields else name
         place = _Place(label, label, label, {}, 0, None if shape is None else f"{label}...@{shape:08x}")
-        root = _Column(place, layout, iter([value]), iter([0]), start is not None, bool(fields))
-        _add_root(all_sums, root, value, start or 0)
+        root = _Column(place, layout, iter([value]), iter([0]), start is not None, bool(fields), start or 0)
+        _add_root(all_sums, root, value)
 
 
 def subtract_checksums(sums: dict[str, int], removed: Mapping[str, int]) -> None:
@@ -216,14 +219,10 @@ def _recursive_shape(layout: Layout) -> int | None:
     return crc32(_ENCODE(shape))
 
 
-def _add_root(sums: _Sums, root: _Column, value: Any, start: int) -> None:
+def _add_root(sums: _Sums, root: _Column, value: Any) -> None:
     sums.add_values(root.place, 0)
     variant = root.layout.get(type(value))
-    stack = (
-        list(_inside(sums, root, variant, [value], [0], start))
-        if variant and variant.is_collection
-        else [root]
-    )
+    stack = list(_inside(sums, root, variant, [value], [0])) if variant and variant.is_collection else [root]
     while stack:
         column = stack[-1]
         if values := list(islice(column.values, CHUNK_VALUES_MAX)):
@@ -259,8 +258,8 @@ def _inside(
     variant: Variant,
     values: Sequence[Any],
     hashes: Sequence[int],
-    start: int = 0,
 ) -> Iterator[_Column]:
+    start = column.start
     for branch in variant.branches:
         place = column.place
         if branch.stored is None:
@@ -277,4 +276,12 @@ def _inside(
             place = place.of_field(variant, branch)
             seeds = map(crc32, repeat(_ENCODE(branch.stored)), hashes)
         inner = as_decoded(variant, branch, values)
-        yield _Column(place, branch.layout, inner, seeds, column.is_ordered, column.has_key_fields)
+        yield _Column(
+            place,
+            branch.layout,
+            inner,
+            seeds,
+            column.is_ordered,
+            column.has_key_fields,
+            0 if branch.stored is None else start,
+        )

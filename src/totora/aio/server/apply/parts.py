@@ -11,6 +11,7 @@ from typing import Any, Final, NamedTuple
 
 from ....machines.snapshots.capture import Capture
 from ....machines.snapshots.footer import footer_of
+from ....machines.snapshots.fragments import Fragment
 from ....ports import SnapshotMachine
 
 PIECE_BYTES: Final = (1 << 20) - 1
@@ -22,7 +23,10 @@ WHOLE_SNAPSHOT: Final = "its snapshot"
 
 
 class Piece(NamedTuple):
-    """verify: decodes the part that begins here as a restore would, and raises its errors; None: nothing to verify."""
+    """data: empty for a step of other work. It is not written.
+
+    verify: decodes the fragment that begins here as a restore would, and raises its errors; None: nothing to verify.
+    """
 
     data: bytes
     verify: Callable[[], None] | None = None
@@ -48,6 +52,9 @@ class CustomCapture:
     def parts(self) -> Iterator[bytes]:
         return self._parts
 
+    def fragments(self) -> Iterator[Fragment]:
+        return (Fragment(part, partial(self.verify, part), ends_part=True) for part in self._parts)
+
     def verify(self, part: bytes) -> None:
         self.checksums[WHOLE_SNAPSHOT] = zlib.crc32(part, self.checksums[WHOLE_SNAPSHOT])
 
@@ -65,27 +72,31 @@ class StateParts:
         self.size_bytes = 0
 
     def pieces(self) -> Iterator[Piece]:
-        return chain(
-            pieces_of(self._head), pieces_of(map(self._count, self.capture.parts()), self.capture.verify)
-        )
+        return chain(pieces_of(self._head), _pieces(map(self._count, self.capture.fragments())))
 
     def footer(self) -> Iterator[Piece]:
         """The last pieces, after all others were verified."""
         return pieces_of(footer_of(self.capture, self._program) if isinstance(self.capture, Capture) else ())
 
-    def _count(self, part: bytes) -> bytes:
-        self.size_bytes += len(part)
-        return part
+    def _count(self, fragment: Fragment) -> Fragment:
+        self.size_bytes += len(fragment.data)
+        return fragment
 
 
-def pieces_of(parts: Iterable[bytes], verify: Callable[[bytes], None] | None = None) -> Iterator[Piece]:
+def pieces_of(parts: Iterable[bytes]) -> Iterator[Piece]:
     """Split parts into pieces. The first byte of each tells whether the part continues."""
-    for part in parts:
-        check = None if verify is None else partial(verify, part)
-        for start in range(0, len(part) or 1, PIECE_BYTES):
+    return _pieces(Fragment(part, ends_part=True) for part in parts)
+
+
+def _pieces(fragments: Iterable[Fragment]) -> Iterator[Piece]:
+    for data, verify, ends_part in fragments:
+        if not data and not ends_part:
+            yield Piece(b"", verify)
+            continue
+        for start in range(0, len(data) or 1, PIECE_BYTES):
             end = start + PIECE_BYTES
-            yield Piece((_CONTINUES if end < len(part) else _ENDS) + part[start:end], check)
-            check = None
+            mark = _ENDS if ends_part and end >= len(data) else _CONTINUES
+            yield Piece(mark + data[start:end], None if start else verify)
 
 
 def parts_of(pieces: Iterable[bytes]) -> Iterator[bytes]:

@@ -1,4 +1,4 @@
-"""`WaitingTimes`: since when this node has seen the items of a `Fifo`. Jobs store no time, and need not for this."""
+"""`WaitingTimes`: since when this node has seen the items of a `Backlog`. Jobs store no time, and need not for this."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from bisect import bisect_right
 from operator import itemgetter
 from typing import Final
 
-from ....machines.containers.fifo import Fifo
+from ....machines.containers.backlog import Backlog
 from ....ports import Clock
 
 MARKS_MAX: Final = 1_024
@@ -18,13 +18,13 @@ class WaitingTimes:
     """Keeps a time for each run of items. A result is too long by at most a second plus about 1 % of the longest wait so far."""
 
     def __init__(self) -> None:
-        self._fifo: Fifo[None] | None = None
+        self._fifo: Backlog[int, None] | None = None
         self._end = 0
         self._marks: list[tuple[int, int]] = []
         """The position of the first item of each run among all that were ever appended, and when it was seen."""
 
-    def note(self, fifo: Fifo[None], clock: Clock) -> None:
-        """Items may have been appended. A restored state has another `Fifo`, whose items all count as new."""
+    def note(self, fifo: Backlog[int, None], clock: Clock) -> None:
+        """Items may have been appended. A restored state has another `Backlog`, whose items all count as new."""
         if fifo is not self._fifo:
             self._fifo, self._end, self._marks = fifo, 0, []
         start, self._end = self._end, fifo.popped + len(fifo)
@@ -38,7 +38,7 @@ class WaitingTimes:
             if len(self._marks) > MARKS_MAX:
                 self._marks = _thinned(self._marks[_run_of(self._marks, fifo.popped) :])
 
-    def longest_ns(self, fifo: Fifo[None], now_ns: int) -> int:
+    def longest_ns(self, fifo: Backlog[int, None], now_ns: int) -> int:
         """How long the first item has waited; 0: there is none. This changes nothing, so any thread may call it."""
         marks = self._marks
         if fifo is not self._fifo or fifo.popped >= self._end or not marks:

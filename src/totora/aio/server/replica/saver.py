@@ -86,7 +86,7 @@ class SaveJob:
                     self.is_decoding = True
                     _without_collections(piece.verify)
                     self.is_decoding = False
-                if self._writer is not None:
+                if self._writer is not None and piece.data:
                     self._writer.write(piece.data)
         except BaseException:
             self.abandon()  # Do this at once, because `finish` may already be submitted.
@@ -101,6 +101,14 @@ class SaveJob:
     def is_incomplete(self) -> bool:
         """Whether a detail that a restore would drop prevents the file."""
         return self.must_be_complete and self.state is not None and bool(self.state.capture.changes)
+
+    def require_compatible(self) -> None:
+        """Raises SnapshotFailed if what was read so far violates `must_be_compatible`."""
+        if self.must_be_compatible and self.state is not None and self.state.capture.needs_new_release:
+            raise SnapshotFailed(
+                "the state has a table, a cycle, a pydantic model or a value that __post_init__ rejects: "
+                "upgrade totora on all members first"
+            )
 
     def finish(self) -> Snapshot | None:
         if self.is_cancelled or self.is_inexact or self.is_incomplete:
@@ -192,11 +200,7 @@ class StateSaver:
         if job.state is None:
             job.state = self._applier.state.capture(job.results_after, is_temporary=job.is_temporary)
         if not job.state.capture.step():
-            if job.must_be_compatible and job.state.capture.needs_new_release:
-                raise SnapshotFailed(
-                    "the state has a table, a cycle, a pydantic model or a value that __post_init__ rejects: "
-                    "upgrade totora on all members first"
-                )
+            job.require_compatible()
             job.pieces = job.state.pieces()
             self._resume(job)
 
@@ -215,6 +219,7 @@ class StateSaver:
                 break
         else:
             job.is_read = True
+        job.require_compatible()
         label = None if job.state is None or job.is_temporary else job.state.capture.wide_label
         if label and self._rules() < Rule.WIDE_VALUES:
             raise SnapshotFailed(
