@@ -80,7 +80,7 @@ BUGS: Final = (
         "job_given_to_all_who_wait",
         "A job is given to one worker at a time.",
         "design/holding.md",
-        [(Queue._assign_jobs, "jobs.popleft()", "next(iter(jobs._items.items()))")],
+        [(Queue._assign_jobs, "jobs.popleft()", "jobs.first()")],
         tests=["test_jobs_and_workers_are_fifo"],
         workload="holding",
     ),
@@ -91,7 +91,7 @@ BUGS: Final = (
         [
             (
                 Queue.lease_ended,
-                "(self._ready if is_passed else self._returned).append(job, None)",
+                "(self.ready if is_passed else self.returned)[job] = None",
                 "self.pop(job)",
             )
         ],
