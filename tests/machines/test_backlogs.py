@@ -166,11 +166,13 @@ def small_limits(monkeypatch):
 def count_calls(work):
     """The number of calls of functions, also of those in C."""
     events, former = [], sys.getprofile()
+    gc.disable()  # A collection may call the finalizers of other tests.
     sys.setprofile(lambda *_: events.append(None))
     try:
         work()
     finally:
         sys.setprofile(former)
+        gc.enable()
     return len(events)
 
 
@@ -288,7 +290,7 @@ def test_lease_that_ends_beyond_64_bits_is_saved(small_limits):
 def test_garbage_collector_visits_few_items_of_a_backlog():
     backlog = new_backlog()
     backlog.update((key, key) for key in range(10_000))
-    gc.collect(0)
+    gc.collect()
     visited, waiting = 0, [backlog._rows]
     while waiting:
         inside = gc.get_referents(waiting.pop())
