@@ -37,11 +37,13 @@ from .snapshot_format import (
     END_BYTES,
     Damage,
     NewerFormat,
+    UnreadPart,
     decode_summary,
     encode_end,
     parts_of,
     read_end,
     read_header,
+    unread_parts,
 )
 
 BATCH_BYTES_MAX: Final = 64 << 20
@@ -182,6 +184,12 @@ class Backup:
         if (checkpoint := self.details.checkpoint) is not None:
             with self._reading(self._checkpoint):
                 yield from parts_of(_Within(self._file, self._checkpoint, checkpoint.size_bytes), checkpoint)
+
+    def unread_parts(self, saved: Snapshot) -> Iterator[UnreadPart]:
+        """The parts of the snapshot or of the checkpoint, for a reader that needs only some."""
+        start = self._checkpoint if saved is self.details.checkpoint else self._start
+        with self._reading(start):
+            yield from unread_parts(_Within(self._file, start, saved.size_bytes), saved)
 
     def batches(self) -> Iterator[Batch]:
         """The batches of the log after the snapshot, each verified. There are no gaps, and the last entry is `Details.index`."""

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Iterator
 from itertools import islice
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, TypeVar
 
 import msgspec
 
@@ -22,6 +22,8 @@ from ..ports import Disk
 from ..types import NUMBER_MAX, LogIndex, Term
 from .segment import named
 from .snapshots import SnapshotFiles, SnapshotWriter, index_of
+
+T = TypeVar("T")
 
 _NO_SUMMARY: Final = LogSummary(Configuration.unknown()).encode()
 
@@ -59,7 +61,7 @@ class Labelled(NamedTuple):
     label: Label
 
 
-def state_of(parts: Iterator[bytes]) -> Iterator[bytes]:
+def state_of(parts: Iterator[T]) -> Iterator[T]:
     """The parts of a checkpoint without its label. They are those of a snapshot."""
     return islice(parts, 1, None)
 

@@ -22,6 +22,7 @@ from .checkpoints import CheckpointFiles, state_of
 from .etcd_files import refuse_etcd_directory
 from .identity import IDENTITY, LOCK, Identity, foreign_files, read_identity
 from .segment import named
+from .snapshot_format import UnreadPart
 from .snapshots import SnapshotFiles
 from .wal import WriteAheadLog
 
@@ -73,6 +74,18 @@ class Frozen:
         usable = self._checkpoints.usable(self.recovered, self._damages.append)
         return {checkpoint.last_included_index: partial(read, checkpoint) for checkpoint, _ in usable}
 
+    def unread_states(self) -> dict[LogIndex, Callable[[], Iterator[UnreadPart]]]:
+        """The `snapshots` and the `checkpoints`, for a reader that needs only some parts."""
+
+        def read(checkpoint: Snapshot) -> Iterator[UnreadPart]:
+            return state_of(self._checkpoints.unread_parts(checkpoint))
+
+        states: dict[LogIndex, Callable[[], Iterator[UnreadPart]]] = {
+            each.last_included_index: partial(self._files.unread_parts, each) for each in self.snapshots()
+        }
+        usable = self._checkpoints.usable(self.recovered, self._damages.append)
+        return states | {each.last_included_index: partial(read, each) for each, _ in usable}
+
     def states(self) -> dict[LogIndex, Callable[[], Iterator[bytes]]]:
         """The `checkpoints`, and the snapshot that the log continues."""
         states = self.checkpoints()
@@ -97,8 +110,8 @@ class Frozen:
 
 
 @contextmanager
-def frozen(disk: Disk, random: Random) -> Generator[Frozen]:
-    """Open the data directory of a stopped node.
+def frozen(disk: Disk, random: Random, *, checks_parts: bool = True) -> Generator[Frozen]:
+    """Open the data directory of a stopped node. checks_parts: see `SnapshotFiles`.
 
     Raises ConfigurationError if it is not a data directory or is in use, StorageError, OSError.
     """
@@ -117,6 +130,7 @@ def frozen(disk: Disk, random: Random) -> Generator[Frozen]:
         files.inspect()
         checkpoints = CheckpointFiles(disk)
         checkpoints.inspect()
+        files.checks_parts = checkpoints.checks_parts = checks_parts
         damages = [*files.damaged, *checkpoints.damaged]
         kept = files.newest(damages.append)
         log = WriteAheadLog(

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import nullcontext
+from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import Any, get_args
 
 import click
 
-from ...aio.past import execute
-from ...machines.encoding.state import state_of
+from ...aio.past import execute, execute_for_key
+from ...machines.encoding.state import Attribute, state_of
 from ...machines.objects import Objects
 from ...machines.own import is_ready_made
 from ...types import LogIndex
@@ -80,7 +81,12 @@ def state(
     }
     require_known("--attribute", attributes, known)
     with copy_of_cluster(options) if source is None else nullcontext(source) as path:
-        reached = execute(path, whole, index)
+        if key is None:
+            reached = execute(path, whole, index)
+        else:
+            reached = execute_for_key(
+                path, whole, index, partial(_key_in, WantedKey(key), owners, attributes)
+            )
     views = _views(whole, owners, attributes, key)
     if key is not None and not views:
         raise Failed(f"nothing has the key {key!r} after entry {reached:,}")
@@ -99,6 +105,14 @@ def state(
         for attribute, view in each.items():
             for line in _lines(escape(f"{owner}.{attribute}"), view):
                 print(line)
+
+
+def _key_in(
+    wanted: WantedKey, owners: Sequence[str], attributes: Sequence[str], owner: str, table: Attribute
+) -> Any:
+    """The key of the wanted row of a table; None: it is not selected, or cannot have that key."""
+    is_shown = is_selected(owner, owners) and (not attributes or table.public in attributes)
+    return wanted.of_type(get_args(table.hint)[0]) if is_shown else None
 
 
 def _views(

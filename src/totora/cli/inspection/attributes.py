@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
+from functools import cached_property
 from typing import Any, Final, NamedTuple, get_args
 
 import msgspec
@@ -11,6 +12,7 @@ from ...machines.builtin.dead_letters import DeadLetters
 from ...machines.builtin.dictionary import Dictionary
 from ...machines.builtin.plain import Members
 from ...machines.builtin.queues import Queue
+from ...machines.containers.buckets import Buckets
 from ...machines.encoding.state import Attribute
 from ...machines.encoding.unset_fields import completed
 from ...machines.events import event_logs_of
@@ -69,6 +71,11 @@ def _rows_of_table(rows: Mapping[Any, Any]) -> dict[str, Any]:
     }
 
 
+def _item_of(rows: Mapping[Any, Any], key: Any) -> dict[Any, Any]:
+    """key: None: no item is wanted."""
+    return {key: rows[key]} if key is not None and key in rows else {}
+
+
 def _other(value: Any) -> object:
     return dict(value) if is_model(type(value)) else str(value)
 
@@ -77,8 +84,12 @@ class AttributeReader:
     """Reads the attributes of these objects. wanted: selects items; None: all attributes are read completely."""
 
     def __init__(self, whole: Objects, wanted: WantedKey | None) -> None:
-        self._whole, self._wanted, self._calls = whole, wanted, CallReader(whole)
+        self._whole, self._wanted = whole, wanted
         self._results: Final[dict[bytes, Callable[[bytes], Any]]] = {}
+
+    @cached_property
+    def _calls(self) -> CallReader:
+        return CallReader(self._whole)
 
     def view(self, replica: Replicated, attribute: Attribute) -> View | None:
         """None: the attribute does not have the wanted key."""
@@ -99,6 +110,10 @@ class AttributeReader:
             )
         if show_row := self._stored_row(replica, attribute.name):
             return self._rows(value, show_row, shown_as(get_args(attribute.hint)[0]))
+        if self._wanted is not None and isinstance(value, Table):
+            key, row = get_args(attribute.hint)
+            found = self._rows(_item_of(value, self._wanted.of_type(key)), shown_as(row), shown_as(key))
+            return found and found._replace(value=_rows_of_table(found.value))
         if isinstance(value, Table) or (self._wanted is not None and isinstance(value, Mapping)):
             key, row = get_args(attribute.hint) if len(get_args(attribute.hint)) == 2 else (Any, Any)
             return self._rows(value, shown_as(row), shown_as(key))
@@ -116,9 +131,10 @@ class AttributeReader:
     ) -> View | None:
         if self._wanted is None:
             return View(rows, show, rows, show_key)
+        if isinstance(rows, Buckets):
+            rows = _item_of(rows, self._wanted.of_type(str))
         found = {key: rows[key] for key in rows if self._wanted.matches(show_key(key))}
-        value = _rows_of_table(found) if isinstance(rows, Table) else found
-        return View(value, show, found, show_key) if found else None
+        return View(found, show, found, show_key) if found else None
 
     def _members(self, members: Any, show: Callable[[Any], Any]) -> View | None:
         if self._wanted is not None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from typing import Any, Final
 
@@ -80,6 +81,15 @@ class WantedKey:
             self._json = to_json(msgspec.json.decode(text))
         except (ValueError, RecursionError):
             self._json = ""
+
+    def of_type(self, hint: Any) -> Any:
+        """The one key of a table that `matches`, if its keys have this type; None: there is none."""
+        form = JsonForm(hint)
+        for read in (str, msgspec.json.decode):
+            with suppress(ValueError, RecursionError):
+                if self.matches(form.shown(key := form.from_json(read(self._text)))):
+                    return key
+        return None
 
     def matches(self, key: Any) -> bool:
         """key: in its JSON form."""

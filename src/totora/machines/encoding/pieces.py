@@ -71,6 +71,15 @@ def items_of(value: bytes | memoryview | msgspec.Raw) -> tuple[bool, list[msgspe
     return is_mapping, _ITEMS(collection_head(False, 2 * count if is_mapping else count) + view[at:])
 
 
+def first_key(beginning: memoryview) -> memoryview | None:
+    """The encoded first key of a mapping that begins with these bytes. None: they do not contain one."""
+    if not beginning or (head := _read_head(beginning)) is None:
+        return None
+    items = beginning[head[2] :]
+    size_bytes = _size_bytes(items, False, 1)
+    return None if size_bytes is None else items[:size_bytes]
+
+
 def collection_head(is_mapping: bool, count: int) -> bytes:
     """The beginning of an encoded list or mapping with this many items."""
     return struct.pack(">BI", 0xDF if is_mapping else 0xDD, count)

@@ -112,6 +112,14 @@ class Capture:
             for each in self._each_part()
         )
 
+    def unverified_parts(self) -> Iterator[bytes]:
+        """Like `parts`, for a caller that does not verify them. So none stays in memory for that."""
+        return map(self._released, self.parts())
+
+    def _released(self, part: bytes) -> bytes:
+        self._table_parts.pop(id(part), None)
+        return part
+
     def verify(self, part: bytes) -> None:
         """Check that a restart can read this part, and add it to the checksums."""
         self._watch(part)
@@ -281,11 +289,15 @@ class Capture:
                 else TableCapture(path[0], attribute, store, sort_sets=sort_sets)
             )
             self.sums[path], self._has_tables = table.checksums, True
-            self._parts.append(self._each_table_part(table))
+            self._parts.append(self._each_table_part(table, self._table_parts))
 
-    def _each_table_part(self, table: TableCapture | EqualTableCapture) -> Iterator[bytes]:
+    @staticmethod
+    def _each_table_part(
+        table: TableCapture | EqualTableCapture, waiting: dict[int, tuple[bytes, Callable[[], None]]]
+    ) -> Iterator[bytes]:
+        """It does not refer to the capture, so an abandoned one frees the rows without a garbage collection."""
         for part, add_to_checksums in table.parts():
-            self._table_parts[id(part)] = part, add_to_checksums
+            waiting[id(part)] = part, add_to_checksums
             yield part
 
     def _capture_attribute(self, attribute: Attribute, path: Path, value: Any) -> Iterator[None]:

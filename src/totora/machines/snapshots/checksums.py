@@ -182,13 +182,51 @@ def add_checksums(
     orders: gets the checksums of the order of dictionaries.
     former: gets the checksums that release 0.3.0 has instead for a recursive type, with `STRICT` before an order.
     """
-    shape, all_sums = _recursive_shape(layout), _Sums(sums, orders, {} if former is None else former)
+    all_sums = _Sums(sums, orders, {} if former is None else former)
+    for place in _roots(name, layout):
+        root = _Column(
+            place, layout, iter([value]), iter([0]), start is not None, place.name != name, start or 0
+        )
+        _add_root(all_sums, root, value)
+
+
+def _roots(name: str, layout: Layout) -> Iterator[_Place]:
+    shape = _recursive_shape(layout)
     for fields in sorted({"", ", ".join(key_fields(layout))}):
         # The checksums with the fields of keys have them in their names, because an edit may add one.
         label = f"{name}[{fields}]" if fields else name
-        place = _Place(label, label, label, {}, 0, None if shape is None else f"{label}...@{shape:08x}")
-        root = _Column(place, layout, iter([value]), iter([0]), start is not None, bool(fields), start or 0)
-        _add_root(all_sums, root, value)
+        yield _Place(label, label, label, {}, 0, None if shape is None else f"{label}...@{shape:08x}")
+
+
+def checksums_of(name: str, sums: Mapping[str, int]) -> dict[str, int]:
+    """Those of one attribute and of its fields."""
+    prefixes = tuple(name + end for end in ".[@")
+    return {each: total for each, total in sums.items() if f"{each}.".startswith(prefixes)}
+
+
+def are_of_layout(sums: Mapping[str, int], name: str, layout: Layout) -> bool:
+    """Whether `add_checksums` can continue these checksums of an attribute.
+
+    It cannot if they cover bytes, have a field that this type lacks, or have the names of an earlier release.
+    """
+    roots = list(_roots(name, layout))
+    return all(root.name in sums for root in roots) and all(
+        any(each == root.deep or _has_name(root, layout, each) for root in roots) for each in sums
+    )
+
+
+def _has_name(place: _Place, layout: Layout, name: str) -> bool:
+    """Whether the values at this place, or those inside them, have a checksum with this name."""
+    if place.name == name or not name.startswith(f"{place.path}."):
+        return place.name == name
+    variants = list(layout.values())
+    for variant in variants:  # The items of a collection have the place of the collection.
+        for branch in variant.branches:
+            if branch.stored is None:
+                variants += [each for each in branch.layout.values() if each not in variants]
+            elif _has_name(place.of_field(variant, branch), branch.layout, name):
+                return True
+    return False
 
 
 def subtract_checksums(sums: dict[str, int], removed: Mapping[str, int]) -> None:

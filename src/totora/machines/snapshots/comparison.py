@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping
+from itertools import zip_longest
 from zlib import crc32
 
 from ..encoding.state import PART, state_of
@@ -14,15 +15,19 @@ from .cycles import MARKER
 from .footer import read_footer
 
 
-def are_same(objects: Mapping[str, Replicated], one: Sequence[bytes], other: Sequence[bytes]) -> bool:
+def are_same(objects: Mapping[str, Replicated], one: Iterable[bytes], other: Iterable[bytes]) -> bool:
     """Whether two snapshots without footers have the same bytes, apart from the order of the members of sets.
 
     That order depends on the hash seed of the process, and a restore does not keep it either.
     """
-    return len(one) == len(other) and all(
-        part == other[at] or _differ_in_sets(objects, part, other[at], is_tree=one[at - 1] == MARKER)
-        for at, part in enumerate(one)
-    )
+    is_tree = False
+    for mine, theirs in zip_longest(one, other):
+        if mine is None or theirs is None:
+            return False
+        if mine != theirs and not _differ_in_sets(objects, mine, theirs, is_tree=is_tree):
+            return False
+        is_tree = mine == MARKER
+    return True
 
 
 def _differ_in_sets(objects: Mapping[str, Replicated], one: bytes, other: bytes, *, is_tree: bool) -> bool:

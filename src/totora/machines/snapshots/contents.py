@@ -16,6 +16,7 @@ import msgspec
 from ...core.version_numbers import program_of
 from ...errors import ConfigurationError, SnapshotFailed
 from ..changes import Agreed
+from ..containers.rows import Rows
 from ..encoding.builder import Builder
 from ..encoding.state import PART, read_part, state_of
 from ..encoding.unset_fields import set_added_fields
@@ -26,7 +27,7 @@ from ..every_node.unsaved import require_saved
 from ..replicated import Replicated
 from ..steps import finish
 from ..tables.attribute import RowAttribute, row_attributes
-from ..tables.store import stores_of
+from ..tables.store import Store, stores_of
 from .agreed_types import Place
 from .agreed_values import read_as
 from .capture import Capture
@@ -54,6 +55,7 @@ class Edits:
     version: the program version that was in force.
     rewritten: the attributes whose stored bytes this program has changed, by their stored names.
     agreed: the agreed types in the snapshot.
+    as_saved: the rows of the `unchanged` attributes, from before any `prepare()`.
     """
 
     extended: set[tuple[str, str]] = field(default_factory=set)
@@ -62,6 +64,7 @@ class Edits:
     version: int | None = None
     rewritten: set[Place] = field(default_factory=set)
     agreed: dict[Place, Agreed] = field(default_factory=dict)
+    as_saved: dict[Store, Rows] = field(default_factory=dict)
 
 
 def removals(objects: Mapping[str, Replicated]) -> list[int]:
@@ -174,9 +177,12 @@ def restore(
             set_added_fields(getattr(objects[name], attribute))
     for name, replica in objects.items():
         for rows in row_attributes(state_of(type(replica)).attributes):
+            store = stores_of(replica)[rows.name]
             if (name, rows.name) not in edits.unchanged:
                 rows.require_readable(replica)
-            finish(rows.end_restore(stores_of(replica)[rows.name]))
+            elif (name, rows.stored) in first_parts:
+                edits.as_saved[store] = Rows(store.rows)
+            finish(rows.end_restore(store))
     for name, replica in objects.items():
         restored = {stored for owner, stored in first_parts if owner == name}
         prepare_restored(name, replica, restored, uncompared.get(name))

@@ -7,14 +7,14 @@ The footer shows this.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Final
 
 import msgspec
 
 from ...errors import ConfigurationError, SnapshotFailed
-from ..encoding.layout import Access, Layout, layout_of
-from ..encoding.state import PART, state_of
+from ..encoding.layout import layout_of
+from ..encoding.state import read_part, state_of
 from ..encoding.stored_fields import is_changed
 from ..equal_rows import ALL
 from ..own import is_ready_made
@@ -22,8 +22,9 @@ from ..replicated import Replicated
 from ..tables.attribute import row_attributes
 from ..tables.store import stores_of
 from .capture import Capture
-from .checksums import differing, shown
+from .checksums import checksums_of, differing, shown
 from .equal_part import extents_of
+from .keys import hashes_records
 from .stored_types import formerly_recursive
 
 _PREFIX: Final = "="
@@ -35,14 +36,34 @@ _DECODE: Final = msgspec.json.Decoder(tuple[int, dict[str, int]]).decode
 def footer_of(capture: Capture, program: int) -> list[bytes]:
     """The footer after all parts were verified, if there are objects of the user. program: its fingerprint."""
     owners = [name for name, each in capture.objects.items() if not is_ready_made(type(each))]
-    text = msgspec.json.encode((program, capture.saved_checksums), order="sorted").decode()
-    return [msgspec.msgpack.encode((owner, _PREFIX + text, None)) for owner in owners[:1]]
+    return [_encoded(owner, program, capture.saved_checksums) for owner in owners[:1]]
+
+
+def _encoded(owner: str, program: int, checksums: Mapping[str, int]) -> bytes:
+    text = msgspec.json.encode((program, checksums), order="sorted").decode()
+    return msgspec.msgpack.encode((owner, _PREFIX + text, None))
 
 
 def read_footer(last_part: bytes) -> tuple[int, dict[str, int]]:
     """The program and the checksums. A snapshot without a footer has program 0 and no checksums."""
-    _, stored, _ = PART.decode(last_part)
+    _, stored, _ = read_part(last_part)
     return _DECODE(stored.removeprefix(_PREFIX)) if stored.startswith(_PREFIX) else (0, {})
+
+
+def without_checksums(last_part: bytes, labels: Iterable[str]) -> bytes:
+    """The same last part, without the checksums of these attributes."""
+    program, saved = read_footer(last_part)
+    if not saved:
+        return last_part
+    for label in labels:
+        for name in checksums_of(label, saved):
+            del saved[name]
+    return _encoded(read_part(last_part)[0], program, saved)
+
+
+def heading_of(part: bytes) -> bytes:
+    """A part without its value, which may be large. Footers and schemas have none."""
+    return part and msgspec.msgpack.encode((*read_part(part)[:2], None))
 
 
 def _captured(objects: Mapping[str, Replicated]) -> Capture:
@@ -115,15 +136,14 @@ def _runs_code(kind: type[Replicated]) -> bool:
 def _with_hashed_records(
     objects: Mapping[str, Replicated], saved: dict[str, int]
 ) -> tuple[dict[str, Replicated], dict[str, int]]:
-    """The objects that have an attribute with `_hashes_records`, and the checksums of these attributes."""
+    """The objects that have an attribute with `hashes_records`, and the checksums of these attributes."""
     paths = [
         (name, attribute.stored)
         for name, each in objects.items()
         for attribute in state_of(type(each)).attributes.values()
-        if _hashes_records(attribute.layout)
+        if hashes_records(attribute.layout)
     ]
-    prefixes = tuple(f"{name}.{stored}{end}" for name, stored in paths for end in ".[@")
-    checksums = {name: checksum for name, checksum in saved.items() if f"{name}.".startswith(prefixes)}
+    checksums = dict(each for path in paths for each in checksums_of(".".join(path), saved).items())
     return {name: objects[name] for name, _ in paths}, checksums
 
 
@@ -132,7 +152,7 @@ def _with_merged_keys(objects: Mapping[str, Replicated]) -> Iterator[str]:
     extents = extents_of(objects)
     for name, replica in objects.items():
         for each in row_attributes(state_of(type(replica)).attributes):
-            if extents.get((name, each.stored)) == ALL and _hashes_records(each.layout):
+            if extents.get((name, each.stored)) == ALL and hashes_records(each.layout):
                 codec, layout = each.codec, layout_of(each.row_hint)
                 rows = (row for _, rows in stores_of(replica)[each.name].rows.spans() for row in rows)
                 try:
@@ -145,10 +165,3 @@ def _with_merged_keys(objects: Mapping[str, Replicated]) -> Iterator[str]:
                     is_kept = False
                 if not is_kept:
                     yield f"{name}.{each.stored}"
-
-
-def _hashes_records(layout: Layout) -> bool:
-    """Whether records are keys or members of sets, so that decoding merges those that have become equal."""
-    branches = (branch for each in layout.within() for branch in each.branches)
-    hashed = (branch.layout for branch in branches if branch.access in (Access.KEYS, Access.MEMBERS))
-    return any(each.record is not None for inner in hashed for each in inner.within())

@@ -29,6 +29,13 @@ def key_fields(layout: Layout) -> list[str]:
     return sorted(str(branch.stored) for each in records for branch in each.branches)
 
 
+def hashes_records(layout: Layout) -> bool:
+    """Whether records are keys or members of sets, so that decoding merges those that have become equal."""
+    branches = (branch for each in layout.within() for branch in each.branches)
+    hashed = (branch.layout for branch in branches if branch.access in (Access.KEYS, Access.MEMBERS))
+    return any(each.record is not None for inner in hashed for each in inner.within())
+
+
 def encoded_keys(branch: Branch, dictionaries: Sequence[Any], *, has_fields: bool) -> list[bytes]:
     """has_fields: include the fields of records. Then only programs with the same `key_fields` get the same bytes."""
     keys = list(branch.take(dictionaries))

@@ -245,6 +245,12 @@ def _accepts(now: Schema, former: Schema) -> bool:
     return SchemaComparison(former, now, Use.STATE).conflict is None
 
 
+def catalog_of(part: bytes) -> tuple[Catalog, int] | None:
+    """The catalog and the version in a `schema_part`; None: it is another part."""
+    stored = read_part(part)[1]
+    return _catalog_in(stored) if stored.startswith(_PREFIX) else None
+
+
 def _catalog_in(text: str) -> tuple[Catalog, int]:
     version, _, encoded = text.removeprefix(_PREFIX).partition(" ")
     return Catalog.decode(base64.b64decode(encoded)) or Catalog(), int(version)

@@ -12,10 +12,12 @@ from zlib import crc32
 from ...errors import SnapshotFailed
 from ...schema.models import encode
 from ..containers.rows import CHUNK_MAX, Rows, Span
+from ..encoding.layout import Layout
 from ..encoding.pieces import collection_head
 from ..every_node.conversion import order_of
 from ..tables.attribute import RowAttribute
-from ..tables.store import Store, Summed
+from ..tables.codec import RowCodec
+from ..tables.store import Store
 from .checksums import OF_ROWS, add_checksums, subtract_checksums
 
 PART_BYTES: Final = 128 << 10
@@ -34,10 +36,10 @@ class EqualTableCapture:
 
     def __init__(self, owner: str, attribute: RowAttribute, store: Store) -> None:
         self._name: Final = f"{owner}.{attribute.stored}{OF_ROWS}"
-        self._head: Final = encode((owner, attribute.stored, None))[:-1]
+        self._head: Final = head_of(owner, attribute.stored)
         self._rows: Final = store.settled().copy()
         self.checksums: Final = {self._name: 0}
-        store.summed = Summed(Rows(), {})  # That copy would keep old rows in memory.
+        store.forget_checksums()
 
     def parts(self) -> Iterator[tuple[bytes, Callable[[], None]]]:
         for keys, rows in _short_spans(self._rows.spans()) if self._rows.count else [([], [])]:
@@ -60,34 +62,48 @@ class TableCapture:
     """
 
     def __init__(self, owner: str, attribute: RowAttribute, store: Store, *, sort_sets: bool) -> None:
-        self._attribute, self._store = attribute, store
+        self._store: Final = store
         self._label: Final = f"{owner}.{attribute.stored}"
-        self._head: Final = encode((owner, attribute.stored, None))[:-1]
+        self._head: Final = head_of(owner, attribute.stored)
         self._sort_sets: Final = sort_sets and not attribute.has_one_encoding
         self._rows: Final = store.settled().copy()
         self._order: Final = order_of(self._rows)
-        self._base: Final = store.summed.rows
-        self.checksums: Final = {self._label: 0, **({} if self._order else store.summed.checksums)}
-        self._added: Final = _Changed(partial(self._update, 1))
-        self._removed: Final = _Changed(partial(self._update, -1))
+        self._codec: Final = store.codec
+        self._base, checksums, _ = store.summed
+        self.checksums: Final = {self._label: 0, **checksums}
+        # A method would form a cycle, which keeps both copies of the rows until the next garbage collection.
+        update = partial(_update, self.checksums, self._label, attribute.layout, store, self._codec)
+        self._added: Final = _Changed(partial(update, 1))
+        self._removed: Final = _Changed(partial(update, -1))
 
     def parts(self) -> Iterator[tuple[bytes, Callable[[], None]]]:
         """Each part, with the function that adds it to the checksums. Another thread may call that."""
-        if self._order:  # A plain class may read this. The checksums are computed from all rows, as it does.
-            for keys, rows in _short_spans(_in_order(self._rows, self._order)):
-                yield self._part(keys, rows), partial(self._update, 1, dict(zip(keys, rows, strict=True)))
+        if self._order:  # A plain class may read this. The checksums do not depend on the order.
+            for span, following in pairwise(chain(_short_spans(_in_order(self._rows, self._order)), [None])):
+                assert span is not None, "only the last item is None"
+                yield self._part(*span), self.compare_all if following is None else lambda: None
             return
+        for span, start, stop in self._ranges():
+            yield self._part(*span), partial(self._compare, span, start, stop)
+
+    def compare_all(self) -> None:
+        """Complete the checksums without any part."""
+        for each in self._ranges():
+            self._compare(*each)
+
+    def _ranges(self) -> Iterator[tuple[Span, Any, Any]]:
+        """Each span with the limits of its keys, which leave no gaps."""
         start = None
         spans = _short_spans(self._rows.spans()) if self._rows.count else [([], [])]
         for span, following in pairwise(chain(spans, [None])):
             assert span is not None, "only the last item is None"
             stop = None if following is None else following[0][0]
-            yield self._part(*span), partial(self._compare, span, start, stop)
+            yield span, start, stop
             start = stop
 
     def _part(self, keys: list[Any], rows: list[bytes]) -> bytes:
         if self._sort_sets:
-            rows = list(map(self._store.codec.with_sorted_sets, rows))
+            rows = list(map(self._codec.with_sorted_sets, rows))
         return _part_of(self._head, keys, rows)
 
     def _compare(self, span: Span, start: Any, stop: Any) -> None:
@@ -113,23 +129,32 @@ class TableCapture:
         if stop is None:
             self._added.flush()
             self._removed.flush()
-            self._store.summed = Summed(self._rows, dict(self.checksums))
+            self._store.remember_checksums(self._rows, self.checksums, self._codec)
 
-    def _update(self, sign: int, rows: dict[Any, bytes]) -> None:
-        values, decode = {}, self._store.codec.decode
-        for key, row in rows.items():
-            try:
-                values[key] = decode(row)
-            except MemoryError:
-                raise
-            except Exception as error:  # An edited `__post_init__` may raise anything.
-                raise SnapshotFailed(
-                    f"{self._store.name_of(key)} cannot be read: {type(error).__name__}: {error}"
-                ) from error
-        sums: dict[str, int] = self.checksums if sign > 0 else {}
-        add_checksums(sums, self._label, self._attribute.layout, values, 0, {})
-        if sign < 0:
-            subtract_checksums(self.checksums, sums)
+
+def _update(
+    checksums: dict[str, int],
+    label: str,
+    layout: Layout,
+    store: Store,
+    codec: RowCodec,
+    sign: int,
+    rows: dict[Any, bytes],
+) -> None:
+    values, decode = {}, codec.decode
+    for key, row in rows.items():
+        try:
+            values[key] = decode(row)
+        except MemoryError:
+            raise
+        except Exception as error:  # An edited `__post_init__` may raise anything.
+            raise SnapshotFailed(
+                f"{store.name_of(key)} cannot be read: {type(error).__name__}: {error}"
+            ) from error
+    sums: dict[str, int] = checksums if sign > 0 else {}
+    add_checksums(sums, label, layout, values, 0, {})
+    if sign < 0:
+        subtract_checksums(checksums, sums)
 
 
 class _Changed:
@@ -150,6 +175,11 @@ class _Changed:
         rows, self._rows, self._size_bytes = self._rows, {}, 0
         if rows:
             self._update(rows)
+
+
+def head_of(owner: str, stored: str) -> bytes:
+    """The bytes before the value in each part of an attribute."""
+    return encode((owner, stored, None))[:-1]
 
 
 def _part_of(head: bytes, keys: list[Any], rows: list[bytes]) -> bytes:

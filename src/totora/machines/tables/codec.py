@@ -26,6 +26,9 @@ from ..written.comparison import Comparison, Difference
 _AS_WRITTEN: Final = Checks.AS_WRITTEN
 """Reading a member from its enum would take a tenth of the time for a small row."""
 
+_EXACT_BYTES: Final = 256
+"""A larger row is copied, because the result of msgspec keeps up to half of its size as unused memory."""
+
 
 class RowCodec:
     """The encoding of values of one type. It is the one that a snapshot of a plain class has for them.
@@ -97,6 +100,8 @@ class RowCodec:
                     if checks is Checks.FORMER:
                         raise
             row = self._check.stored(value)
+            if len(row) > _EXACT_BYTES:
+                row = bytes(memoryview(row))
             return row if self.reading is None else self.reading.written(row)
         except Unfit as unfit:
             raise Unstorable(Difference(unfit.path, LEFT_OUT)) from None

@@ -56,7 +56,7 @@ class KeyType:
         self._unconstrained: Final = hint if hint is self.plain else None
         self.decode_list: Final = msgspec.msgpack.Decoder(GenericAlias(list, (self._hint,))).decode
         self._decode_new: Final = msgspec.msgpack.Decoder(hint).decode
-        self._decode: Final = msgspec.msgpack.Decoder(self._hint).decode
+        self.decode: Final = msgspec.msgpack.Decoder(self._hint).decode
         items = getattr(self._hint, "__args__", ())
         self._decode_prefix: Final = {
             length: msgspec.msgpack.Decoder(GenericAlias(tuple, items[:length])).decode
@@ -65,7 +65,7 @@ class KeyType:
 
     def checked(self, key: Any) -> Any:
         """The key as the table has it, for example as `str` instead of a `StrEnum`. Raises TypeError."""
-        return key if type(key) is self.plain else self._decoded(key, self._decode)
+        return key if type(key) is self.plain else self._decoded(key, self.decode)
 
     def new(self, key: Any) -> Any:
         """The same for a key that is stored, which must also have an encoding and meet the constraints of the annotation."""

@@ -37,10 +37,11 @@ ROWS_READ: Final[ContextVar[Mapping[Store, Rows] | None]] = ContextVar("rows_rea
 
 
 class Summed(NamedTuple):
-    """A copy of the rows, and their checksums (`snapshots.tables`)."""
+    """A copy of the rows, and the checksums of the values that this codec has decoded from them (`snapshots.tables`)."""
 
     rows: Rows
     checksums: Mapping[str, int]
+    codec: RowCodec | None = None
 
 
 class Store:
@@ -49,14 +50,16 @@ class Store:
     keys: their type; None: the attribute is no table.
     plain: keys of exactly this class need no check for a read.
     records_in: see `sharing.record_finder`.
-    summed: the base from which the next snapshot updates the checksums.
     first_rows: the rows with which the object was first used; None: it is not in use yet.
+    before_use: called before code of the user can read a row; None: it may. Only a table that lacks rows has it.
     new_draft: the class of its drafts, which a conversion replaces.
     """
 
     __slots__ = (
         "_attached",
         "_own",
+        "_summed",
+        "before_use",
         "codec",
         "decode_keys",
         "first_rows",
@@ -68,7 +71,6 @@ class Store:
         "records_in",
         "replica",
         "rows",
-        "summed",
     )
 
     def __init__(
@@ -90,9 +92,10 @@ class Store:
         )
         self.rows = rows
         self.first_rows: Rows | None = None
-        self.summed = Summed(Rows(), {})
+        self._summed = Summed(Rows(), {})
         self._attached: Attached | None = None
         self.new_draft: type[Draft] = Draft
+        self.before_use: Callable[[], None] | None = None
 
     def name_of(self, key: Any) -> str:
         return self.label if self.keys is None else f"{self.label}[{reprlib.repr(key)}]"
@@ -118,8 +121,26 @@ class Store:
     def reset(self, rows: Rows) -> None:
         """Begin again with these rows, and free the former ones."""
         self.rows, self.new_draft = rows, Draft
-        self.summed = Summed(Rows(), {})
+        self.forget_checksums()
         self._attached = None
+
+    @property
+    def has_checksums(self) -> bool:
+        """Whether earlier checksums are known. Those of another codec do not count, because it gives rows other values."""
+        return self._summed.codec is self.codec
+
+    @property
+    def summed(self) -> Summed:
+        """The base from which the next snapshot updates the checksums."""
+        return self._summed if self.has_checksums else Summed(Rows(), {})
+
+    def remember_checksums(self, rows: Rows, checksums: Mapping[str, int], codec: RowCodec) -> None:
+        """rows: a copy that nothing changes."""
+        self._summed = Summed(rows, dict(checksums), codec)
+
+    def forget_checksums(self) -> None:
+        """Free the copy, which keeps replaced rows in memory."""
+        self._summed = Summed(Rows(), {})
 
     def settled(self) -> Rows:
         """The rows, with the changes in place before the object is in use. Raises InvalidRequest if one cannot be stored."""
@@ -161,6 +182,8 @@ class Store:
                 raise ConfigurationError(
                     f"{self.label} belongs to an object that this node does not have: add that object to objects="
                 )
+        if self.before_use is not None:
+            self.before_use()
         if self.first_rows is None:
             self.settled()
             if running_here() is not None:
@@ -179,6 +202,8 @@ class Store:
     def _outside(self) -> Draft:
         if IS_CONVERTING.get():  # The transaction has ended, so the table would lack its changes.
             raise TypeError("a table cannot be inside a value: store its copy()")
+        if self.before_use is not None:
+            self.before_use()
         attached = None
         if RUNNING and (running := running_here()) is not None:
             if running.moment is not None:

@@ -8,7 +8,7 @@ The applier decides when: it captures between batches, and is suspended during a
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from functools import reduce
 from itertools import chain, dropwhile, islice, takewhile, zip_longest
 from typing import TYPE_CHECKING, Any, Final, cast
@@ -20,7 +20,8 @@ from ....errors import ConfigurationError
 from ....machines.signature import Signature
 from ....machines.snapshots.capture import Capture
 from ....machines.snapshots.comparison import recorded_checksums
-from ....machines.snapshots.footer import check_restored
+from ....machines.snapshots.footer import changed_since, check_restored, heading_of, read_footer
+from ....machines.snapshots.table_sums import adopt_checksums, complete_checksums, tables_in
 from ....ports import SnapshotMachine, StateMachine
 from ....types import LogIndex
 from ....wire.entries import EntryCodec
@@ -32,6 +33,7 @@ from .timekeeping import MachineTime
 
 if TYPE_CHECKING:
     from ....machines.objects import Objects
+    from ....machines.replicated import Replicated
 
 
 _BETWEEN: Final = b""
@@ -68,6 +70,7 @@ class MachineState:
         self.kept = KeptResults()
         self.size_bytes = 0
         self.not_restored: list[str] = []
+        self._first_part = self._last_part = b""
         self.values: Final = StoredValues(
             cast("Objects", machine) if signature.has_objects else None, checks_all=checks_all_values
         )
@@ -109,13 +112,29 @@ class MachineState:
         return StateParts(head, capture, self._program)
 
     def restore(self, pieces: Iterator[bytes]) -> None:
-        """Replace the state. Not on the event loop."""
+        """Replace the state, for a node that continues with it. Not on the event loop."""
+        self.restore_to_read(pieces)
+        if self._signature.has_objects:
+            complete_checksums(self._objects)
+
+    def restore_to_read(self, pieces: Iterator[bytes]) -> None:
+        """Like `restore`, for a state of which no checkpoint is taken."""
+        self.restore_unchecked(pieces)
+        if self._signature.has_objects and self._last_part:
+            self.not_restored = check_restored(
+                self._objects, self._last_part, self._program, self._first_part
+            )
+
+    def restore_unchecked(self, pieces: Iterator[bytes]) -> None:
+        """Like `restore_to_read`, without a comparison with the checksums in the file."""
         machine = self._machine
         if not isinstance(machine, SnapshotMachine):
             raise ConfigurationError(
                 "there is a snapshot, and this machine has no restore(): start the node with the one that wrote it"
             )
-        self._restore_machine(machine, self.restore_head(pieces))
+        parts = self.restore_head(pieces)
+        with marked():
+            machine.restore(self._noted(parts))
 
     def restore_head(self, pieces: Iterator[bytes]) -> Iterator[bytes]:
         """Restore the time and the kept results. Returns the parts of the state machine."""
@@ -135,21 +154,36 @@ class MachineState:
         self.kept = kept
         return parts
 
-    def _restore_machine(self, machine: SnapshotMachine[Any, Any, Any, Any], parts: Iterator[bytes]) -> None:
-        self.size_bytes, first, last = 0, list[bytes](), deque[bytes](maxlen=1)
+    @property
+    def _objects(self) -> Mapping[str, Replicated]:
+        return cast("Objects", self._machine).objects
 
-        def count(part: bytes) -> bytes:
+    def _noted(self, parts: Iterator[bytes]) -> Iterator[bytes]:
+        """The same parts. Their size is counted, and the `heading_of` the first and the last one is kept."""
+        self.size_bytes, first, part = 0, b"", b""
+        for part in parts:
             self.size_bytes += len(part)
-            if not last:
-                first.append(part)
-            last.append(part)
-            return part
+            first = first or part
+            yield part
+        if self._signature.has_objects:
+            self._first_part, self._last_part = heading_of(first), heading_of(part)
 
-        with marked():
-            machine.restore(map(count, parts))
-        if self._signature.has_objects and last:
-            objects = cast("Objects", machine).objects
-            self.not_restored = check_restored(objects, last[0], self._program, first[0])
+    def note_file(self, pieces: Iterator[bytes]) -> None:
+        """Take all that a restore would, apart from the state of the state machine."""
+        deque(self._noted(self.restore_head(pieces)), maxlen=0)
+
+    def continue_from(self, pieces: Iterator[bytes]) -> None:
+        """Like `restore`, if the state machine has the state in this checkpoint of its own program already."""
+        self.note_file(pieces)
+        if self._signature.has_objects:
+            as_saved = {store: store.rows.copy() for _, _, store in tables_in(self._objects)}
+            adopt_checksums(self._objects, read_footer(self._last_part)[1], as_saved)
+            complete_checksums(self._objects)
+
+    def compare_with_file(self) -> None:
+        """Compare the objects with the checksums of the last restore, even if that has run no code of the user."""
+        if self._signature.has_objects:
+            self.not_restored = changed_since(self._objects, self._last_part)
 
     def restores_exactly(self, read: Callable[[], Iterator[bytes]]) -> bool:
         """Restore a custom state machine before its start, and return whether it saves the same parts again."""

@@ -99,11 +99,16 @@ def _pieces(fragments: Iterable[Fragment]) -> Iterator[Piece]:
             yield Piece(mark + data[start:end], None if start else verify)
 
 
+def is_continued(piece: bytes) -> bool:
+    """Whether the part continues in the next piece."""
+    return piece[:1] != _ENDS
+
+
 def parts_of(pieces: Iterable[bytes]) -> Iterator[bytes]:
     """Join pieces into parts."""
     begun: list[memoryview] = []
     for piece in pieces:
         begun.append(memoryview(piece)[1:])
-        if piece[:1] == _ENDS:
-            yield b"".join(begun)
-            begun = []
+        if not is_continued(piece):
+            part, begun = b"".join(begun), []
+            yield part

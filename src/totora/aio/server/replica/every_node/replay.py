@@ -8,9 +8,13 @@ This happens before the node listens. Afterwards it continues as if it had resto
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Mapping
+from collections import deque
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from functools import partial
+from hashlib import blake2b
+from itertools import chain, pairwise, starmap, zip_longest
+from operator import eq
 from typing import cast
 
 from .....config import Settings
@@ -19,12 +23,13 @@ from .....machines.objects import Objects
 from .....machines.replicated import Replicated
 from .....machines.snapshots.capture import Capture
 from .....machines.snapshots.comparison import are_same
-from .....machines.snapshots.footer import changed_since
+from .....machines.snapshots.table_sums import tables_in
 from .....ports import Ports
 from .....types import LogIndex
 from ....system.worker import on_worker
 from ...apply.applier import Applier, Surroundings
 from ...apply.local_machine import AnyLocalMachine
+from ...apply.machine_state import parts_of_machine
 from ...apply.reading import LogReader
 from ..opening import Opened
 from ..restoring import Replay, explained
@@ -40,37 +45,49 @@ async def replay(
 ) -> None:
     """Give a state machine that has not started the state of the checkpoint. Raises the errors of `restore()`."""
     log("info", "replaying", first_index=plan.base_index + 1, last_index=plan.last_index)
-    temporary, replayed = local.duplicate(), None
+    temporary, replayed, is_same = local.duplicate(), None, False
+    objects = cast("Objects", local.machine).objects if local.signature.has_objects else None
     with suppress(Exception):  # The checkpoint replaces whatever a failed attempt has left.
         if plan.read_base is not None:
-            await on_worker(ports.keeper, partial(temporary.state.restore, plan.read_base()))
+            await on_worker(ports.keeper, partial(temporary.state.restore_unchecked, plan.read_base()))
+        for _, _, store in tables_in(objects or {}):
+            store.forget_checksums()
         await _execute(plan, temporary, opened, ports, settings, log)
-        replayed = await _parts(temporary, ports)
-    saved = await on_worker(ports.keeper, lambda: list(local.state.restore_head(plan.read_checkpoint())))
-    local.state.size_bytes = sum(map(len, saved))
-    objects = cast("Objects", local.machine).objects if local.signature.has_objects else None
-    if replayed is not None and await on_worker(ports.keeper, partial(_are_same, objects, replayed, saved)):
+        is_same = await on_worker(ports.keeper, partial(_are_same, objects, _parts(temporary), plan))
+        if not is_same:
+            replayed = await _digest(temporary, ports)
+    if is_same:
+        await on_worker(ports.keeper, partial(local.state.continue_from, plan.read_checkpoint()))
         return
     with explained(opened.checkpoints):
         await _restore(plan, local, replayed, ports, log)
-    if objects is not None:
-        local.state.not_restored = await on_worker(ports.keeper, partial(changed_since, objects, saved[-1]))
+    await on_worker(ports.keeper, local.state.compare_with_file)
 
 
-def _are_same(objects: Mapping[str, Replicated] | None, replayed: list[bytes], saved: list[bytes]) -> bool:
-    """objects: None for a custom state machine. The last part of objects is their footer."""
-    return replayed == saved if objects is None else are_same(objects, replayed, saved[:-1])
+def _are_same(objects: Mapping[str, Replicated] | None, replayed: Iterator[bytes], plan: Replay) -> bool:
+    """Compare part by part, so that neither is in memory as a whole.
+
+    objects: None for a custom state machine. The last part of objects is their footer.
+    """
+    saved = parts_of_machine(plan.read_checkpoint())
+    try:
+        if objects is None:
+            return all(starmap(eq, zip_longest(replayed, saved)))
+        return are_same(objects, replayed, (part for part, _ in pairwise(saved)))
+    finally:
+        deque(replayed, maxlen=0)  # The rest would keep this state in memory during a restore.
 
 
 async def _restore(
-    plan: Replay, local: AnyLocalMachine, replayed: list[bytes] | None, ports: Ports, log: Callable[..., None]
+    plan: Replay, local: AnyLocalMachine, replayed: bytes | None, ports: Ports, log: Callable[..., None]
 ) -> None:
-    """Restore the checkpoint. A failure is only logged if it has left the replayed state intact."""
+    """Restore the checkpoint. A failure is only logged if it has left the state with this digest intact."""
     try:
         await on_worker(ports.keeper, partial(local.state.restore, plan.read_checkpoint()))
     except Exception as error:
-        if replayed is None or replayed != await _parts(local, ports):
+        if replayed is None or replayed != await _digest(local, ports):
             raise
+        await on_worker(ports.keeper, partial(local.state.note_file, plan.read_checkpoint()))
         log("warning", "not_restorable", cause=f"it cannot restore its own checkpoint: {error!r:.200}")
 
 
@@ -113,11 +130,19 @@ async def _execute(
         await reader.finish()
 
 
-async def _parts(local: AnyLocalMachine, ports: Ports) -> list[bytes]:
+def _parts(local: AnyLocalMachine) -> Iterator[bytes]:
+    """The parts of the state, for the worker."""
     capture = local.state.capture().capture
     if isinstance(capture, Capture):
-        return await on_worker(ports.keeper, lambda: list(capture.parts()))
-    return list(capture.parts())  # A custom `snapshot()` always runs on the event loop.
+        return chain.from_iterable(map(Capture.unverified_parts, [capture]))
+    return iter(list(capture.parts()))  # A custom `snapshot()` always runs on the event loop.
+
+
+async def _digest(local: AnyLocalMachine, ports: Ports) -> bytes:
+    parts = _parts(local)
+    return await on_worker(
+        ports.keeper, lambda: b"".join(blake2b(part, digest_size=16).digest() for part in parts)
+    )
 
 
 def _ignore(*_: object, **__: object) -> None:
