@@ -288,12 +288,23 @@ def test_lease_that_ends_beyond_64_bits_is_saved(small_limits):
 
 
 def test_garbage_collector_visits_few_items_of_a_backlog():
-    backlog = new_backlog()
-    backlog.update((key, key) for key in range(10_000))
-    gc.collect()
-    visited, waiting = 0, [backlog._rows]
-    while waiting:
-        inside = gc.get_referents(waiting.pop())
-        visited += len(inside)
-        waiting += [each for each in inside if gc.is_tracked(each) and not isinstance(each, type)]
-    assert visited < 1_500
+    world = World()
+    queue, timers = world.queue, world.objects.timers
+    for id in range(10_000):
+        queue.put.direct(b"")
+        timers.insert(id, id, b"", 0)
+    for _ in range(2):  # A tuple within a tuple may need a collection of its own.
+        gc.collect()
+    for rows in (
+        queue.jobs._rows,
+        queue.ready._rows,
+        queue._ids,
+        timers.calls._rows,
+        timers._deadlines._order,
+    ):
+        visited, waiting = 0, [rows]
+        while waiting:
+            inside = gc.get_referents(waiting.pop())
+            visited += len(inside)
+            waiting += [each for each in inside if gc.is_tracked(each) and not isinstance(each, type)]
+        assert visited < 1_500

@@ -18,7 +18,10 @@ K = TypeVar("K", bound=_Comparable)
 
 
 class SortedKeys(Generic[K]):
-    """A set that can be read in order. It must not change during an iteration."""
+    """A set that can be read in order. It must not change during an iteration.
+
+    A chunk is a tuple until it changes, because the garbage collector stops visiting the numbers and texts in a tuple.
+    """
 
     __slots__ = ("_bounds", "_chunks")
 
@@ -27,11 +30,10 @@ class SortedKeys(Generic[K]):
         keys = list(keys)
         self._bounds = sorted(keys[:: CHUNK_MAX // 2])[1:]
         """Where each chunk after the first begins. A chunk is empty only if there is no other."""
-        self._chunks: list[list[K]] = [[] for _ in range(len(self._bounds) + 1)]
+        chunks: list[list[K]] = [[] for _ in range(len(self._bounds) + 1)]
         for key in keys:
-            self._chunks[bisect_right(self._bounds, key)].append(key)
-        for chunk in self._chunks:
-            chunk.sort()
+            chunks[bisect_right(self._bounds, key)].append(key)
+        self._chunks: list[list[K] | tuple[K, ...]] = [tuple(sorted(chunk)) for chunk in chunks]
 
     def __reduce__(self) -> tuple[type[Self], tuple[list[K]]]:
         """Copy and compare only the keys. Their distribution over the lists may differ between replicas."""
@@ -43,17 +45,19 @@ class SortedKeys(Generic[K]):
     def add(self, key: K) -> None:
         """Add a key, which must not exist."""
         index = bisect_right(self._bounds, key)
-        keys = self._chunks[index]
+        if isinstance(keys := self._chunks[index], tuple):
+            keys = self._chunks[index] = list(keys)
         insort(keys, key)
         if len(keys) > CHUNK_MAX:
             half = len(keys) // 2
             self._bounds.insert(index, keys[half])
-            self._chunks[index : index + 1] = keys[:half], keys[half:]
+            self._chunks[index : index + 1] = tuple(keys[:half]), tuple(keys[half:])
 
     def remove(self, key: K) -> None:
         """Remove a key, which must exist."""
         index = bisect_right(self._bounds, key)
-        keys = self._chunks[index]
+        if isinstance(keys := self._chunks[index], tuple):
+            keys = self._chunks[index] = list(keys)
         del keys[bisect_left(keys, key)]
         if not keys and self._bounds:
             del self._bounds[max(index - 1, 0)], self._chunks[index]
