@@ -31,3 +31,21 @@ def test_time_passes_while_the_host_sleeps(monkeypatch, has_name):
         assert not wrong.is_set()
 
     run(scenario())
+
+
+@pytest.mark.parametrize("delay_ns", [100_000, 400_000, 1_400_000])
+def test_waiting_for_a_deadline_does_not_spin(delay_ns):
+    """Each timer takes at least one tick of the event loop's clock, which has milliseconds."""
+    uvloop = pytest.importorskip("uvloop")
+
+    async def count_timers():
+        own, count = clock.LoopClock(asyncio.get_running_loop()), 0
+        when_ns = own.now_ns() + delay_ns
+        while own.now_ns() < when_ns:
+            fired = asyncio.Event()
+            own.call_at(when_ns, fired.set)
+            await fired.wait()
+            count += 1
+        return count
+
+    assert max(uvloop.run(count_timers()) for _ in range(5)) <= 4

@@ -95,7 +95,9 @@ class _Timer:
         self.handle: asyncio.Handle
 
     def start(self, delay_ns: int) -> None:
-        self.handle = self._loop.call_later(max(0, delay_ns) / 1e9, self._due, context=self._context)
+        # uvloop rounds to milliseconds. A timer that is early is set again, which would keep the event loop spinning.
+        delay_ms = max(0, -(-delay_ns // 1_000_000))
+        self.handle = self._loop.call_later(delay_ms / 1e3, self._due, context=self._context)
 
     def _due(self) -> None:
         self._distant.pop(self, None)
