@@ -30,12 +30,18 @@ class Requirements:
 
     def applied(self, _: LogIndex) -> None:
         """More entries are executed."""
-        if self._machine is None or not (needed := self._machine.needed_version()):
+        state = self._engine.raft.state
+        summary = state.log.summary
+        if (
+            self._machine is None
+            or state.role.name != "leader"
+            or summary.machine_version == state.known_version
+        ):
             return
-        summary = self._engine.raft.log.summary
+        if includes(summary.machine_version, needed := self._machine.needed_version()):
+            return
         # During an upgrade, the state depends only on the rules that are in force.
         version = library_version(min(library_of(needed), summary.rules))
-        state = self._engine.raft.state
         if not (is_held(state) or must_prepare(state, needed)):
             version |= program_of(needed)
         if not includes(summary.machine_version, version):

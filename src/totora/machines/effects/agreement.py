@@ -66,7 +66,8 @@ class Agreement:
 
     def adopt_version(self) -> bool:
         """Take the types of this program, if the version in force has none yet and all members have them."""
-        if not (self._present and _may_adopt(self._agreed, self._version, self._do_members_agree)):
+        is_due = self._present and _is_earlier(self._agreed, self._version)
+        if not (is_due and _do_enough_agree(self._agreed, self._do_members_agree)):
             return False
         for place in self._present:
             self._adopt(place)
@@ -263,13 +264,13 @@ def _places_at(objects: Objects, version: int) -> Iterator[Place]:
     return (place for place in places if includes(version, objects.objects[place[0]].__totora__.since))
 
 
-def _may_adopt(
-    agreed: Mapping[Place, Agreed], version: int, do_members_agree: Callable[[], bool | None]
-) -> bool:
+def _is_earlier(agreed: Mapping[Place, Agreed], version: int) -> bool:
+    return all(each.version < version for each in agreed.values())
+
+
+def _do_enough_agree(agreed: Mapping[Place, Agreed], do_members_agree: Callable[[], bool | None]) -> bool:
     """Without an earlier type, no command could run. So the first types do not wait for a member that was not seen."""
-    if not agreed:
-        return do_members_agree() is not False
-    return all(each.version < version for each in agreed.values()) and bool(do_members_agree())
+    return bool(do_members_agree()) if agreed else do_members_agree() is not False
 
 
 def _has_further_fields(own: Schema, agreed: Schema) -> bool:
@@ -293,19 +294,23 @@ class DueTypes:
 
     def __init__(self, objects: Objects, do_members_agree: Callable[[], bool | None]) -> None:
         self._objects, self._do_members_agree = objects, do_members_agree
-        self._compared: Mapping[Place, Agreed] | None = None
-        self._has_other_common = False
+        self._agreed: Mapping[Place, Agreed] | None = None
+        self._version = 0
+        self._are_due = False
+        """If all members have the types of this program, for those agreed types and that version."""
 
     def are_due(self, version: int) -> bool:
-        objects, agreed = self._objects, self._objects.agreed
-        if _may_adopt(agreed, program_of(version) or 1, self._do_members_agree):
+        agreed = self._objects.agreed
+        if agreed is not self._agreed or version != self._version:
+            self._agreed, self._version, self._are_due = agreed, version, self._would_change(agreed, version)
+        return self._are_due and _do_enough_agree(agreed, self._do_members_agree)
+
+    def _would_change(self, agreed: Mapping[Place, Agreed], version: int) -> bool:
+        objects, program = self._objects, program_of(version) or 1
+        if _is_earlier(agreed, program):
             return any(_places_at(objects, version))
-        if (program_of(version) or 1) < program_of(objects.signature.version):
-            return False
-        if agreed is not self._compared:
-            self._compared = agreed
-            self._has_other_common = any(_with_common_types(dict(_schemas_of(objects)), agreed))
-        return self._has_other_common and bool(self._do_members_agree())
+        is_in_force = program >= program_of(objects.signature.version)
+        return is_in_force and any(_with_common_types(dict(_schemas_of(objects)), agreed))
 
 
 def _pending_removals(schema: Schema, version: int) -> dict[str, int]:
