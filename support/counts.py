@@ -56,14 +56,15 @@ class Count:
 class Profiler:
     """Counts calls of the Python functions in these layers. Built-in functions cost far less, and do not count."""
 
-    def __init__(self) -> None:
+    def __init__(self, layers: tuple[str, ...] = LAYERS) -> None:
+        self._layers = layers
         self.calls: Counter[str] = Counter()
         self._names: dict[Any, str | None] = {}
 
     def _name(self, code: Any) -> str | None:
         if code not in self._names:
             path = Path(code.co_filename)
-            inside = path.is_relative_to(SOURCE) and path.relative_to(SOURCE).parts[0] in LAYERS
+            inside = path.is_relative_to(SOURCE) and path.relative_to(SOURCE).parts[0] in self._layers
             where = f"{path.relative_to(SOURCE)}:{code.co_firstlineno} {code.co_qualname}" if inside else None
             self._names[code] = where
         return self._names[code]

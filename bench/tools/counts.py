@@ -4,7 +4,7 @@
 
 The counts come from simulated runs without randomness, so they do not depend on the machine, and
 tests/counts checks them. They differ slightly between versions of Python. Prints one JSON line for
-each load.
+each load of the log, and then one for each number of workers that call a transactional class.
 """
 
 from __future__ import annotations
@@ -13,6 +13,7 @@ import json
 
 from bench.harness.options import argument_parser
 from support.counts import count
+from support.group_counts import count_group
 
 __all__ = ["main"]
 
@@ -43,6 +44,25 @@ def main(arguments: list[str] | None = None) -> None:
         if options.by_function:
             for name, times in found.calls.most_common(70):
                 print(f"  {times / found.batches:8.2f}  {name}")
+    for workers in (1, 12):
+        _print_group(workers, by_function=options.by_function)
+
+
+def _print_group(workers: int, *, by_function: bool) -> None:
+    found = count_group(workers)
+    roles = {"leader": found.leader, "follower": found.follower}
+    figures = {
+        f"{role}_{name}": round(value, 1)
+        for role, work in roles.items()
+        for name, value in (("calls", sum(work.calls.values())), ("sends", work.sends), ("syncs", work.syncs))
+    }
+    print(
+        json.dumps({"bench": "counts", "workers": workers, "commands": round(found.commands, 1), **figures})
+    )
+    if by_function:
+        for role, work in roles.items():
+            for name, times in sorted(work.calls.items(), key=lambda item: -item[1]):
+                print(f"  {times:8.2f}  {role}  {name}")
 
 
 if __name__ == "__main__":

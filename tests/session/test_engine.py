@@ -108,7 +108,7 @@ def test_local_apply_resolves_proposal(cluster: Cluster) -> None:
         "the last one had no room, the first entry is a leader's own"
     )
     for batch in cluster.hosts[2].log():
-        engine.applied(batch)
+        engine.applied([batch])
     assert [one.appended.first_index for one in asked[:-1]] == list(range(2, len(asked) + 1))
     assert asked[-1].outcome is None
     cluster.settle()

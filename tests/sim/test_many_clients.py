@@ -8,11 +8,15 @@ from itertools import permutations
 from statistics import mean
 from typing import NamedTuple
 
+import pytest
+
 from tests import probe
 from tests.sim.clients import client_elsewhere
-from totora import Replicated, command
+from totora import Replicated, Settings, Table, Transactional, command
 from totora.aio.server.apply.calls import Calls
+from totora.core.batch import Kind
 from totora.machines.objects import Objects
+from totora.objects import Queue
 from totora.session import arrivals
 from totora.sim.world import World
 
@@ -108,3 +112,53 @@ def test_deadline_of_an_ended_call_sets_no_timer() -> None:
     calls.await_results(2, 1, 60, lambda _: None)
     calls.await_results(3, 1, 70, lambda _: None)
     assert calls.earliest_ns == 60
+
+
+class Desk(Transactional):
+    notes: Table[int, str]
+
+    @command
+    def note(self, number: int) -> str | None:
+        if number % 4 == 0:
+            raise ValueError(number)
+        self.notes[number] = text = f"note {number}"
+        return text if number % 4 == 1 else None
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_each_node_keeps_the_results_of_each_batch_in_a_group(seed: int) -> None:
+    """Groups mix results, errors, requests with several calls, and calls that every node executes."""
+
+    async def work(desk: Desk, jobs: Queue[int], first: int) -> None:
+        for number in range(first, first + 6):
+            calls = [desk.note(number + 100 * more) for more in range(1 + first % 3)]
+            if number % 5 == 0:
+                calls.insert(1, jobs.put(number))
+            outcomes = await asyncio.gather(*calls, return_exceptions=True)
+            if number % 4 == 0:
+                assert isinstance(outcomes[0], ValueError)
+                assert outcomes[0].args == (number,)
+            else:
+                assert outcomes[0] == (f"note {number}" if number % 4 == 1 else None)
+
+    async def scenario(world: World) -> list[list[bytes]]:
+        await world.start_all()
+        leader = await world.until(world.leader)
+        callers = [(Desk(), Queue(int)) for _ in range(CLIENTS)]
+        async with AsyncExitStack() as stack:
+            for each in callers:
+                await stack.enter_async_context(client_elsewhere(world, leader.id, objects=list(each)))
+            await asyncio.gather(*(work(*each, 7 * at) for at, each in enumerate(callers)))
+        await world.sleep(1)
+        appliers = [probe.applier(host.running) for host in world.hosts.values()]
+        batches = [each for each in leader.raft.log.batches_from(1, 1 << 20) if each.kind == Kind.ENTRIES]
+        for batch in batches:
+            assert len(appliers[0].state.kept.find(batch.first_index, 0, frozenset())) == batch.count
+        assert len({each.leader_time_ns for each in batches}) < len(batches) / 2
+        kept = [list(each.state.kept.parts()) for each in appliers]
+        await world.stop_all()
+        return kept
+
+    settings = Settings(segment_bytes=1 << 20)
+    one, *others = World(seed, machine=lambda: Objects([Desk(), Queue(int)]), settings=settings).run(scenario)
+    assert others == [one, one]

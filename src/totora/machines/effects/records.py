@@ -10,7 +10,10 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Iterator, Sequence
-from typing import Final
+from functools import partial
+from itertools import takewhile
+from operator import is_not
+from typing import Final, cast
 
 import msgspec
 
@@ -60,6 +63,7 @@ EVERYWHERE: Final = encode_effects(None)
 _DECODE: Final = msgspec.msgpack.Decoder(list[Effects | None]).decode
 _DECODE_PAGES: Final = msgspec.msgpack.Decoder(list[Page | TypeAgreed]).decode
 _DECODE_ITEM: Final = msgspec.msgpack.Decoder(Effects).decode
+_IS_RECORDED: Final = partial(is_not, None)
 
 
 def checked_item(effects: Effects) -> bytes:
@@ -123,6 +127,23 @@ class EffectsReader:
         found = [items.popleft() for _ in range(batch.count)]
         self.is_waiting = bool(items)
         return found
+
+    def read_group(self, upcoming: deque[Batch]) -> tuple[list[Batch], list[Effects]]:
+        """Take the next batches out of `upcoming`, as far as all their calls have effects here. Returns them, and those effects.
+
+        The leader has appended them in one step with the batch that was read last. So they have its time, version and rules.
+        """
+        items, batches, count = self._items, list[Batch](), 0
+        effects = cast("list[Effects]", list(takewhile(_IS_RECORDED, items)))
+        while upcoming and (batch := upcoming[0]).kind == Kind.ENTRIES and batch.term == self._term:
+            if count + batch.count > len(effects):
+                break
+            batches.append(upcoming.popleft())
+            count += batch.count
+        for _ in range(count):
+            items.popleft()
+        self.is_waiting = bool(items)
+        return batches, effects[:count]
 
     def of_migrations(self, batch: Batch) -> list[Effects] | None:
         """Call this before `read`. The effects of the migrations, if this batch is the entry with their version."""

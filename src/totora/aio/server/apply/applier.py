@@ -2,9 +2,9 @@
 
     committed -> batches (from memory or storage) -> machine.apply -> results -> `calls`: their callers
 
-A batch is executed as a whole before its results are returned. An entry or a query of totora's own
-objects may continue over several slices (`machines.steps`). Nothing else uses the state machine meanwhile,
-apart from slow queries on an earlier version of its rows (`threaded_queries`).
+A batch is executed as a whole before its results are returned, and so is a group of batches with effects. An entry or a
+query of totora's own objects may continue over several slices (`machines.steps`). Nothing else uses the state machine
+meanwhile, apart from slow queries on an earlier version of its rows (`threaded_queries`).
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ from ....machines.timers import skip_timer
 from ....ports import AnswerT_co, CallThreads, Clock, QueryT_contra, ResultT_co, Timer
 from ....schema.depth import CALL_DEPTH_MAX, is_too_deep
 from ....types import FAR_NS, LogIndex
-from ....wire.results import encode_with_digests
+from ....wire.results import encode_with_digests, encode_without_digests
 from ...api.backend import Deliver
 from ...api.execution import Execution
 from ...system.rate_limit import RateLimiter
@@ -129,7 +129,7 @@ def _ignore(*_: object, **__: object) -> None:
 class Surroundings:
     """What an applier needs from the node or the tool that runs it.
 
-    guard: runs a slice of work, unless the node has stopped. settle: called with each batch before it is executed.
+    guard: runs a slice of work, unless the node has stopped. settle: called with batches of calls before they are executed.
     on_applied: called with the last executed index after each slice that ends between two commands. Under steady load,
         more entries are always waiting.
     on_slow: gets the name and the duration of a slow command or query.
@@ -143,7 +143,7 @@ class Surroundings:
     reader: LogReader
     clock: Clock
     guard: Callable[[Callable[[], None]], None]
-    settle: Callable[[Batch], None] = _ignore
+    settle: Callable[[Sequence[Batch]], None] = _ignore
     on_applied: Callable[[LogIndex], None] = _ignore
     on_slow: Callable[[str, int], None] = _ignore
     log: Callable[..., None] = _ignore
@@ -196,6 +196,8 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         self._effects: Final = EffectsReader()
         self._recorded: Iterator[Effects | _Payload] | None = None
         """The rest of a batch that has effects: those of each call, or the call itself if every node executes it."""
+        self._group: Sequence[Batch] = ()
+        """The batches that are applied together, because all their calls have effects. Empty: there is a single other batch."""
         self._apply_effects: Final = (
             _ignore if local.objects is None else _effects_applier(local, local.objects)
         )
@@ -232,7 +234,9 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         self._observer: ApplyObserver | None = None
         self._is_replaying = True
         self._pauses = 0
-        self._is_held = self._is_in_batch = self._has_one_entry = False
+        self._is_held = self._is_in_batch = False
+        self._last_index: LogIndex = 0
+        """Where the current batch or group ends. 0: its length is checked when its entries run out."""
         self._commit_index: LogIndex = 0
         self._payloads: Iterator[_Payload] = iter(())
         self._first_index: LogIndex = 1
@@ -335,7 +339,7 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         self.calls.state_replaced(self.former_index)
         self.restore_count += 1
         self._effects.clear()
-        self._recorded = None
+        self._recorded, self._group = None, ()
         self.upcoming.clear()
         self._unfinished = self.queries.runner.unfinished = self.long_calls.command = None
         self._payloads = iter(())
@@ -444,7 +448,6 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         elif self._must_enter(batch) or self._ends_agreement(batch):
             self._advance(self._enter_commands(batch))
         else:  # The leader has appended it together with the previous one, so there is nothing to prepare.
-            self._around.settle(batch)
             self._begin_commands(batch)
             return self._continue_batch(steps)
         return 1
@@ -466,7 +469,6 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
 
     def _pass_effects(self, batch: Batch) -> None:
         """The leader has given this batch the version and the rules of the previous one."""
-        self._around.settle(batch)
         self._first_index += 1
         self.calls.reached(batch.last_index)
 
@@ -483,7 +485,17 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
             calls = zip(effects, batch.each_payload(), strict=True)
             self._recorded = (each or call for each, call in calls)
         elif effects is not None:
-            self._recorded = iter(cast("list[Effects]", effects))
+            # Whoever waits for an index must learn of each later batch.
+            later, more = ([], []) if self._due else self._effects.read_group(self.upcoming)
+            self._group = [batch, *later]
+            self._recorded = self._with_moments(self._group, iter(effects + more))
+
+    def _with_moments(self, batches: Sequence[Batch], effects: Iterator[Any]) -> Iterator[Effects]:
+        """Nodes form different groups. So a timer of totora's own objects, which each node executes, must see its own batch."""
+        age_ns = self.time.age_ns
+        for batch in batches:
+            self._run.moment = Moment(batch, age_ns)
+            yield from islice(effects, batch.count)
 
     def _continue_batch(self, steps: int) -> int:
         """Execute at most this many entries, or end the batch. Returns the number of steps."""
@@ -497,9 +509,10 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         except ProtocolError as error:
             raise RuntimeError(f"a committed batch is damaged after entry {self.applied_index}") from error
         done = len(outcomes) - before + bool(self._unfinished)
-        if outcomes and self._unfinished is None and (not done or self._has_one_entry):
+        is_complete = not done or self._first_index + len(outcomes) - 1 == self._last_index
+        if outcomes and self._unfinished is None and is_complete:
             self._end_batch(outcomes)
-            return 1
+            return done or 1
         return done
 
     def _advance(self, steps: Steps[None]) -> None:
@@ -518,7 +531,6 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
 
     def _enter(self, batch: Batch) -> Steps[None]:
         """Give the state machine the rules, the version and the time of a batch."""
-        self._around.settle(batch)
         if batch.rules != self._run.rules:
             self._run.rules = batch.rules
             if batch.first_index == 1:
@@ -536,15 +548,18 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
     def _enter_commands(self, batch: Batch) -> Steps[None]:
         if self._must_enter(batch):
             yield from self._enter(batch)
-        else:
-            self._around.settle(batch)
         if self.local.objects is not None and self._ends_agreement(batch):
             yield from self.local.objects.end_agreement()
         self._begin_commands(batch)
 
     def _begin_commands(self, batch: Batch) -> None:
+        self._around.settle(self._group or (batch,))
+        self._is_in_batch = True
+        if self._group:
+            self._last_index = self._group[-1].last_index
+            return
         self._run.moment = Moment(batch, self.time.age_ns)
-        self._is_in_batch, self._has_one_entry = True, batch.count == 1
+        self._last_index = batch.last_index if batch.count == 1 else 0
         if self._recorded is None:
             self._payloads = _payloads_of(batch) if batch.count <= self._whole_count else batch.each_payload()
             self._report_replay(batch)
@@ -725,15 +740,37 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         return CommandFailed(index, error)
 
     def _end_batch(self, outcomes: list[object]) -> None:
-        first_index = self._first_index
+        first_index, group, moment = self._first_index, self._group, self._run.moment
         self._first_index, self._outcomes = first_index + len(outcomes), []
         self.command_index = self._first_index - 1
-        self.batch_count += 1
-        if self._run.moment is not None and self._run.moment.renewals == len(outcomes):
+        self.batch_count += len(group) or 1
+        if not group and moment is not None and moment.renewals == len(outcomes):
             self._end_renewals()
         else:
             self.changed_index, self._quiet_until_ns = self.command_index, 0
-        self._is_in_batch, self._run.moment, self._recorded = False, None, None
+        self._is_in_batch, self._run.moment, self._recorded, self._group = False, None, None, ()
+        if group:
+            self._return_recorded(group, outcomes)
+        else:
+            self._return_executed(first_index, outcomes)
+        self.calls.reached(self._first_index - 1)
+        if self.calls.parked:
+            self.calls.parked.changed()
+
+    def _return_recorded(self, group: Sequence[Batch], outcomes: list[object]) -> None:
+        """All nodes have the leader's results, so there are no digests to compare. Each keeps them for a repeated request."""
+        first_index, kept, calls = group[0].first_index, self.state.kept, self.calls
+        self.digests.applied(first_index, bytes(len(outcomes)))
+        own = [
+            outcomes[batch.first_index - first_index : batch.last_index - first_index + 1] for batch in group
+        ]
+        for batch, each in zip(group, own, strict=True):
+            kept.add(batch.first_index, encode_without_digests(each))
+        if calls.count:
+            for batch, each in zip(group, own, strict=True):
+                calls.applied(batch.first_index, each)
+
+    def _return_executed(self, first_index: LogIndex, outcomes: list[object]) -> None:
         try:
             results, digests = encode_with_digests(
                 outcomes,
@@ -748,9 +785,6 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
             self._run.has_omitted_result = False
             self.digests.restart()
         self.calls.applied(first_index, outcomes)
-        self.calls.reached(self._first_index - 1)
-        if self.calls.parked:
-            self.calls.parked.changed()
 
     def _end_renewals(self) -> None:
         """A batch of renewals counts as a change only if something may have expired before it."""

@@ -67,7 +67,7 @@ class KeptResults:
         self._batches.append((first_index, results))
         self._count += results.count
         self._size_bytes += results.size_bytes
-        while True:
+        while self._count > RESULTS_MAX or self._size_bytes > RESULTS_BYTES_MAX:
             _, oldest = self._batches[0]
             count, size_bytes = self._count - oldest.count, self._size_bytes - oldest.size_bytes
             if count < RESULTS_MAX and size_bytes < RESULTS_BYTES_MAX:

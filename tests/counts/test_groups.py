@@ -1,0 +1,55 @@
+"""What a group of commands takes at the leader and at a follower. `python -m bench.counts --by-function` shows where."""
+
+from __future__ import annotations
+
+import pytest
+
+from support.group_counts import GroupCount, Work, count_group
+
+
+@pytest.fixture(scope="module")
+def single() -> GroupCount:
+    return count_group(1)
+
+
+@pytest.fixture(scope="module")
+def many() -> GroupCount:
+    return count_group(12)
+
+
+def calls(work: Work, place: str = "") -> float:
+    return sum(times for name, times in work.calls.items() if place in name)
+
+
+def test_calls_for_a_single_command(single):
+    """Loose limits, about 10 % above the counts. Raise them if clearer code needs more calls."""
+    assert 0 < calls(single.leader) < 560
+    assert 0 < calls(single.follower) < 185
+
+
+def test_calls_for_each_further_command(single, many):
+    further = many.commands - single.commands
+    assert further > 1.5
+    assert (calls(many.leader) - calls(single.leader)) / further < 190
+    assert (calls(many.follower) - calls(single.follower)) / further < 30
+
+
+def test_group_needs_one_sync_and_one_message_for_each_node(many):
+    assert many.leader.syncs == pytest.approx(1, abs=0.05)
+    assert many.follower.syncs == pytest.approx(1, abs=0.05)
+    assert many.leader.sends == pytest.approx(2 + many.commands, abs=0.1)
+    assert many.follower.sends == pytest.approx(1, abs=0.1)
+
+
+def test_follower_applies_a_group_at_once(many):
+    assert calls(many.follower, "EffectsApplier.start") == pytest.approx(many.commands)
+    assert calls(many.follower, "Applier._end_batch") == pytest.approx(1, abs=0.05)
+
+
+@pytest.mark.parametrize(
+    "place",
+    ["machines/transaction.py", "execution/job.py", "encode_with_digests", "Calls.applied", "needed_version"],
+)
+def test_follower_leaves_out_what_it_does_not_need(many, place):
+    assert calls(many.follower, "machines/")
+    assert not calls(many.follower, place)
