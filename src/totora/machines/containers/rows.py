@@ -4,11 +4,17 @@ from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator
+from gc import is_tracked
 from itertools import islice
 from operator import lt
 from typing import Any, Final, Protocol, TypeAlias, cast
 
+from .untracking import untrack, untrack_key
+
 CHUNK_MAX: Final = 512
+
+_UNTRACKED_MIN: Final = 32
+"""A smaller chunk costs a garbage collection too little to be worth `untracking`."""
 
 Span: TypeAlias = tuple[list[Any], list[bytes]]
 """Neighbouring keys in their order, and their rows."""
@@ -29,14 +35,17 @@ class Derived(Protocol):
 class _Chunk:
     """A span. Only the `Rows` that has the token `owner` may change it.
 
-    A chunk that is filled at once has tuples and no owner. The garbage collector stops visiting the items of such tuples, so a
-    full collection does not pause the node for each row.
+    A chunk that is filled at once has tuples and no owner. Neither keys nor rows may refer to a chunk, because the garbage
+    collector does not visit them.
     """
 
     __slots__ = ("keys", "owner", "rows")
 
     def __init__(self, keys: list[Any], rows: list[bytes], owner: object) -> None:
         self.keys, self.rows, self.owner = keys, rows, owner
+        if len(keys) >= _UNTRACKED_MIN:
+            untrack(keys)
+            untrack(rows)
 
 
 def _sealed(keys: list[Any], rows: list[bytes]) -> _Chunk:
@@ -99,6 +108,8 @@ class Rows:
 
     def put(self, key: Any, row: bytes) -> None:
         """Add or replace a row."""
+        if is_tracked(key) and self.count >= _UNTRACKED_MIN:
+            untrack_key(key)
         index = bisect_right(self._bounds, key)
         chunk = self._chunks[index]
         keys = chunk.keys
@@ -157,6 +168,8 @@ class Rows:
                 self.put(key, row)
             return
         self._own_lists()
+        for key in filter(is_tracked, keys):
+            untrack_key(key)
         for start in range(0, len(keys), CHUNK_MAX):
             chunk = _sealed(keys[start : start + CHUNK_MAX], rows[start : start + CHUNK_MAX])
             if self.count:

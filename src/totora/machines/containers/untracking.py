@@ -1,0 +1,40 @@
+"""Takes keys and chunks out of the sight of the garbage collector (docs/design/transactions.md#garbage-collections).
+
+A full collection stops all threads while it visits each tracked object and each item of one. Python tracks every `UUID`, and
+every list. But those in `Rows` are never part of a cycle, so their reference counts alone free them, tracked or not.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import cache
+from gc import is_tracked
+from uuid import UUID
+
+
+def untrack_key(key: object) -> None:
+    """Only a `UUID`, or a tuple whose items are all untracked, is known to lead back to nothing."""
+    if type(key) is tuple:
+        for item in filter(is_tracked, key):
+            untrack_key(item)
+        if not any(map(is_tracked, key)):
+            untrack(key)
+    elif type(key) is UUID:
+        untrack(key)
+
+
+def untrack(value: object) -> None:
+    """The caller guarantees that the value is never part of a cycle, which could not be collected."""
+    if is_tracked(value):  # The function of the interpreter must get no other object.
+        _interpreter_function()(value)
+
+
+@cache
+def _interpreter_function() -> Callable[[object], object]:
+    """It belongs to the stable interface of CPython. Without it, objects stay tracked."""
+    try:
+        import ctypes  # Imported here because it takes long to load.
+
+        return ctypes.PYFUNCTYPE(None, ctypes.py_object)(("PyObject_GC_UnTrack", ctypes.pythonapi))
+    except (ImportError, AttributeError):
+        return id
