@@ -1,9 +1,11 @@
 """A start costs what it reads: no second copy of the rows, and no decoding in the first checkpoint."""
 
+import asyncio
 import tracemalloc
 from contextlib import AsyncExitStack, contextmanager
 from dataclasses import dataclass, field, make_dataclass
 from itertools import product
+from random import Random
 
 import msgspec
 import pytest
@@ -14,13 +16,15 @@ from tests.aio.backups import copied
 from tests.aio.backups import restored as restored_backup
 from tests.released.release import programs, python
 from tests.transactions.machines import Running, holder, nonzero, with_table
-from tests.transactions.stock import decoded_rows, node, program
+from tests.transactions.stock import decoded_rows, node, note_of, program
 from totora import Replicated, Table
 from totora.aio.api.execution import marked
+from totora.machines.encoding import pieces
 from totora.machines.snapshots.checksums import are_of_layout
 from totora.machines.snapshots.footer import check_restored, footer_of, read_footer
 from totora.machines.snapshots.table_sums import complete_checksums, tables_in
 from totora.machines.steps import finish
+from totora.objects import Queue
 
 ROWS, ROW_BYTES = 1_000, 32_000
 WAYS = ("checkpoint", "snapshot", "both", "backup", "download")
@@ -110,6 +114,44 @@ def test_rows_with_code_are_decoded_before_the_first_checkpoint(tmp_path, name, 
             return decoded["orders"]
 
     assert run(scenario()) <= 5
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("name", ["once", "mixed"])
+def test_start_holds_a_backlog_once(tmp_path, name):
+    async def scenario():
+        nodes, notes = free_addresses(1), [note_of(number, ROW_BYTES) for number in range(ROWS)]
+        async with node(name, [*program(name), jobs := Queue(str, "jobs")], tmp_path, nodes) as started:
+            await asyncio.gather(*map(jobs.put, notes))
+            await started.snapshot()
+            await jobs.put("last")
+        with traced():
+            async with node(name, [*program(name), jobs := Queue(str, "jobs")], tmp_path, nodes) as started:
+                await jobs.put("after the start")
+                await started.snapshot()
+                assert tracemalloc.get_traced_memory()[1] < 1.3 * ROWS * ROW_BYTES
+                assert (await jobs.count()).waiting == ROWS + 2
+
+    run(scenario())
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_pieces_of_a_stream_depend_only_on_its_bytes(seed, monkeypatch):
+    monkeypatch.setattr(pieces, "WINDOW_BYTES", 64)
+    rng = Random(seed)
+    items = {key: "x" * rng.choice((0, 5, 50, 700)) for key in range(seed**3)}
+    data = msgspec.msgpack.encode(items)
+
+    def split(data, size):
+        return list(pieces.split_stream(data[at : at + size] for at in range(0, len(data), size)))
+
+    found = split(data, 1)
+    assert found == split(data, 100) == split(data, len(data))
+    assert [item for piece in found for item in msgspec.msgpack.decode(piece).items()] == list(items.items())
+    assert max(map(len, found)) < 1_100
+    for damaged in (data[:-1] or b"\x81", data + b"\0"):
+        with pytest.raises(msgspec.DecodeError):
+            list(map(msgspec.msgpack.decode, split(damaged, 100)))
 
 
 WRITE = """

@@ -53,6 +53,37 @@ def split(value: memoryview) -> Iterator[tuple[int, bytes | memoryview]]:
         raise msgspec.DecodeError("the size of a collection does not match its items")
 
 
+def split_stream(chunks: Iterator[bytes]) -> Iterator[bytes]:
+    """Like `split`, for a value that arrives in chunks. How it is divided into these has no influence on the pieces.
+
+    If the items end before or after the bytes, the decoder of the last piece notices that.
+    """
+    buffer = bytearray()
+
+    def beginning(size_bytes: int) -> memoryview:
+        while len(buffer) < size_bytes and (chunk := next(chunks, None)) is not None:
+            buffer.extend(chunk)
+        return memoryview(buffer[:size_bytes])
+
+    if not (window := beginning(WINDOW_BYTES)) or (head := _read_head(window)) is None:
+        yield b"".join((buffer, *chunks))
+        return
+    is_mapping, left, at = head
+    del buffer[:at]
+    window_bytes, count = WINDOW_BYTES, 1
+    while len(window := beginning(window_bytes)) == window_bytes and left > 1:
+        count = min(left - 1, 2 * count)
+        while (size_bytes := _size_bytes(window, is_mapping, count)) is None and count > 1:
+            count //= 2
+        if size_bytes is None:
+            window_bytes *= 4
+            continue
+        yield collection_head(is_mapping, count) + window[:size_bytes]
+        del buffer[:size_bytes]
+        left, window_bytes = left - count, WINDOW_BYTES
+    yield b"".join((collection_head(is_mapping, left), buffer, *chunks))
+
+
 def join(pieces: Sequence[bytes]) -> bytes:
     """The reverse of `split`."""
     if len(pieces) == 1:

@@ -112,13 +112,13 @@ class Capture:
             for each in self._each_part()
         )
 
-    def unverified_parts(self) -> Iterator[bytes]:
-        """Like `parts`, for a caller that does not verify them. So none stays in memory for that."""
-        return map(self._released, self.parts())
+    def unverified_fragments(self) -> Iterator[Fragment]:
+        """Like `fragments`, for a caller that does not verify them. So none stays in memory for that."""
+        return map(self._released, self.fragments())
 
-    def _released(self, part: bytes) -> bytes:
-        self._table_parts.pop(id(part), None)
-        return part
+    def _released(self, fragment: Fragment) -> Fragment:
+        self._table_parts.pop(id(fragment.data), None)
+        return fragment
 
     def verify(self, part: bytes) -> None:
         """Check that a restart can read this part, and add it to the checksums."""

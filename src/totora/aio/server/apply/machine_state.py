@@ -21,13 +21,14 @@ from ....machines.signature import Signature
 from ....machines.snapshots.capture import Capture
 from ....machines.snapshots.comparison import recorded_checksums
 from ....machines.snapshots.footer import changed_since, check_restored, heading_of, read_footer
+from ....machines.snapshots.reading import short_parts
 from ....machines.snapshots.table_sums import adopt_checksums, complete_checksums, tables_in
 from ....ports import SnapshotMachine, StateMachine
 from ....types import LogIndex
 from ....wire.entries import EntryCodec
 from ...api.execution import marked
 from .calls import KeptResults
-from .parts import WHOLE_SNAPSHOT, CustomCapture, StateParts, parts_of
+from .parts import WHOLE_SNAPSHOT, CustomCapture, StateParts, fragments_of, parts_of
 from .stored_values import StoredValues
 from .timekeeping import MachineTime
 
@@ -138,7 +139,7 @@ class MachineState:
 
     def restore_head(self, pieces: Iterator[bytes]) -> Iterator[bytes]:
         """Restore the time and the kept results. Returns the parts of the state machine."""
-        parts = parts_of(pieces)
+        parts = parts_of(pieces := iter(pieces))
         time = next(parts, None)
         if time is None:
             raise ConfigurationError(
@@ -152,7 +153,19 @@ class MachineState:
         if self._signature.has_objects and self._codec.stored is not None:
             cast("Objects", self._machine).assume(self._codec.stored)
         self.kept = kept
-        return parts
+        return self._parts_after_head(pieces)
+
+    def parts_in(self, pieces: Iterator[bytes]) -> Iterator[bytes]:
+        """The parts that `restore_head` would return. This changes nothing."""
+        deque(takewhile(_BETWEEN.__ne__, parts_of(pieces)), maxlen=0)
+        return self._parts_after_head(pieces)
+
+    def _parts_after_head(self, pieces: Iterator[bytes]) -> Iterator[bytes]:
+        return (
+            short_parts(self._objects, fragments_of(pieces))
+            if self._signature.has_objects
+            else parts_of(pieces)
+        )
 
     @property
     def _objects(self) -> Mapping[str, Replicated]:

@@ -104,6 +104,10 @@ def is_continued(piece: bytes) -> bool:
     return piece[:1] != _ENDS
 
 
+def fragments_of(pieces: Iterable[bytes]) -> Iterator[Fragment]:
+    return (Fragment(piece[1:], ends_part=not is_continued(piece)) for piece in pieces)
+
+
 def parts_of(pieces: Iterable[bytes]) -> Iterator[bytes]:
     """Join pieces into parts."""
     begun: list[memoryview] = []

@@ -23,13 +23,13 @@ from .....machines.objects import Objects
 from .....machines.replicated import Replicated
 from .....machines.snapshots.capture import Capture
 from .....machines.snapshots.comparison import are_same
+from .....machines.snapshots.reading import short_parts
 from .....machines.snapshots.table_sums import tables_in
 from .....ports import Ports
 from .....types import LogIndex
 from ....system.worker import on_worker
 from ...apply.applier import Applier, Surroundings
 from ...apply.local_machine import AnyLocalMachine
-from ...apply.machine_state import parts_of_machine
 from ...apply.reading import LogReader
 from ..opening import Opened
 from ..restoring import Replay, explained
@@ -53,7 +53,9 @@ async def replay(
         for _, _, store in tables_in(objects or {}):
             store.forget_checksums()
         await _execute(plan, temporary, opened, ports, settings, log)
-        is_same = await on_worker(ports.keeper, partial(_are_same, objects, _parts(temporary), plan))
+        is_same = await on_worker(
+            ports.keeper, partial(_are_same, temporary, objects, _parts(temporary), plan)
+        )
         if not is_same:
             replayed = await _digest(temporary, ports)
     if is_same:
@@ -64,12 +66,14 @@ async def replay(
     await on_worker(ports.keeper, local.state.compare_with_file)
 
 
-def _are_same(objects: Mapping[str, Replicated] | None, replayed: Iterator[bytes], plan: Replay) -> bool:
+def _are_same(
+    local: AnyLocalMachine, objects: Mapping[str, Replicated] | None, replayed: Iterator[bytes], plan: Replay
+) -> bool:
     """Compare part by part, so that neither is in memory as a whole.
 
     objects: None for a custom state machine. The last part of objects is their footer.
     """
-    saved = parts_of_machine(plan.read_checkpoint())
+    saved = local.state.parts_in(plan.read_checkpoint())
     try:
         if objects is None:
             return all(starmap(eq, zip_longest(replayed, saved)))
@@ -134,7 +138,8 @@ def _parts(local: AnyLocalMachine) -> Iterator[bytes]:
     """The parts of the state, for the worker."""
     capture = local.state.capture().capture
     if isinstance(capture, Capture):
-        return chain.from_iterable(map(Capture.unverified_parts, [capture]))
+        fragments = chain.from_iterable(map(Capture.unverified_fragments, [capture]))
+        return short_parts(cast("Objects", local.machine).objects, fragments)
     return iter(list(capture.parts()))  # A custom `snapshot()` always runs on the event loop.
 
 
