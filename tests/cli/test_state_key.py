@@ -11,7 +11,7 @@ from support.ports import free_addresses
 from support.waiting import run
 from tests.aio.backups import copied
 from tests.cli.in_process import invoke
-from tests.transactions.stock import node, program
+from tests.transactions.stock import migrated, node, program
 from totora.aio.system.disk import RealFile
 from totora.machines.containers.rows import CHUNK_MAX
 from totora.machines.encoding.large_dicts import PIECE_ITEMS
@@ -136,6 +136,21 @@ def test_commands_in_the_log_get_all_rows(tmp_path, counts, name, after):
     counts.clear()
     assert state(backup, name, "--key=700").exit_code == 0
     assert counts["orders"] == 1
+
+
+@pytest.mark.parametrize("name", ["once", "all"])
+def test_migration_in_the_log_gives_the_same_row(tmp_path, name):
+    async def migrate():
+        async with node(name, objects := migrated(), data):
+            await objects[0].remove(9)
+
+    data, _, index = write(tmp_path, name, lambda stock: stock.pad(""))
+    run(migrate())
+    for each in data.glob("*.checkpoint"):
+        each.unlink()
+    require_same(data, "migrated", ["9", "700"])
+    assert '"701"' in state(data, "migrated", "--key=700").stdout
+    require_same(data, "migrated", ["700"], f"--at={index}")
 
 
 def test_damage_never_gives_another_answer(sources, tmp_path):

@@ -11,7 +11,7 @@ from uuid import UUID
 
 from support.ports import free_addresses
 from support.waiting import HANG_S
-from totora import Context, Node, Replicated, Settings, Table, Transactional, command, query
+from totora import Context, Node, Replicated, Settings, Table, Transactional, command, migration, query
 from totora.machines.tables.store import stores_of
 
 
@@ -89,6 +89,13 @@ class CheckedStock(Stock):
         return CheckedOrder(note)
 
 
+class MigratedStock(Stock):
+    @migration(2, table="orders")
+    def count_orders(self, _: int, order: Order) -> None:
+        self.total += 1
+        order.note = str(self.total)
+
+
 class Counts(Replicated):
     """A plain class. Its `prepare()` makes a start execute the log again."""
 
@@ -114,6 +121,10 @@ def program(name: str) -> list:
 
 def once():
     return program("once")
+
+
+def migrated():
+    return [MigratedStock("Stock")]
 
 
 def mixed():

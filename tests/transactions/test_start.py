@@ -22,6 +22,7 @@ from totora.aio.api.execution import marked
 from totora.machines.encoding import pieces
 from totora.machines.snapshots.checksums import are_of_layout
 from totora.machines.snapshots.footer import check_restored, footer_of, read_footer
+from totora.machines.snapshots.sorted_tables import SortedTables
 from totora.machines.snapshots.table_sums import complete_checksums, tables_in
 from totora.machines.steps import finish
 from totora.objects import Queue
@@ -339,3 +340,13 @@ def test_table_of_a_class_that_is_being_converted_decodes_only_changed_rows():
         updated = machine.checksums()
     assert decoded["rows"] == 2
     assert updated == machine.all_checksums()
+
+
+@pytest.mark.parametrize(("version", "is_sorted"), [(1, False), (2, True)])
+def test_table_is_searched_by_key_only_after_its_conversion(version, is_sorted):
+    machine = Running(holder(keywords={"converted": 2}, rows=Table[int, int]))
+    machine.objects.use_version(version)
+    tables = SortedTables(machine.objects.objects)
+    for part in saved(machine):
+        tables.note(part)
+    assert bool(tables.found) == is_sorted
