@@ -13,7 +13,7 @@ from ..core.batch import HEADER_BYTES
 from ..core.events import Proposed
 from ..types import FAR_NS
 
-HOLD_NS: Final = 2_000_000
+HOLD_NS: Final = 5_000_000
 """Nothing waits for a write that has lasted this long. The followers can commit without the disk of the leader."""
 
 HELD_BYTES_MAX: Final = 64 << 10
