@@ -162,3 +162,40 @@ def test_each_node_keeps_the_results_of_each_batch_in_a_group(seed: int) -> None
     settings = Settings(segment_bytes=1 << 20)
     one, *others = World(seed, machine=lambda: Objects([Desk(), Queue(int)]), settings=settings).run(scenario)
     assert others == [one, one]
+
+
+def test_client_gets_its_answer_at_the_commit_unless_the_state_decides_it() -> None:
+    async def scenario(world: World) -> None:
+        await world.start_all()
+        leader, desk = await world.until(world.leader), Desk()
+        applier = probe.applier(leader.running)
+        async with client_elsewhere(world, leader.id, objects=[desk]):
+            await desk.note.using(key="once")(1)
+            applier.pause()
+            assert await desk.note(5) == "note 5"
+            with pytest.raises(ValueError, match="4"):
+                await desk.note(4)
+            assert applier.applied_index < leader.raft.commit_index
+            repeated = desk.note.using(key="once")(1)
+            await world.sleep(0.5)
+            assert not repeated.done()
+            applier.resume()
+            assert await repeated == "note 1"
+
+            applier.gate(refusal=None, is_held=True)
+            doubtful = desk.note(9)
+            await world.sleep(0.5)
+            assert not doubtful.done()
+            applier.gate(refusal=None, is_held=False)
+            assert await doubtful == "note 9"
+
+            for host in world.hosts.values():
+                host.writer.delay_ns = 200_000_000, 200_000_000
+            uncommitted = desk.note(13)
+            await world.sleep(0.1)
+            assert leader.raft.commit_index < leader.raft.log.last_index
+            assert not uncommitted.done()
+            assert await uncommitted == "note 13"
+        await world.stop_all()
+
+    World(1, machine=lambda: Objects([Desk()]), settings=Settings(segment_bytes=1 << 20)).run(scenario)

@@ -5,7 +5,8 @@ import sys
 
 import pytest
 
-from totora.aio.user_code.query_code import is_short, may_use_plain_objects
+from totora.aio.user_code.query_code import may_use_plain_objects
+from totora.aio.user_code.short_code import is_short
 from totora.machines import Objects
 
 PROGRAM = """

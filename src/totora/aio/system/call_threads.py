@@ -62,6 +62,9 @@ class RealCallThreads:
         self._open[thread] = None
         return thread
 
+    def run_here(self, job: Callable[[], None]) -> None:
+        self._context.copy().run(job)
+
     def watch(self, check: Callable[[Callable[[], str]], None]) -> _Watch:
         watch = _Watch(partial(check, partial(_place_of, _this_thread())), self._open.pop)
         self._open[watch] = None

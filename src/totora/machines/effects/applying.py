@@ -41,12 +41,14 @@ from ..steps import Steps, advance, drain, finish
 from ..tables.store import ONLY_KEY, Store
 from .agreement import without_removed
 from .imports import apply_import
-from .records import Effects
+from .records import Effects, decode_items
 from .tables import tables_of
 
 _DECODE_ROWS: Final = msgspec.msgpack.Decoder(list[bytes | None]).decode
 _DECODE_KEYS: Final = msgspec.msgpack.Decoder(list[msgspec.Raw]).decode
 _ENCODE: Final = msgspec.msgpack.Encoder().encode
+_DECIDING: Final = frozenset((KeyUsed, RecordsImported))
+"""The changes that decide the outcome of a call when they are applied."""
 
 
 class EffectsApplier:
@@ -219,6 +221,16 @@ def _write_other_form(store: Store, change: RowsWritten) -> int:
         ONLY_KEY, b"".join((collection_head(True, len(whole)), *chain.from_iterable(whole.items())))
     )
     return len(whole)
+
+
+def known_outcomes(items: list[bytes]) -> list[object] | None:
+    """The outcomes that `EffectsApplier.start` will return for these encoded effects. None: one of them depends on the state."""
+    outcomes: list[object] = []
+    for effects in decode_items(listed(items)):
+        if effects is None or not _DECIDING.isdisjoint(map(type, effects.changes)):
+            return None
+        outcomes.append(_outcome_of(effects))
+    return outcomes
 
 
 def _outcome_of(effects: Effects) -> Any:

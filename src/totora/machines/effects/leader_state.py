@@ -47,6 +47,7 @@ class LeaderState:
     size_bytes: of all changes so far. room_bytes: how much the current request may add.
     is_uncertain: it has the rows of an import that the nodes may still refuse (`imports`), or the failure of an interrupted
         call. No later call can use it.
+    is_changing: it has only a part of a transaction, which its `changes` may contain completely. An error now stops the node.
     """
 
     def __init__(self, objects: Objects, rules: int) -> None:
@@ -69,7 +70,7 @@ class LeaderState:
         self.changes: list[Change] = []
         self._agreement: Agreement | None = None
         self.size_bytes, self.room_bytes = 0, EFFECTS_BYTES_MAX
-        self.is_uncertain = False
+        self.is_uncertain = self.is_changing = False
 
     def check_types(self, version: int, do_members_agree: Callable[[], bool | None]) -> None:
         """Store only values of the agreed types from now on. See `Agreement`."""
@@ -138,12 +139,14 @@ class LeaderState:
             size_bytes += self._describe(draft, rows, written)
         if size_bytes > self.room_bytes:
             raise EntryTooLarge(size_bytes, max(0, self.room_bytes), "what the command changes")
+        self.is_changing = True
         self.size_bytes += size_bytes
         if agreement is not None and agreement.pending:
             self.changes += agreement.pending
             agreement.pending.clear()
         self.changes += written
         self.keep(changes, encoded, staged)
+        self.is_changing = False
 
     def keep(
         self, changes: list[Change], encoded: list[tuple[Draft, Encoded]], staged: dict[Any, Any]

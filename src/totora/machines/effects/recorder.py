@@ -100,17 +100,27 @@ class Recorder:
         self._roles, self._read = roles, read
         self._name = ""
         self.interrupted = 0
+        self._gets_signals = False
         self._on_begin: Callable[[str, int], None]
         self._may_fire: Callable[[], bool]
         self._moment: Moment
 
-    def enter(self, moment: Moment, begin: Callable[[str, int], None], may_fire: Callable[[], bool]) -> None:
+    def enter(
+        self,
+        moment: Moment,
+        begin: Callable[[str, int], None],
+        may_fire: Callable[[], bool],
+        *,
+        gets_signals: bool = False,
+    ) -> None:
         """Let the commands of this context use the leader's state. Call it in a copy of the context that is then discarded.
 
         begin: gets the name of each command and the ID of its timer, or 0, before any code of the user runs for it. An error
             that it raises is the outcome of the command.
         may_fire: whether there is time for another timer. Otherwise its entry does nothing, and it stays due.
+        gets_signals: this thread may run signal handlers. Their exceptions can come at any line, so they are no outcome.
         """
+        self._gets_signals = gets_signals
         self._moment, self._on_begin, self._may_fire = moment, begin, may_fire
         ROWS_READ.set(self.state.rows)
         NEW_COMMAND.set(self.state.new_transaction)
@@ -129,6 +139,8 @@ class Recorder:
         except _Undecodable as error:
             effects = Effects(changes, None, escaped(Raised(0, "", str(error))))
         except BaseException as error:
+            if state.is_changing or (self._gets_signals and not isinstance(error, Exception)):
+                raise
             # No other node executes it, so even a lack of memory is only its result.
             effects = Effects(changes, None, escaped(self._raised(error)))
         item = EVERYWHERE if effects is None else _item_of(effects)

@@ -60,7 +60,7 @@ encode_effects: Final = msgspec.msgpack.Encoder().encode
 EVERYWHERE: Final = encode_effects(None)
 """The item for a call of totora's own objects, which every node executes itself."""
 
-_DECODE: Final = msgspec.msgpack.Decoder(list[Effects | None]).decode
+decode_items: Final = msgspec.msgpack.Decoder(list[Effects | None]).decode
 _DECODE_PAGES: Final = msgspec.msgpack.Decoder(list[Page | TypeAgreed]).decode
 _DECODE_ITEM: Final = msgspec.msgpack.Decoder(Effects).decode
 _IS_RECORDED: Final = partial(is_not, None)
@@ -170,7 +170,7 @@ class EffectsReader:
             self.clear()
             return
         if piece[0] & _LAST:
-            self._items, self._pieces = deque(_DECODE(data)), None
+            self._items, self._pieces = deque(decode_items(data)), None
         self.is_waiting = True
 
     def clear(self) -> None:

@@ -30,6 +30,9 @@ class VirtualCallThreads:
     def new(self) -> _CallThread:
         return _CallThread(self._loop, self._gate, self._duration_ns)
 
+    def run_here(self, job: Callable[[], None]) -> None:
+        copy_context().run(job)
+
     def watch(self, check: Callable[[Callable[[], str]], None]) -> _Watch:
         watch = _Watch(self._checks)
         self._checks[watch] = partial(check, lambda: PLACE)

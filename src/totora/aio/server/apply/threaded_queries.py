@@ -25,7 +25,8 @@ from ....types import LogIndex
 from ....wire.results import EncodedAnswer, encode_answer
 from ...api.execution import Execution
 from ...system.rate_limit import RateLimiter
-from ...user_code.query_code import is_short, may_use_plain_objects
+from ...user_code.query_code import may_use_plain_objects
+from ...user_code.short_code import is_short
 from .calls import Calls
 from .long_calls import REPEAT_NS, Activity, Kind, Naming
 from .parked import Query
@@ -55,7 +56,7 @@ TICK_NS: Final = 500_000_000
 class Method:
     """What is known about a query method.
 
-    is_own: it is code of totora. is_short: see `query_code.is_short`. is_transactional: it gets a thread unless it is short.
+    is_own: it is code of totora. is_short: see `short_code.is_short`. is_transactional: it gets a thread unless it is short.
     is_pinned: see `QueryView`. running: its slow calls.
     """
 

@@ -15,6 +15,7 @@ from ....machines.effects.records import Page, encode_effects, is_last_piece, pi
 from ....session.engine import Engine
 from ....session.groups import LENGTH_BYTES
 from ....types import LogIndex, Term
+from .answers import Answers
 from .job import Work
 
 PIECE_BYTES: Final = 256 << 10
@@ -54,6 +55,7 @@ class Appender:
         self._piece_bytes: Final = piece_bytes_for(settings)
         self._step_bytes, self._uncommitted_bytes = map(settings.threshold, (STEP_BYTES, UNCOMMITTED_BYTES))
         self._outgoing: _Outgoing | None = None
+        self.answers: Final = Answers()
         self.last_index: LogIndex = 0
         self.pages_index: LogIndex = 0
 
@@ -101,7 +103,10 @@ class Appender:
         outgoing.after = log.last_index
         if proposals:
             self.last_index = log.last_index
-            return log.summary.last_user_index == expected
+            if log.summary.last_user_index != expected:
+                return False
+            self.answers.add(outgoing.works, expected, outgoing.basis[0])
+            return True
         if log.last_index != expected:
             for work in self.cancel():
                 self._engine.refuse(work.proposal, "transfer")

@@ -1,6 +1,6 @@
 """`Executor`: the proposals that wait at the leader until their calls are executed.
 
-    engine -> waiting -> a `Job` in a thread, on the `LeaderState` -> `Appender` -> the core
+    engine -> waiting -> a `Job`, in a thread unless it is short, on the `LeaderState` -> `Appender` -> the core
 
 A proposal keeps its session, its number and its bytes. So a retry is recognized as before, and is not executed again.
 """
@@ -23,10 +23,9 @@ from ....machines.effects.leader_state import LeaderState
 from ....machines.effects.recorder import Recorder, Role, roles_of
 from ....machines.effects.records import GROUP_MAX
 from ....machines.objects import Objects
-from ....machines.own import name_of_call
 from ....machines.running import Moment
 from ....ports import CallThreads, Timer
-from ....types import LogIndex
+from ....types import LogIndex, Term
 from ..apply.applier import SLOW_NS
 from ..replica.confirmation import Confirmation
 from ..replica.context import Context
@@ -35,6 +34,7 @@ from .attempts import Attempts
 from .job import Failure, Job, Work
 from .page_writer import PageWriter
 from .runner import Runner
+from .short_commands import ShortCommands
 
 WAITING_MAX: Final = 65_536
 WAITING_BYTES_MAX: Final = 64 << 20
@@ -69,6 +69,8 @@ class Executor:
         self._objects: Final = objects
         self._attempts: Final = Attempts(context.crash_note, context.log)
         self._roles: Final = roles_of(self._objects)
+        self._passing: Final = {name for name, role in self._roles.items() if role is Role.OTHER}
+        self._short: Final = ShortCommands(objects, self._roles)
         self._on_slow: Final = on_slow
         self._do_members_agree: Final = do_members_agree
         self._runner: Final = Runner(
@@ -117,6 +119,12 @@ class Executor:
         """For how long the current commands have been running; 0: none are."""
         return self._runner.running_ns
 
+    def outcomes_at(self, index: LogIndex, term: Term) -> list[object] | None:
+        """The outcomes of a committed batch, if this leader knows them before it has applied it, and may tell them."""
+        if self._applier.refusal is not None or self._applier.calls.is_held:
+            return None
+        return self._appender.answers.find(index, term)
+
     # -- events
 
     def add(self, proposals: list[Proposed]) -> None:
@@ -141,14 +149,12 @@ class Executor:
 
     def _may_pass(self, work: Work) -> bool:
         """Whether no command depends on a proposal. So leases are renewed, and jobs are taken, beside a slow command."""
-        try:
-            is_other = all(self._roles.get(name_of_call(call)) is Role.OTHER for call in work.calls)
-        except ValueError:
-            return False
+        is_other = work.names <= self._passing
         return is_other and work.proposal.session not in self._sessions and not self._appender.is_busy
 
     def applied(self, index: LogIndex) -> None:
         """More entries are executed."""
+        self._appender.answers.forget(index)
         if (
             self._recorder is not None
             and not self._taken
@@ -171,6 +177,7 @@ class Executor:
         """This node no longer leads. Nothing of the waiting proposals is in a log."""
         self._refuse_all("not_leader")
         self._attempts.lost_leadership()
+        self._appender.answers.clear()
 
     def stop(self) -> None:
         """The node stops."""
@@ -233,9 +240,9 @@ class Executor:
             self._take()
         if not self._taken:
             return False
-        self._runner.run(
-            Job(recorder, self._taken, self._next_moment(leader), self._context.clock, self._attempts)
-        )
+        is_short = self._short.include({name for work in self._taken for name in work.names})
+        moment, clock = self._next_moment(leader), self._context.clock
+        self._runner.run(Job(recorder, self._taken, moment, clock, self._attempts, is_short=is_short))
         return True
 
     def _take(self) -> None:
@@ -280,6 +287,7 @@ class Executor:
 
     def _report_if_slow(self, name: str, duration_ns: int) -> None:
         if duration_ns >= SLOW_NS:
+            self._short.took_long(name)
             self._on_slow(name, duration_ns)
 
     # -- the state of the leader

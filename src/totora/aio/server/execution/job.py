@@ -1,4 +1,4 @@
-"""`Job`: what the thread for commands does at a time. `Work`: a proposal with the effects of its calls so far."""
+"""`Job`: the commands that are executed at a time. `Work`: a proposal with the effects of its calls so far."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ from ....core.batch import split_payloads
 from ....core.events import Proposed
 from ....machines.effects.leader_state import EFFECTS_BYTES_MAX
 from ....machines.effects.recorder import Recorder
+from ....machines.own import name_of_call
 from ....machines.running import RUNNING, Moment
 from ....ports import Clock
 from ...api.execution import Execution
@@ -32,10 +33,10 @@ class Failure(NamedTuple):
 class Work:
     """items: the encoded effects of its first calls. failures: the calls that must not be executed again, by position.
 
-    began_ns: when the execution of the first call began.
+    began_ns: when the execution of the first call began. names: those of its commands. A damaged call has an empty one.
     """
 
-    __slots__ = ("began_ns", "calls", "failures", "items", "proposal")
+    __slots__ = ("began_ns", "calls", "failures", "items", "names", "proposal")
 
     def __init__(self, proposal: Proposed) -> None:
         self.proposal: Final = proposal
@@ -43,6 +44,10 @@ class Work:
         self.calls: Final = (
             [body[4:]] if count == 1 else list(map(bytes, split_payloads(memoryview(body), count)))
         )
+        try:
+            self.names = set(map(name_of_call, self.calls))
+        except ValueError:
+            self.names = {""}
         self.items: list[bytes] = []
         self.began_ns = 0
         self.failures: Final[dict[int, Failure]] = {}
@@ -58,11 +63,20 @@ class Job:
     call: the identity of that command; None: it has begun none.
     ended_ns: when its thread has left it; None: not yet.
     error: a fault of the node itself, which must stop it.
+    is_short: it runs on the event loop.
     """
 
     def __init__(
-        self, recorder: Recorder, works: Sequence[Work], moment: Moment, clock: Clock, attempts: Attempts
+        self,
+        recorder: Recorder,
+        works: Sequence[Work],
+        moment: Moment,
+        clock: Clock,
+        attempts: Attempts,
+        *,
+        is_short: bool,
     ) -> None:
+        self.is_short: Final = is_short
         self._recorder, self._attempts = recorder, attempts
         self.name, self.timer = "a command", 0
         self.call: Call | None = None
@@ -89,7 +103,7 @@ class Job:
 
     def _execute(self) -> None:
         recorder, awake_ns = self._recorder, self._clock.awake_ns
-        recorder.enter(self._moment, self._begin, self._may_fire)
+        recorder.enter(self._moment, self._begin, self._may_fire, gets_signals=self.is_short)
         until_ns = (now_ns := awake_ns()) + SLICE_NS
         for work, items in self._works:
             if not items:

@@ -1,4 +1,4 @@
-"""`Runner`: runs the jobs of a leader in a thread, names a slow command, and ends one whose time is over."""
+"""`Runner`: runs the jobs of a leader, most of them in a thread. It names a slow command, and ends one whose time is over."""
 
 from __future__ import annotations
 
@@ -72,7 +72,9 @@ class Runner:
         """Begin a job. Usually it has ended when this returns."""
         thread = self._thread = self._thread or self._threads.new()
         began_ns = self._clock.awake_ns()
-        if thread.run(job, WAIT_NS, partial(self._thread_ended, job)):
+        if job.is_short:
+            self._threads.run_here(job)
+        if job.is_short or thread.run(job, WAIT_NS, partial(self._thread_ended, job)):
             self._note_block(job, began_ns)
             self._finish(job, began_ns)
         else:
@@ -128,6 +130,7 @@ class Runner:
         )
         if slow.timer is not None:
             slow.timer.cancel()
+            slow.timer = None  # It refers to the job, and so to all its effects.
         if slow is self._current:
             self._current = None
             self._note_block(job, slow.seen_ns)

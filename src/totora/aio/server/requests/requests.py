@@ -486,9 +486,7 @@ class Requests:
 
         def done(outcomes: Sequence[object] | RaftError) -> None:
             if not isinstance(outcomes, RaftError):
-                results = encode_for_client(outcomes)
-                answer = CommandsDone(message.request_id, message.first_index, message.entry_term, results)
-                self._links.send_client(client, answer)
+                self.send_results(client, message, outcomes)
             # The command is committed, but its result is unknown here. If this node is stopping, the client asks another one.
             elif machine.refusal is not None:
                 self._redirect(client, message.request_id, is_appended=True)
@@ -500,6 +498,12 @@ class Requests:
                 self._links.send_client(client, message)
 
         machine.await_results(message.first_index, 0, deadline_ns, done)
+
+    def send_results(self, client: Client, message: ProposeAccepted, outcomes: Sequence[object]) -> None:
+        answer = CommandsDone(
+            message.request_id, message.first_index, message.entry_term, encode_for_client(outcomes)
+        )
+        self._links.send_client(client, answer)
 
     def propose_for(self, client: Client, message: Propose) -> None:
         # The clocks of the client and of this node may have different rates.

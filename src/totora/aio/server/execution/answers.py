@@ -1,0 +1,40 @@
+"""`Answers`: lets the leader answer a client as soon as its calls are committed, and apply them afterwards."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+from ....machines.effects.applying import known_outcomes
+from ....types import LogIndex, Term
+from .job import Work
+
+EFFECTS_BYTES_MAX: Final = 16 << 10
+"""Larger effects are not decoded twice. Their caller waits until they are applied."""
+
+
+class Answers:
+    """The effects of the batches that this leader has appended and not applied yet. The executor limits their number."""
+
+    def __init__(self) -> None:
+        self._batches: Final[dict[LogIndex, tuple[Term, list[bytes]]]] = {}
+
+    def add(self, works: Sequence[Work], last_index: LogIndex, term: Term) -> None:
+        """These proposals are in the log, and end at this index."""
+        for work in reversed(works):
+            last_index -= len(work.items)
+            if sum(map(len, work.items)) <= EFFECTS_BYTES_MAX:
+                self._batches[last_index + 1] = term, work.items
+
+    def find(self, index: LogIndex, term: Term) -> list[object] | None:
+        """The outcomes of the batch that begins with this entry. None: they are known only when it is applied."""
+        own_term, items = self._batches.pop(index, (0, []))
+        return known_outcomes(items) if own_term == term else None
+
+    def forget(self, applied_index: LogIndex) -> None:
+        """Callers in this process and at other nodes do not ask."""
+        for index in [index for index in self._batches if index <= applied_index]:
+            del self._batches[index]
+
+    def clear(self) -> None:
+        self._batches.clear()
