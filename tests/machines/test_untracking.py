@@ -1,6 +1,8 @@
 """A full garbage collection does not visit the rows of a table, because it stops all threads."""
 
+import errno
 import gc
+import runpy
 import sys
 import weakref
 from dataclasses import dataclass
@@ -11,6 +13,7 @@ import pytest
 
 from tests.transactions.machines import Running, holder
 from totora import Table
+from totora.machines.containers import untracking
 from totora.machines.containers.untracking import untrack_key
 
 ROWS = 3_000
@@ -75,3 +78,22 @@ def test_untracked_key_is_freed():
 def test_key_that_may_be_in_a_cycle_stays_tracked():
     untrack_key(key := (UUID(int=1), []))
     assert gc.is_tracked(key)
+
+
+def test_change_of_rows_imports_nothing(monkeypatch):
+    """An import opens files, so it fails while the process is out of file descriptors."""
+    fresh, key = runpy.run_path(untracking.__file__), UUID(int=1)
+    with monkeypatch.context() as patch:
+        patch.setattr("builtins.__import__", out_of_descriptors)
+        fresh["untrack_key"](key)
+    assert not gc.is_tracked(key)
+
+
+def test_keys_stay_tracked_if_the_function_cannot_be_loaded(monkeypatch):
+    monkeypatch.setattr("ctypes.PYFUNCTYPE", out_of_descriptors)
+    runpy.run_path(untracking.__file__)["untrack_key"](key := UUID(int=1))
+    assert gc.is_tracked(key)
+
+
+def out_of_descriptors(*_):
+    raise OSError(errno.EMFILE, "Too many open files")

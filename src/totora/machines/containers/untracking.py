@@ -7,8 +7,8 @@ every list. But those in `Rows` are never part of a cycle, so their reference co
 from __future__ import annotations
 
 from collections.abc import Callable
-from functools import cache
 from gc import is_tracked
+from typing import Final
 from uuid import UUID
 
 
@@ -26,15 +26,18 @@ def untrack_key(key: object) -> None:
 def untrack(value: object) -> None:
     """The caller guarantees that the value is never part of a cycle, which could not be collected."""
     if is_tracked(value):  # The function of the interpreter must get no other object.
-        _interpreter_function()(value)
+        _UNTRACK(value)
 
 
-@cache
 def _interpreter_function() -> Callable[[object], object]:
     """It belongs to the stable interface of CPython. Without it, objects stay tracked."""
     try:
-        import ctypes  # Imported here because it takes long to load.
+        import ctypes  # Imported here because some builds of Python lack it.
 
         return ctypes.PYFUNCTYPE(None, ctypes.py_object)(("PyObject_GC_UnTrack", ctypes.pythonapi))
-    except (ImportError, AttributeError):
+    except Exception:  # Loading a library can fail in many ways, and rows work without it.
         return id
+
+
+_UNTRACK: Final = _interpreter_function()
+"""It is loaded with this module, because an import opens files and could fail in the middle of a change of the state."""
