@@ -171,3 +171,24 @@ def test_damage_never_gives_another_answer(sources, tmp_path):
             assert shown.stdout == expected or "damaged" in shown.output
             failures += shown.exit_code != 0
     assert failures
+
+
+@pytest.mark.parametrize("has_older", [True, False], ids=["older snapshot", "whole log"])
+def test_damaged_snapshot_is_passed_over_if_commands_need_all_rows(tmp_path, has_older):
+    async def scenario():
+        async with node("all", objects := program("all"), tmp_path) as started:
+            await objects[0].fill(0, 8 * CHUNK_MAX, 40)
+            if has_older:
+                await started.snapshot()
+            await objects[0].copy(9_001, 9_000)  # Its result shows whether a later row exists already.
+            await objects[0].fill(9_001, 1, 8)
+            await started.snapshot()
+            await objects[0].copy(1, 9_002)
+
+    run(scenario())
+    for each in tmp_path.glob("*.checkpoint"):
+        each.unlink()
+    content = (file := max(tmp_path.glob("*.snapshot"))).read_bytes()
+    at = len(content) // 2  # This part has none of the keys.
+    file.write_bytes(content[:at] + bytes([content[at] ^ 1]) + content[at + 1 :])
+    require_same(tmp_path, "once", ["9000", "9001", "9002"])
