@@ -9,15 +9,16 @@ import msgspec
 import pytest
 
 from tests.transactions.machines import Machine
-from totora import Context, Events, Replicated, command
+from totora import Context, Events, Removed, Replicated, command
 from totora.aio.api.execution import marked
 from totora.aio.server.apply.parts import StateParts, parts_of
 from totora.machines import idempotency
 from totora.machines.changes import KeyUsed
 from totora.machines.encoding.state import state_of
 from totora.machines.events import EncodedEvents, event_logs_of
+from totora.machines.own import name_of_call
 from totora.machines.snapshots.capture import Capture
-from totora.machines.steps import finish
+from totora.machines.steps import STEP_ITEMS, finish
 from totora.objects import Queue
 from totora.wire.results import encode_with_digests
 
@@ -308,3 +309,30 @@ def test_garbage_collector_visits_few_items_of_a_backlog():
             visited += len(inside)
             waiting += [each for each in inside if gc.is_tracked(each) and not isinstance(each, type)]
         assert visited < 1_500
+
+
+def test_timers_of_removed_objects_are_cancelled_in_steps(monkeypatch):
+    kept, *removed = shops = [Shop(name) for name in ("kept", "first", "second")]
+    machine, count, work = Machine(kept, *(Removed(2, each) for each in removed)), 3 * STEP_ITEMS, [0]
+    timers = machine.objects.timers
+
+    def counted(function):
+        def call(*args):
+            work[-1] += 1
+            return function(*args)
+
+        return call
+
+    machine.objects.use_version(1)
+    with machine.entry():
+        for number in range(count):
+            for shop in shops:
+                Context(shop).after(1_000, shop.ring, number)
+        monkeypatch.setattr("totora.machines.timers.name_of_call", counted(name_of_call))
+        monkeypatch.setattr(type(timers), "cancel", counted(type(timers).cancel))
+        steps = machine.objects.migrate_in_steps(1, 2)
+        while next(steps, None) is not None:
+            work.append(0)
+    assert max(work) <= STEP_ITEMS
+    assert sum(work) == 5 * count, "each timer is read once, and two of three are cancelled"
+    assert list(map(name_of_call, timers.calls.values())) == ["kept.ring"] * count

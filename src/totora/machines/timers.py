@@ -23,7 +23,7 @@ from .late_chains import LateChains
 from .own import group_of, name_of_call
 from .replicated import Replicated, command
 from .running import Moment, require_moment, running_here
-from .steps import Steps, in_steps
+from .steps import Steps, in_steps, portions
 from .transaction import at_commit, current, staged
 
 TIMERS: Final = "(timers)"
@@ -183,10 +183,16 @@ class Timers(Replicated):
         self._chains.pop(id)
         self._size_bytes -= len(self.calls.pop(id, b""))
 
-    def cancel_calls(self, commands: Container[str]) -> None:
+    def cancel_calls(self, commands: Container[str]) -> Steps[None]:
         """Remove the timers of the commands with these names."""
-        for id in [id for id, call in self.calls.items() if name_of_call(call) in commands]:
-            self.cancel(id)
+        found: list[int] = []
+        for calls in portions(self.calls.items()):
+            found += [id for id, call in calls if name_of_call(call) in commands]
+            yield len(calls)
+        for ids in portions(found):
+            for id in ids:
+                self.cancel(id)
+            yield len(ids)
 
     def earliest(self) -> int | None:
         """The time of the next timer; None: there is none."""
