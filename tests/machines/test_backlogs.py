@@ -336,3 +336,24 @@ def test_timers_of_removed_objects_are_cancelled_in_steps(monkeypatch):
     assert max(work) <= STEP_ITEMS
     assert sum(work) == 5 * count, "each timer is read once, and two of three are cancelled"
     assert list(map(name_of_call, timers.calls.values())) == ["kept.ring"] * count
+
+
+@pytest.mark.parametrize("is_shared", [False, True])
+@pytest.mark.parametrize("is_trimmed", [False, True])
+def test_scan_remembers_events_only_if_one_is_shared(is_shared, is_trimmed):
+    """Commands may remove events from the history before the scan reaches them."""
+    world = World()
+    with world.entry():
+        for number in range(100):
+            world.shop.sales.emit(Sold(number, {}))
+    (kept,) = (each.kept(world.shop) for each in event_logs_of(world.shop) if each.name == "sales")
+    if is_shared:
+        kept[1] = kept[0]
+    capture = world.objects.capture()
+    while capture.step():
+        pass
+    if is_trimmed:
+        kept.clear()
+    list(capture.parts())
+    assert bool(capture._scan.corrections) == is_shared
+    assert is_shared or len(capture._scan._seen) < 20

@@ -42,7 +42,7 @@ EVENTS: Final = "(events)"
 
 EVENT_BYTES_MAX: Final = 64 << 10
 HISTORY_MAX: Final = 100_000
-"""A snapshot copies the list of the events while commands wait, which takes about a millisecond for this many."""
+"""A snapshot checks and copies the list of the events while commands wait, which takes a few milliseconds for this many."""
 HISTORY_BYTES_MAX: Final = 64 << 20
 """A history keeps no more events than needed to reach this size, apart from an eighth that is removed at once."""
 

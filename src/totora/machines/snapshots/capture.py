@@ -32,7 +32,7 @@ from .corrections import FACTORIES, Path, encode_corrections
 from .cycles import MARKER, SpanningTree, has_cycle, tree_suffix
 from .fragments import Fragment, whole_parts, without_data
 from .histories import HistoryCapture, Totals
-from .scan import Scan
+from .scan import Scan, are_unshared
 from .tables import EqualTableCapture, TableCapture
 
 
@@ -245,9 +245,10 @@ class Capture:
         totals = Totals(
             self.sums.setdefault(path, {}), self._strict_sums, self._former_sums.setdefault(path, {})
         )
+        is_unshared = not is_encoded and are_unshared(value[0])  # Before the list is copied.
         history = HistoryCapture(owner, attribute, value, totals, self._watch, is_ordered=self._is_ordered)
         if not is_encoded:
-            self._parts.append(self._each_decoded(attribute, path, log, history))
+            self._parts.append(self._each_decoded(attribute, path, log, history, is_unshared=is_unshared))
             return
         self._scan.has_models |= attribute.has_models
         extent = self._equal.get((owner, attribute.stored))
@@ -256,14 +257,16 @@ class Capture:
         self._parts += history.of_encoded(), [Fragment(b"", add)]
 
     def _each_decoded(
-        self, attribute: Attribute, path: Path, log: EventLog, history: HistoryCapture
+        self, attribute: Attribute, path: Path, log: EventLog, history: HistoryCapture, *, is_unshared: bool
     ) -> Iterator[Fragment]:
         layout, value = attribute.layout, history.value
         if layout.is_recursive and (yield from without_data(has_cycle([value], layout))):
             yield from without_data(self._capture_tree(attribute, path, value))
         else:
             yield from history.of_decoded(log, self._on_wide, sort_sets=self._sort_sets)
+            self._scan.unshared = value[0] if is_unshared else None
             yield from without_data(self._scanned(attribute, path, value))
+            self._scan.unshared = None
 
     def _capture_rows(self, attribute: RowAttribute, path: Path, store: Store) -> None:
         """Rows were checked when they were written, and cannot change. So they need no scan, and nothing can fail."""

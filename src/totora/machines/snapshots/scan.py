@@ -45,6 +45,11 @@ _UNSHARED: Final = _references(list(_PROBE))[0]
 reachable twice, so the scan does not need to remember the others."""
 
 
+def are_unshared(items: list[Any]) -> bool:
+    """Whether nothing but this list refers to its items, and only once to each."""
+    return max(_references(items), default=0) < _UNSHARED
+
+
 @dataclass
 class _Chunk:
     """Values of one class that one branch reaches in the values of another chunk.
@@ -113,6 +118,7 @@ class Scan:
     with_defaults: those with a `defaultdict` to which a query may have added a key on one replica.
     has_models: whether a value is a pydantic model. has_rejected: whether the code of a record rejects it.
     originals: for the ID of each copy in the value that is being scanned, the object that it stands for.
+    unshared: a copy, within that value, of a list for which `are_unshared` was true. The copy raises the counts of its items.
     """
 
     def __init__(self) -> None:
@@ -123,6 +129,7 @@ class Scan:
         self.incomparable: Final[set[Path]] = set()
         self.with_defaults: Final[set[Path]] = set()
         self.originals: dict[int, object] = {}
+        self.unshared: list[Any] | None = None
         self.has_models = self.has_rejected = False
         self._seen: dict[int, tuple[Path | None, str]] = {}
         self._alive: list[object] = []
@@ -248,6 +255,8 @@ class Scan:
         return None
 
     def _find_shared(self, chunk: _Chunk) -> None:
+        if chunk.source is not None and chunk.source[0].values[0] is self.unshared:
+            return
         counts = _references(chunk.values)
         if max(counts) <= _UNSHARED:
             return
