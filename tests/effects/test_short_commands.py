@@ -7,7 +7,9 @@ from contextvars import copy_context
 import msgspec
 import pytest
 
+from tests import probe
 from totora import Settings, Table, Transactional, command
+from totora.aio.server.apply.long_calls import Naming
 from totora.aio.user_code.short_code import is_short
 from totora.core.rules import RULES
 from totora.machines import Objects
@@ -62,11 +64,17 @@ SHORT = [
     "self.stock[key] = self.stock.get(key, 0) + LIMIT",
     "self.stock[key] += 1; self.total += 1",
     "del self.stock[key]",
+    "self.stock[key.strip().lower()] = len(str(LIMIT))",
     "self.stock.pop(key, None)",
     "self.rows.setdefault((key, 1), Row()).cents += 5",
     "if key not in self.stock: raise KeyError(key)",
 ]
 NOT_SHORT = [
+    *("key.encode('idna')", "str(b'x', key)", "str(b'x', encoding=key)", "key.unknown()"),
+    "self.rows[key, 1].seen[0].strptime(key, key)",
+    "self.total += 1\n    def __delattr__(self, name): time.sleep(1)",
+    "self.total += 1\n    def __setattr__(self, *values): time.sleep(0); super().__setattr__(*values)",
+    "self.total += 1\n    def __getattribute__(self, name): time.sleep(0); return super().__getattribute__(name)",
     *(
         "for each in key: pass",
         "self.stock.clear()",
@@ -130,13 +138,34 @@ def test_only_other_commands_get_a_thread(cluster, monkeypatch):
     assert (stock.add.wait("pear"), jobs) == (3, [1])
 
 
+def test_short_command_that_takes_long_is_named_and_then_gets_a_thread(cluster, monkeypatch):
+    stock, put, logged = cluster.attach(Stock()), Store.put, []
+    host, log = cluster.world.hosts[cluster.leader()], Naming.report
+
+    def put_slowly(*values):
+        monkeypatch.setattr(Store, "put", put)
+        host._calls.spend(3_000_000_000)
+        put(*values)
+
+    monkeypatch.setattr(Naming, "report", lambda *values: logged.append(values[1][:2]) or log(*values))
+    monkeypatch.setattr(Store, "put", put_slowly)
+    assert stock.add.using(timeout_s=30).wait("pear") == 1
+    assert logged == [("short command", "Stock.add")]
+    assert not probe.engine(host.running).executor._short.include({"Stock.add"})
+
+
 class Signalled(BaseException):
     pass
 
 
 @pytest.mark.parametrize(
     ("owner", "name", "error"),
-    [(Store, "put", Signalled), (LeaderState, "keep", Signalled), (Draft, "applied_to", MemoryError)],
+    [
+        (Store, "put", Signalled),
+        (LeaderState, "keep", Signalled),
+        (Draft, "applied_to", MemoryError),
+        (Recorder, "_with_result", TimeoutError),
+    ],
 )
 def test_error_from_outside_is_no_outcome(monkeypatch, owner, name, error):
     """The leader's state could lack a row that the effects have, and the next command would overwrite it."""

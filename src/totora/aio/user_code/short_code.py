@@ -46,8 +46,24 @@ _FUNCTIONS: Final = (
     *(abs, all, any, bool, dict, divmod, float, frozenset, int, isinstance, len, list, max, min),
     *(round, set, sorted, str, sum, tuple, Decimal, NotYet),
 )
-_FORMATTING: Final = ("format", "format_map")
-"""These methods look up attributes that only a text names."""
+_INDIRECT: Final = ("format", "format_map", "encode", "decode", "strptime")
+"""These methods look up attributes that only a text names, or run codecs and parsers that are written in Python."""
+_COMMAND_METHODS: Final = (
+    *(
+        "lower",
+        "upper",
+        "casefold",
+        "strip",
+        "startswith",
+        "endswith",
+        "removeprefix",
+        "removesuffix",
+        "replace",
+    ),
+    *("date", "isoformat", "timestamp", "total_seconds", "quantize", "_replace"),
+)
+"""The only methods of values that a command may call. It has no time limit on the event loop, so doubt must mean a thread."""
+_ACCESS_HOOKS: Final = ("__getattribute__", "__setattr__", "__delattr__")
 _WRAPPERS: Final = (property, classmethod, staticmethod, enum.property)
 _BUILT_IN_MEMBERS: Final = (
     *(MemberDescriptorType, GetSetDescriptorType, MethodDescriptorType, WrapperDescriptorType),
@@ -191,8 +207,11 @@ class _ShortCode:
                 if (called := _global(function, name)) is not_yet:
                     return (*arguments[1:], *keywords)
                 _require(any(called is each for each in _FUNCTIONS) or self._is_class(called))
+                _require(called is not str or len(arguments) + len(keywords) < 2)  # The second is a codec.
                 return (*arguments, *keywords)
             case ast.Call(called) if not isinstance(called, ast.Attribute):
+                raise _MayBeSlow
+            case ast.Call(ast.Attribute(_, method)) if self._writes and method not in _COMMAND_METHODS:
                 raise _MayBeSlow
             case ast.Name(name):
                 is_local = name in function.__code__.co_varnames
@@ -204,7 +223,7 @@ class _ShortCode:
             case _:
                 _require(isinstance(node, _STATEMENTS + _EXPRESSIONS))
                 if isinstance(node, ast.Attribute):
-                    _require(node.attr not in _FORMATTING)
+                    _require(node.attr not in _INDIRECT)
                     self._attributes.add(node.attr)
                 return ast.iter_child_nodes(node)
         return ()
@@ -264,6 +283,10 @@ class _ShortCode:
 
         Other code runs if the call names it.
         """
+        for base in type(self._replica).__mro__:
+            _require(
+                all(self._is_passive_member(vars(base)[name]) for name in _ACCESS_HOOKS if name in vars(base))
+            )
         for kind in self._classes:
             _require(not (is_model(kind) and Walk([kind]).functions))
             _require(all(map(self._is_passive_factory, default_factories(kind))))

@@ -118,7 +118,8 @@ class Recorder:
         begin: gets the name of each command and the ID of its timer, or 0, before any code of the user runs for it. An error
             that it raises is the outcome of the command.
         may_fire: whether there is time for another timer. Otherwise its entry does nothing, and it stays due.
-        gets_signals: this thread may run signal handlers. Their exceptions can come at any line, so they are no outcome.
+        gets_signals: this thread may run signal handlers. Their exceptions can come at any line. So `record` raises
+            an error that follows the commit, or that is no `Exception`.
         """
         self._gets_signals = gets_signals
         self._moment, self._on_begin, self._may_fire = moment, begin, may_fire
@@ -139,7 +140,7 @@ class Recorder:
         except _Undecodable as error:
             effects = Effects(changes, None, escaped(Raised(0, "", str(error))))
         except BaseException as error:
-            if state.is_changing or (self._gets_signals and not isinstance(error, Exception)):
+            if state.is_changing or (self._gets_signals and (changes or not isinstance(error, Exception))):
                 raise
             # No other node executes it, so even a lack of memory is only its result.
             effects = Effects(changes, None, escaped(self._raised(error)))

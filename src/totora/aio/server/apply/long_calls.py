@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING, Final, Literal, NamedTuple, cast
+from typing import TYPE_CHECKING, Final, Literal, NamedTuple, Protocol, cast
 
 from ....machines.stored_calls import name_of_command
 from ....ports import CallThreads, Clock, Watch
@@ -27,6 +27,7 @@ CHECKS_MIN: Final = 3
 Kind = Literal[
     "command",
     "command at the leader",
+    "short command",
     "query",
     "short query",
     "query in a thread",
@@ -42,6 +43,8 @@ _REMEDIES: Final[dict[Kind, str]] = {
     "start them with --skip-entry {index}, or Settings(skip_entries=({index},))",
     "command at the leader": "Later commands wait meanwhile. It fails without an effect when --command-timeout, or "
     "Settings.command_timeout_s, is over",
+    "short command": "This node answers nothing meanwhile. The command looked short, so it got no thread, but its next "
+    "calls will. If it never ends, stop the node with two signals",
     "query": "This node answers nothing meanwhile. Make the query shorter, or derive its class from Transactional, "
     "whose queries run beside other calls. If it never ends, stop the node with two signals",
     "short query": "This node answers nothing meanwhile. The query looked short, so it got no thread, but its next calls "
@@ -65,6 +68,10 @@ class Activity(NamedTuple):
     kind: Kind
     name: str
     entry: LogIndex
+
+
+class Named(Protocol):
+    name: str
 
 
 class Naming:
@@ -98,6 +105,7 @@ class LongCalls:
 
     turns: counts each time that it turns to the state machine.
     is_applying: it executes entries. command: the current one; None: it prepares a batch. query: the current one, or None.
+    job: the short commands that the leader executes, or None.
     """
 
     def __init__(self, local: AnyLocalMachine, clock: Clock, applied_index: Callable[[], LogIndex]) -> None:
@@ -107,6 +115,7 @@ class LongCalls:
         self.is_applying = False
         self.command: object = None
         self.query: object = None
+        self.job: Named | None = None
         self._seen: tuple[int, Activity, Naming] | None = None
         self._checks = 0
         self._watch: Watch | None = None
@@ -125,6 +134,8 @@ class LongCalls:
             kind = None if self._objects is None else self._objects.kind_of_query(type(query))
             is_short = kind is not None and kind.replica.__totora_transactional__
             return Activity("short query" if is_short else "query", type(query).__name__, index)
+        if (job := self.job) is not None:
+            return Activity("short command", job.name, index)
         if not self.is_applying:
             return None
         if command is not None:

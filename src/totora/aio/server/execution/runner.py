@@ -73,7 +73,7 @@ class Runner:
         thread = self._thread = self._thread or self._threads.new()
         began_ns = self._clock.awake_ns()
         if job.is_short:
-            self._threads.run_here(job)
+            self._run_here(job)
         if job.is_short or thread.run(job, WAIT_NS, partial(self._thread_ended, job)):
             self._note_block(job, began_ns)
             self._finish(job, began_ns)
@@ -82,6 +82,14 @@ class Runner:
                 job, thread, began_ns, self._note_block(job, began_ns), Naming(self._clock, self._context.log)
             )
             self._arm(self._current)
+
+    def _run_here(self, job: Job) -> None:
+        long_calls = self._context.applier.long_calls
+        long_calls.turns, long_calls.job = long_calls.turns + 1, job
+        try:
+            self._threads.run_here(job)
+        finally:
+            long_calls.job = None
 
     def abandon(self) -> None:
         """Interrupt the current job, and do not wait for it."""
