@@ -70,6 +70,7 @@ SHORT = [
     "if key not in self.stock: raise KeyError(key)",
 ]
 NOT_SHORT = [
+    *("str(**LIMIT)", "self.stock[key] = [0] * len(key)"),
     *("key.encode('idna')", "str(b'x', key)", "str(b'x', encoding=key)", "key.unknown()"),
     "self.rows[key, 1].seen[0].strptime(key, key)",
     "self.total += 1\n    def __delattr__(self, name): time.sleep(1)",

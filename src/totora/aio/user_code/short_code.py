@@ -218,6 +218,10 @@ class _ShortCode:
                 _require(name != own and (is_local or self._is_settled(_global(function, name))))
             case ast.Pow() | ast.LShift():  # A small operand can make them take hours.
                 raise _MayBeSlow
+            case ast.keyword(None):  # It may hide any arguments.
+                raise _MayBeSlow
+            case ast.List() | ast.Set() | ast.Dict() if self._writes:
+                raise _MayBeSlow
             case ast.AnnAssign(target, _, value):
                 return (target,) if value is None else (target, value)
             case _:
