@@ -110,9 +110,9 @@ async def measure_scans(module: str, rows: int, rounds: int, folder: Path) -> No
         await node.snapshot()  # Otherwise a checkpoint would run during the scans.
         for kind, ledger in [*ledgers.items()] * rounds:
             for name, scan in (("query", ledger.total), ("command", ledger.total_in_command)):
-                began_s = time.thread_time()
+                began_s = time.process_time()  # A scan of a table runs in another thread.
                 total = await scan()
-                emit(kind=kind, **{f"{module}_{name}_us": 1e6 * (time.thread_time() - began_s) / rows})
+                emit(kind=kind, **{f"{module}_{name}_us": 1e6 * (time.process_time() - began_s) / rows})
                 assert total == 1_000 * rows, "the scan has read each row"
 
 
