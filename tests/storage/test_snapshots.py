@@ -22,6 +22,7 @@ from totora.storage.segment import is_shortage
 from totora.storage.snapshot_format import (
     PART_BYTES_MAX,
     SAMPLE_BYTES,
+    Damage,
     encode_end,
     encode_header,
     encode_part,
@@ -654,3 +655,23 @@ def test_removal_continues_after_error() -> None:
     with pytest.raises(StorageError, match=f"{stuck}: Operation not permitted"):
         files.remove_older([taken[2]])
     assert sorted(disk.names) == [stuck, snapshot_name(taken[2].last_included_index)]
+
+
+def test_unread_parts_have_the_content_of_the_parts() -> None:
+    parts = [b"x" * 100_000, random.Random(1).randbytes(300), b"y"]
+    snapshot, data = bytes_of(HISTORY, parts)
+    for part, unread in zip(parts, opened(disk_of({NAME: data})).unread_parts(snapshot), strict=True):
+        assert unread.beginning
+        assert part.startswith(unread.beginning)
+        assert (unread.size_bytes, unread.read()) == (len(part), part)
+
+
+def test_damage_of_an_unread_part_is_found_when_it_is_read() -> None:
+    part = random.Random(1).randbytes(300)
+    snapshot, data = bytes_of(HISTORY, [part])
+    disk = disk_of({NAME: data})
+    disk.flip(NAME, data.index(part) + 299, 0)
+    found = opened(disk).unread_parts(snapshot)
+    with pytest.raises(Damage, match="the part is damaged"):
+        next(found).read()
+    found.close()
