@@ -6,7 +6,7 @@ would a replay of an old log. So each batch has a number, its rules, and code ch
     if running.rules >= Rule.TIMERS:
 
 Several names have the same number, because a release changes several things. Rules 0 are those of release 0.1.0, 1 to 3 came with
-0.2.0, 4 and 5 with 0.3.0, 6 with 0.4.0, and 7 with 0.5.0. The meaning of a released number never changes.
+0.2.0, 4 and 5 with 0.3.0, 6 with 0.4.0, 7 with 0.5.0, and 8 with 0.6.0. The meaning of a released number never changes.
 """
 
 from __future__ import annotations
@@ -107,6 +107,9 @@ class Rule(IntEnum):
     """A node sends `Receiving` and `QueryState` to clients that know these rules."""
     FULL_COMPARISONS = 7
     """A `StateReport` says how far the node has executed the log, and whether it could compute its checksums."""
+
+    DEADLINES = 8
+    """The leader begins no call after the deadline of its caller."""
 
 
 RULES: Final[int] = max(Rule).value
