@@ -2,11 +2,13 @@
 
 import asyncio
 import pickle
+from http import HTTPMethod, HTTPStatus
+from uuid import UUID
 
 import pytest
 
 from tests import probe
-from totora import NotYet, Replicated, Settings, command, not_yet, query, wake
+from totora import NotYet, Replicated, Settings, Transactional, command, not_yet, query, wake
 from totora.aio.server.apply.calls import Calls
 from totora.etcd import Etcd
 from totora.etcd.store import keys
@@ -217,3 +219,44 @@ def test_idle_etcd_watch_continues_at_another_node(cluster, monkeypatch, compact
     cluster.advance(0.1).stop(1).start(1).leader()
     cluster.call(lambda _: asyncio.gather(etcd.compact(15), etcd.put("a", "new")))
     assert cluster.call(lambda _: anext(watch)).kv.value == b"new"
+
+
+ITEMS = [
+    "a",
+    "\u00e4\n",
+    HTTPMethod.GET,
+    1,
+    2**64 - 1,
+    -(2**63),
+    HTTPStatus.OK,
+    UUID(int=1),
+    str(UUID(int=1)),
+]
+TABLE_KEYS = [*ITEMS, *((item, 1) for item in ITEMS), ((UUID(int=1), "a"), 1)]
+KEYS = [*TABLE_KEYS, 2**64, "\ud800", 0.5, (None,), UUID(int=1).bytes]
+REPEATED = []
+
+
+class Bell(Transactional):
+    @command
+    def ring(self, number: int) -> None:
+        wake(self, KEYS[number])
+
+    @query
+    def listen(self, number: int) -> None:
+        REPEATED.append(number)
+        raise not_yet(self, "silent", key=KEYS[number])
+
+
+def test_each_key_of_a_table_wakes_only_its_queries():
+    with Cluster(1, machine=lambda: Objects([Bell()])) as cluster:
+        cluster.start().leader()
+        bell, numbers = cluster.attach(Bell()), range(len(KEYS))
+        for number in numbers:
+            cluster.spawn(lambda _, number=number: bell.listen.using(timeout_s=1_000)(number))
+        cluster.advance(0.5)
+        for number in numbers:
+            REPEATED.clear()
+            cluster.call(lambda _, number=number: bell.ring(number))
+            cluster.advance(0.1)
+            assert set(REPEATED) == ({number} if number < len(TABLE_KEYS) else set(numbers))

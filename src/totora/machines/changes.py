@@ -5,13 +5,18 @@ Names are the stored ones, so a rename changes no entry. A later release may add
 
 from __future__ import annotations
 
-from typing import Annotated, Final, TypeAlias
+from collections.abc import Hashable
+from typing import Annotated, Any, Final, TypeAlias
+from uuid import UUID
 
 import msgspec
 
 from ..schema.schema import Schema
 
 TTL_NS_MAX: Final = 2**62
+
+KEY_DEPTH_MAX: Final = 32
+"""How deeply the tuples of a woken key may be nested. A deeper one wakes all queries."""
 
 
 class _Change(msgspec.Struct, array_like=True, gc=False):
@@ -74,10 +79,48 @@ class EventEmitted(_Change, tag=7):
 
 
 class QueriesWoken(_Change, tag=8):
-    """key: None: all queries of the object."""
+    """Without any key, it wakes all queries of the object.
+
+    other_key: a UUID as bytes, or a tuple as a list. Release 0.5.0 ignores it, and wakes all queries.
+    """
 
     owner: str
     key: str | int | None
+    other_key: Any = None
+
+    @classmethod
+    def of(cls, owner: str, key: Hashable) -> QueriesWoken:
+        """A key that no table can have may not be equal to its decoded copy, so it wakes all queries."""
+        try:
+            packed = _packed(key, KEY_DEPTH_MAX)
+        except ValueError:
+            return cls(owner, None)
+        copy = _unpacked(packed)
+        if copy != key or hash(copy) != hash(key):  # A subclass may have its own hash or equality.
+            return cls(owner, None)
+        return cls(owner, packed) if isinstance(packed, str | int) else cls(owner, None, packed)
+
+    @property
+    def woken(self) -> Hashable:
+        return self.key if self.other_key is None else _unpacked(self.other_key)
+
+
+def _packed(key: Any, depth: int) -> object:
+    if isinstance(key, str):
+        return key.encode().decode()  # A lone surrogate raises ValueError.
+    if isinstance(key, int) and -(2**63) <= key < 2**64:
+        return int(key)
+    if isinstance(key, UUID):
+        return key.bytes
+    if isinstance(key, tuple) and depth:
+        return [_packed(item, depth - 1) for item in key]
+    raise ValueError("this is no key of a table")
+
+
+def _unpacked(packed: Any) -> Hashable:
+    if isinstance(packed, list):
+        return tuple(map(_unpacked, packed))
+    return UUID(bytes=packed) if isinstance(packed, bytes) else packed
 
 
 class KeyUsed(_Change, tag=9):

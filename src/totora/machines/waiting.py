@@ -43,7 +43,7 @@ def not_yet(replica: Replicated, why: str, *, key: Hashable = None, prefix: str 
 def wake(replica: Replicated, key: Hashable = None) -> None:
     """Repeat the queries that wait for a key of this object (`not_yet`), after the current command.
 
-    key: what has changed. Default: everything.
+    key: what has changed, such as the key of a row. Default: everything.
 
     Example::
 
@@ -55,11 +55,4 @@ def wake(replica: Replicated, key: Hashable = None) -> None:
     if VIEW.get() is None:  # A query changes nothing, and its thread must not touch the waiting ones.
         own = object_here(replica).__totora__
         hash(key)  # An unhashable key must fail the command, not its commit.
-        at_commit(QueriesWoken(own.name, _encodable(key)), own.waiters.wake, key)
-
-
-def _encodable(key: object) -> str | int | None:
-    """Another key may not be equal to its decoded copy. So the log has None for it, which wakes all queries of the object."""
-    if type(key) is str:
-        return key if key.isascii() or key.isprintable() else None
-    return key if type(key) is int and key.bit_length() < 64 else None
+        at_commit(QueriesWoken.of(own.name, key), own.waiters.wake, key)

@@ -121,7 +121,7 @@ class EffectsApplier:
                 if not change.is_executed:
                     self._execute_timer(call)
             case QueriesWoken():
-                objects[change.owner].__totora__.waiters.wake(change.key)
+                objects[change.owner].__totora__.waiters.wake(change.woken)
             case TableCleared():
                 self._clear(change)
             case KeyUsed() | RecordsImported():
