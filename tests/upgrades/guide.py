@@ -1,26 +1,27 @@
-"""Reads the table of outcomes in the reference."""
+"""Reads the tables of outcomes in the reference."""
 
 from itertools import takewhile
 from pathlib import Path
 
-PAGE = Path(__file__).parents[2] / "docs/reference/edits.md"
+PAGES = [Path(__file__).parents[2] / "docs/reference" / name for name in ("edits.md", "plain-edits.md")]
 
 
 def rows(title):
     """The cells of the table with this title of the first column."""
-    text = PAGE.read_text()
+    text = "\n".join(page.read_text() for page in PAGES)
     _head, _rule, *lines = takewhile(bool, text[text.index(f"| {title} |") :].splitlines())
     return [[cell.strip() for cell in line[1:-1].split("|")] for line in lines]
 
 
 def documented(title="edit"):
-    """The outcomes on the page, by edit and situation. title: that of the first column.
+    """The outcomes if every node executes commands, by edit and situation. title: that of the first column.
 
     Exceptions have the form `detected: one / another; refused: a third`.
     """
     situations = [name for name, _ in rows("situation")]
     outcomes = {}
-    for edit, usual, exceptions in rows(title):
+    for edit, usual, exceptions in rows(title) + rows(f"{title} on every node"):
+        assert set(outcomes.get(edit, {}).values()) <= {usual}, f"the pages disagree about: {edit}"
         outcomes[edit] = dict.fromkeys(situations, usual)
         for exception in filter(None, exceptions.split("; ")):
             outcome, names = exception.split(": ")

@@ -72,7 +72,7 @@ def _load(context: click.Context, parameter: click.Parameter, name: str) -> Serv
     is_flag=True,
     is_eager=True,
     help="Ignore any configured cluster, run one node on loopback, and restart it when its code changes. "
-    "It warns about commands that use clocks or random numbers, or fail after a change. "
+    "It warns about commands that change data which is not saved. "
     "Its data is temporary, or in the subdirectory dev of --data.",
 )
 @click.option(
