@@ -2,7 +2,7 @@
 
     python -m bench.slow_queries [--rows 1000000] [--parts short scan] [--sources src ../release/src]
 
-Prints one JSON line for each figure and round. docs/design/slow-calls.md has the method and the targets.
+Prints one JSON line for each figure and round. docs/performance.md has the method.
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
     python -m bench.transactions [--rows 1000000] [--parts scans calls large backlogs migration]
 
-Prints one JSON line for each figure, class and round. docs/performance.md has the method and the targets.
+Prints one JSON line for each figure, class and round. docs/performance.md has the method.
 """
 
 from __future__ import annotations

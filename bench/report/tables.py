@@ -10,7 +10,7 @@ from bench.report.markdown import NOT_MEASURED, listed, paragraph, table, with_t
 from bench.report.results import Case, Results, Samples, format_number
 from bench.report.summary import BUSY, LIBRARIES, headline, opening
 from bench.report.transactions import COSTS, SCANS
-from bench.report.web_workers import web_worker_ratios, web_worker_targets, web_workers
+from bench.report.web_workers import web_worker_ratios, web_workers
 
 __all__ = ["BLOCKS"]
 
@@ -187,9 +187,8 @@ def transactions(results: Results) -> str:
         "plain",
         "transactional",
         "ratio",
-        "target",
     ]
-    return table(header, [[*figure.cells(case), figure.target(case)] for figure in COSTS if case.lines])
+    return table(header, [figure.cells(case) for figure in COSTS if case.lines])
 
 
 def scans(results: Results) -> str:
@@ -299,16 +298,13 @@ def operations(results: Results) -> str:
 
 def bulk_operations(results: Results) -> str:
     case = results["operations"]
+    large = max(case.distinct("items"), default=0)
+    fields = "cpu_s", "step_ms", "grown_mib"
     rows = [
-        [
-            f"`{name}`",
-            f"{items:,}",
-            *(case.samples(field, bulk=name, items=items) for field in ("cpu_s", "step_ms", "grown_mib")),
-        ]
+        [f"`{name}`", *(case.samples(field, bulk=name, items=large) for field in fields)]
         for name in case.distinct("bulk")
-        for items in case.distinct("items", bulk=name)
     ]
-    return table(["operation", "items", "processor time, s", "longest step, ms", "more memory, MiB"], rows)
+    return table([f"{large:,} items", "processor time, s", "longest step, ms", "more memory, MiB"], rows)
 
 
 def states(results: Results) -> str:
@@ -360,7 +356,6 @@ BLOCKS: Final[dict[str, Block]] = {
             opening,
             machine,
             variants,
-            web_worker_targets,
             web_worker_ratios,
             scans,
             others,

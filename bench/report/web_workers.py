@@ -1,16 +1,15 @@
-"""The tables of `bench.web_workers`: its figures, their ratios to other systems, and the targets."""
+"""The tables of `bench.web_workers`: its figures, and their ratios to other systems."""
 
 from __future__ import annotations
 
 from itertools import product
-from statistics import median
 from typing import Final, NamedTuple
 
 from bench.report.markdown import NOT_MEASURED, table
-from bench.report.results import PAIRED_ROUNDS, Case, Results, Samples
+from bench.report.results import Case, Results, Samples
 from bench.systems.web.servers import LEASED
 
-__all__ = ["most_workers", "web_worker_ratios", "web_worker_targets", "web_workers"]
+__all__ = ["most_workers", "web_worker_ratios", "web_workers"]
 
 
 def most_workers(results: Results) -> int:
@@ -18,34 +17,25 @@ def most_workers(results: Results) -> int:
 
 
 class _Ratio(NamedTuple):
-    """One row of a table of ratios. target: for that to PostgreSQL; a rate must reach it, and a time must not exceed it."""
+    """One row of a table of ratios."""
 
     title: str
     field: str
     call: str
     workers: int
     is_leased: bool = False
-    target: float | None = None
 
     def samples(self, case: Case, own: str, other: str, style: str, link: str) -> Samples:
         where = {"call": self.call, "workers": self.workers, "style": style, "link": link}
         return case.samples(self.field, system=f"{LEASED if self.is_leased else own} / {other}", **where)
 
-    def verdict(self, target: float, samples: Samples) -> str:
-        is_rate = self.field == "per_s"
-        limit = f"{'at least' if is_rate else 'at most'} {target}"
-        if len(samples) < PAIRED_ROUNDS:
-            return f"{limit}: too few rounds" if samples else limit
-        is_met = median(samples) >= target if is_rate else median(samples) <= target
-        return limit if is_met else f"{limit}: **missed**"
-
 
 def _ratios(many: int) -> list[_Ratio]:
     return [
-        _Ratio(f"writes per second, {many} workers", "per_s", "write", many, target=1.5),
-        _Ratio(f"confirmed reads per second, {many} workers", "per_s", "read", many, target=0.85),
-        _Ratio(f"lease reads per second, {many} workers", "per_s", "read", many, is_leased=True, target=1.4),
-        _Ratio("latency of a write, 1 worker", "p50_ms", "write", 1, target=1.2),
+        _Ratio(f"writes per second, {many} workers", "per_s", "write", many),
+        _Ratio(f"confirmed reads per second, {many} workers", "per_s", "read", many),
+        _Ratio(f"lease reads per second, {many} workers", "per_s", "read", many, is_leased=True),
+        _Ratio("latency of a write, 1 worker", "p50_ms", "write", 1),
         _Ratio("latency of a confirmed read, 1 worker", "p50_ms", "read", 1),
         _Ratio("latency of a lease read, 1 worker", "p50_ms", "read", 1, is_leased=True),
         _Ratio(f"the worker's time for a write, {many} workers", "worker_us", "write", many),
@@ -86,12 +76,3 @@ def web_worker_ratios(results: Results) -> str:
 
     pairs = [name for name in case.distinct("system") if "/" in name and not name.startswith(LEASED)]
     return "\n\n".join(map(ratios, pairs)) or NOT_MEASURED
-
-
-def web_worker_targets(results: Results) -> str:
-    rows: list[list[object]] = []
-    for ratio in _ratios(most_workers(results)):
-        if ratio.target is not None:
-            samples = ratio.samples(results["web_workers"], "totora", "PostgreSQL", "blocking", "plain")
-            rows.append([ratio.title, samples, len(samples), ratio.verdict(ratio.target, samples)])
-    return table(["totora / PostgreSQL", "ratio", "rounds", "target"], rows)

@@ -3,7 +3,7 @@
     python -m bench.execution [--sources src ../release/src] [--rounds 9]
 
 Each source has a cluster with its own workers, and they take turns. Prints one JSON line for each source and case, with the
-median and the range in microseconds. docs/design/execution.md has the figures.
+median and the range in microseconds.
 """
 
 from __future__ import annotations

@@ -20,16 +20,6 @@ def test_small_run_fills_the_tables(tmp_path, capsys):
     assert "not measured" not in (transactions(results) + scans(results)).lower()
 
 
-@pytest.mark.parametrize(
-    ("field", "plain", "met", "missed"),
-    [
-        ("node_us", 10, 16, 17),
-        ("pause_ms", 9_000, 49, 51),
-        ("jobs_pause_ms", 0, 49, 51),
-        ("elections", 3, 0, 1),
-    ],
-)
-def test_missed_target_is_reported(field, plain, met, missed):
-    for value, count in ((met, 0), (missed, 1)):
-        results = results_of([{"kind": "plain", field: plain}, {"kind": "transactional", field: value}])
-        assert transactions(results).count("missed") == count
+def test_duration_of_a_migration_is_shown_with_its_ratio():
+    results = results_of([{"kind": "plain", "migration_s": 8}, {"kind": "transactional", "migration_s": 2}])
+    assert "migration on three nodes, s | 8.00 | 2.00 | 0.25 |" in transactions(results)

@@ -7,7 +7,7 @@ import pytest
 from bench.cases.web_workers import Figures, Load, report
 from bench.report.recording import run_case
 from bench.report.results import Case, Results
-from bench.report.web_workers import web_worker_ratios, web_worker_targets
+from bench.report.web_workers import web_worker_ratios
 from bench.systems.web.servers import LEASED, running
 from support.ports import HOST
 from support.waiting import HANG_S
@@ -28,25 +28,19 @@ def row(text, title):
 
 
 @pytest.mark.parametrize(
-    ("title", "system", "call", "workers", "met", "missed"),
+    ("title", "system", "call", "workers"),
     [
-        ("writes per second", "totora", "write", 12, 1.5, 1.49),
-        ("confirmed reads", "totora", "read", 12, 0.85, 0.84),
-        ("lease reads", LEASED, "read", 12, 1.4, 1.39),
-        ("latency of a write", "totora", "write", 1, 1.2, 1.21),
+        ("writes per second", "totora", "write", 12),
+        ("confirmed reads", "totora", "read", 12),
+        ("lease reads", LEASED, "read", 12),
+        ("latency of a write", "totora", "write", 1),
     ],
 )
-def test_target_is_judged_by_the_median_of_nine_rounds(title, system, call, workers, met, missed, capsys):
-    for ratio, count, verdict in (met, 9, ""), (missed, 9, ": **missed**"), (met, 8, ": too few rounds"):
-        theirs = range(1, count + 1)
-        own = [ratio * value for value in theirs]
-        own[0], own[-1] = 100.0, 0.1
-        report(
-            Load(call, workers, "blocking", "plain"), {system: rounds(*own), "PostgreSQL": rounds(*theirs)}
-        )
-        found = row(web_worker_targets(printed(capsys)), title)
-        assert f"| {ratio:.2f} (" in found
-        assert found.endswith(f" {met}{verdict} |")
+def test_ratio_is_the_median_of_those_in_each_round(title, system, call, workers, capsys):
+    own = rounds(100, 3, 4.5, 6, 0.5)
+    figures = {"totora": rounds(1, 1, 1, 1, 1), system: own, "PostgreSQL": rounds(1, 2, 3, 4, 5)}
+    report(Load(call, workers, "blocking", "plain"), figures)
+    assert row(web_worker_ratios(printed(capsys)), title).endswith("| 1.50 (0.10 to 100) |")
 
 
 def test_lease_reads_are_rows_beside_the_confirmed_reads_of_the_transactional_class(capsys):
