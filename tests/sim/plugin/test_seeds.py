@@ -8,7 +8,7 @@ from typing import Final
 
 import pytest
 
-from tests.pages import block
+from tests.pages import block, guide
 from tests.sim.plugin.runs import HEAD, Run, printed, run, run_pytest
 
 pytest_plugins = ["pytester"]
@@ -378,7 +378,8 @@ GUIDE: Final = (ROOT / "docs" / "guide" / "testing-your-machine.md").read_text()
 
 @pytest.mark.ci
 def test_guide_lock_example_reports_line(pytester: pytest.Pytester) -> None:
-    source, shown = block(GUIDE, "python", "class Lock"), block(GUIDE, "text", "test_lock.py")
+    page = guide("plain-classes")
+    source, shown = block(page, "python", "class Lock"), block(page, "text", "test_lock.py")
     pytester.makepyfile(test_lock=source)
     result = run_pytest(pytester, "-W", "error")
     result.assert_outcomes(failed=1)
