@@ -11,7 +11,7 @@ from typing import Any, TypeAlias
 
 from totora import Node, Settings
 from totora.aio.api.commits import Watchers
-from totora.aio.server.apply.applier import AnyApplier
+from totora.aio.server.apply.applier import Applier
 from totora.aio.server.peers import Peers
 from totora.aio.server.replica.replica import Replica
 from totora.aio.server.replica.snapshots import Snapshots
@@ -67,8 +67,8 @@ def watchers(node: AnyNode) -> Watchers:
     return runtime(node)._watchers
 
 
-def applier(node: AnyNode) -> AnyApplier:
-    found = runtime(node).applier
+def applier(node: AnyNode) -> Applier:
+    found = node._applier
     assert found is not None, "the node has a state machine"
     return found
 

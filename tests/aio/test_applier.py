@@ -34,7 +34,7 @@ from totora import (
     RaftError,
     Unavailable,
 )
-from totora.aio.server.apply import applier
+from totora.aio.server.apply import applier, call_gate
 from totora.aio.server.runtime import Runtime
 from totora.core.messages import Message, ProposeAccepted
 from totora.session.groups import Appended
@@ -568,7 +568,7 @@ def test_calls_fail_without_quorum() -> None:
 
 def test_calls_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     """The limit applies to commands and queries together. Each outcome makes room for another call."""
-    monkeypatch.setattr(applier, "PENDING_CALLS_MAX", 4)
+    monkeypatch.setattr(call_gate, "PENDING_CALLS_MAX", 4)
 
     async def scenario() -> None:
         async with cluster({1: Book(slow)}) as nodes:

@@ -173,7 +173,7 @@ def test_long_operation_is_named_in_the_status(method, name, times_out, monkeypa
             now_ns = node.clock.now_ns
             node.clock.now_ns = node.clock.awake_ns = lambda: now_ns() + 5 * applier.SLOW_NS
             if times_out:
-                probe.applier(node).expire(probe.applier(node).calls.ready[0].deadline_ns)
+                probe.applier(node).gate.expire(probe.applier(node).calls.ready[0].deadline_ns)
             BLOCKED.clear()
             await asyncio.gather(call, pair.get(), return_exceptions=True)
             assert any(line.endswith(f"to execute {name}") for line in node.status().slow)
@@ -196,12 +196,15 @@ def test_restore_drops_the_remaining_steps(method):
         async with node_of(pair := Pair()) as node:
             await pair.add()
             machine = probe.applier(node)
-            index, pieces = machine.applied_index, [each.data for each in machine.state.capture().pieces()]
+            index, pieces = (
+                machine.progress.applied_index,
+                [each.data for each in machine.local.state.capture().pieces()],
+            )
             pair.left = pair.right = 100
             call = await block(pair, getattr(pair, method))
             machine.suspend()
             BLOCKED.clear()
-            machine.state.restore(iter(pieces))
+            machine.local.state.restore(iter(pieces))
             machine.restored(index)
             assert (await call, await pair.get()) == ((2, (2, 2)) if method == "add" else ((1, 1), (1, 1)))
 

@@ -116,7 +116,7 @@ def test_omitted_result_leaves_no_digest(monkeypatch):
         await eventually("it has announced itself", lambda: member.kv.machine.members)
         with pytest.raises(EtcdError, match="took effect"):
             await member.kv.txn([], [kv.PutRequest(key=b"a"), kv.RangeRequest(**ALL)])
-        assert len(probe.applier(member.node).digests) == 0
+        assert len(probe.applier(member.node).progress.digests) == 0
         assert await member.kv.get("a")
 
     served(scenario)

@@ -109,7 +109,7 @@ def test_quarantined_node_accepts_repair_requests(authority, name, answer):
         nodes = free_addresses(1)
         async with Node(1, nodes, objects=[kv := Etcd()], tls=authority.of_node(1)) as node:
             await enable_users(kv)
-            probe.applier(node).gate(refusal="it is quarantined", is_held=False)
+            probe.applier(node).gate.restrict(refusal="it is quarantined", is_held=False)
             with pytest.raises(RaftError, match=answer):
                 async with Client(nodes, objects=[Etcd()], tls=named(authority, name)) as client:
                     await client.repair(1, source=2)

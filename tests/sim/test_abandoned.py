@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from totora import LeaseLost, NotYet, RaftError, Unavailable
-from totora.aio.server.apply import applier
+from totora.aio.server.apply import call_gate
 from totora.machines.objects import Objects
 from totora.objects import Locks, Queue
 from totora.sim import Cluster
@@ -100,7 +100,7 @@ def test_leases_end_after_an_overload(cluster, monkeypatch):
         waiter = asyncio.create_task(give_up(lock.acquire, "cancel", 0.2))
         await asyncio.sleep(0.1)
         with monkeypatch.context() as patch:
-            patch.setattr(applier, "PENDING_CALLS_MAX", 0)
+            patch.setattr(call_gate, "PENDING_CALLS_MAX", 0)
             await held.release()
             await waiter
 
@@ -143,7 +143,7 @@ def test_worker_decides_after_a_refused_done(cluster, monkeypatch, then):
         await jobs.put("")
         with monkeypatch.context() as patch, pytest.raises(RaftError):
             async with await jobs.take() as task:
-                patch.setattr(applier, "PENDING_CALLS_MAX", 0)
+                patch.setattr(call_gate, "PENDING_CALLS_MAX", 0)
         await asyncio.sleep(2)
         await getattr(task, then)()
         return await jobs.count()

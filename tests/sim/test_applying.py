@@ -55,13 +55,13 @@ def test_snapshot_arrives_within_a_batch():
             slow._turn = turn
             turn()
 
-        slow._turn = lambda: None if len(slow._outcomes) > 1 else turn()
+        slow._turn = lambda: None if len(slow.progress.outcomes) > 1 else turn()
         slow.suspend = suspend_and_continue
         calls = cluster.spawn(
             lambda node: asyncio.gather(*(node.apply(Put("k", n)) for n in range(20))),
             at=follower,
         )
-        cluster.expect(lambda: len(slow._outcomes) > 1, "a part of the batch is executed")
+        cluster.expect(lambda: len(slow.progress.outcomes) > 1, "a part of the batch is executed")
         cluster.partition({follower}, cluster.others(follower)).advance(15)
         for n in range(60):
             cluster.apply(Put("other", n), at=leader)
@@ -79,4 +79,4 @@ def test_checksum_notes_fit_into_a_batch(limit_bytes):
         cluster.advance(11)
         sizes = [batch.size_bytes for batch in cluster.world.written.values() if batch.kind == Kind.NOOP]
         assert max(sizes) <= limit_bytes
-        assert not probe.applier(cluster.host(1).running).digests, "all checksums are in the log"
+        assert not probe.applier(cluster.host(1).running).progress.digests, "all checksums are in the log"

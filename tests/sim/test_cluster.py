@@ -360,19 +360,19 @@ def test_restarted_replica_is_compared_with_earlier_run() -> None:
 
 def test_divergent_commands_are_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     """Seeded bug: one node applies a command twice."""
-    from totora.aio.server.apply.applier import Applier
+    from totora.aio.server.apply.batches import ExecutedBatches
 
-    apply, twice = Applier._apply, list[object]()
+    apply, twice = ExecutedBatches.apply, list[object]()
 
     def patched(self: Any, payloads: Any) -> None:
         if not (payloads := list(payloads)):
             return
         if len(twice) == 1 and self not in twice:
-            self.machine.apply(self.local.codec.decode(payloads[0]))
+            self._local.machine.apply(self._local.codec.decode(payloads[0]))
         twice.append(self)
         apply(self, payloads)
 
-    monkeypatch.setattr(Applier, "_apply", patched)
+    monkeypatch.setattr(ExecutedBatches, "apply", patched)
 
     def script(cluster: Cluster) -> None:
         for suffix in "ab":

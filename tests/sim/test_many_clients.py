@@ -153,9 +153,9 @@ def test_each_node_keeps_the_results_of_each_batch_in_a_group(seed: int) -> None
         appliers = [probe.applier(host.running) for host in world.hosts.values()]
         batches = [each for each in leader.raft.log.batches_from(1, 1 << 20) if each.kind == Kind.ENTRIES]
         for batch in batches:
-            assert len(appliers[0].state.kept.find(batch.first_index, 0, frozenset())) == batch.count
+            assert len(appliers[0].local.state.kept.find(batch.first_index, 0, frozenset())) == batch.count
         assert len({each.leader_time_ns for each in batches}) < len(batches) / 2
-        kept = [list(each.state.kept.parts()) for each in appliers]
+        kept = [list(each.local.state.kept.parts()) for each in appliers]
         await world.stop_all()
         return kept
 
@@ -175,18 +175,18 @@ def test_client_gets_its_answer_at_the_commit_unless_the_state_decides_it() -> N
             assert await desk.note(5) == "note 5"
             with pytest.raises(ValueError, match="4"):
                 await desk.note(4)
-            assert applier.applied_index < leader.raft.commit_index
+            assert applier.progress.applied_index < leader.raft.commit_index
             repeated = desk.note.using(key="once")(1)
             await world.sleep(0.5)
             assert not repeated.done()
             applier.resume()
             assert await repeated == "note 1"
 
-            applier.gate(refusal=None, is_held=True)
+            applier.gate.restrict(refusal=None, is_held=True)
             doubtful = desk.note(9)
             await world.sleep(0.5)
             assert not doubtful.done()
-            applier.gate(refusal=None, is_held=False)
+            applier.gate.restrict(refusal=None, is_held=False)
             assert await doubtful == "note 9"
 
             for host in world.hosts.values():

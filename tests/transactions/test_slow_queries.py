@@ -226,7 +226,7 @@ def test_waiting_query_is_not_repeated_for_another_key(is_remote):
         async with shop_node(is_remote=is_remote) as (node, shop, prices, gate):
             await prices.rise()
             # An entry with a later version follows the first command, and wakes everything.
-            await eventually("the version", lambda: library_of(applier(node).time.version))
+            await eventually("the version", lambda: library_of(applier(node).local.time.version))
             first = shop.first_sale.using(timeout_s=10 * HANG_S)()
             await gate.reached()
             await prices.rise()

@@ -15,7 +15,7 @@ from tests.upgrades.guide import documented, rows
 from tests.upgrades.transactional_edits import OWN_EDITS, changed, transactional
 from totora import ConfigurationError, OutcomeUnknown, Service, VersionTooNew, check_upgrade
 from totora.aio.api.machine_api import codec_of
-from totora.aio.server.apply.stored_values import StoredValues
+from totora.aio.server.apply.stored_values import ObjectValues
 from totora.aio.user_code.decoding_code import DecodingCode
 from totora.machines import Objects
 
@@ -325,13 +325,13 @@ def obstacle_after(former, source, version, rules):
     objects = Objects(objects_of(source))
     releases = codec_of(None, objects.signature).types.catalog.after(former, version).releases
     summary = SimpleNamespace(machine_version=version, rules=rules)
-    return StoredValues(objects).completed(releases, summary, None)[version].obstacle
+    return ObjectValues(objects).completed(releases, summary, None)[version].obstacle
 
 
 def catalog_of(source, *, is_recorded):
     """is_recorded: False: as release 0.4.0 has stored it."""
     objects = Objects(objects_of(source))
-    catalog, values = codec_of(None, objects.signature).types.catalog, StoredValues(objects)
+    catalog, values = codec_of(None, objects.signature).types.catalog, ObjectValues(objects)
     summary = SimpleNamespace(machine_version=catalog.version, rules=6)
     releases = values.completed(catalog.after(catalog, catalog.version).releases, summary, None)
     return replace(catalog.with_decoding(None, values.checksums), releases=releases if is_recorded else {})

@@ -218,7 +218,7 @@ def test_failed_attempt_leaves_no_timers_events_or_jobs():
     site = Deployment()
 
     def content(id):
-        return probe.applier(site.hosts[id].running).machine.checksums()
+        return probe.applier(site.hosts[id].running).local.machine.checksums()
 
     async def scenario(world):
         await site.start(first, 1, 2, 3)
@@ -352,9 +352,9 @@ def test_state_of_a_trial_is_not_saved_under_the_previous_version():
         leader = await site.world.elected()
         finalizing = site.world.task(site.finalize())
         applier = probe.applier(leader.running)
-        await site.world.until(lambda: applier.is_restoring, step_s=1e-4)
+        await site.world.until(lambda: applier.progress.is_restoring, step_s=1e-4)
         versions_saved = []
-        applier.at(0, lambda: versions_saved.append(program_of(applier.time.version)))
+        applier.at(0, lambda: versions_saved.append(program_of(applier.local.time.version)))
         await finalizing
         await site.expect(AFTER)
         assert versions_saved == [2]

@@ -231,7 +231,7 @@ def test_failure_is_recorded_and_changes_nothing(cause, monkeypatch):
                 await site.finalize()
         await site.expect_unchanged()
         assert [cause in each.failed_migration for each in site.upgrades()] == [True] * 3
-        assert probe.applier(leader.running).restore_count == 0
+        assert probe.applier(leader.running).progress.restore_count == 0
         await site.objects[1][0].add([0])
         await site.roll(THIRD)
         await site.expect_unchanged()  # Only an operator repeats the attempt.

@@ -20,7 +20,7 @@ from ..machines.objects import Objects
 from ..storage.restoring import start_from_snapshot
 from ..types import Address, LogIndex, NodeId
 from .api.machine_api import codec_of
-from .server.apply.local_machine import AnyLocalMachine, LocalMachine
+from .server.apply.local_machine import LocalObjects
 from .system.shared_directory import shared_disk
 
 _NEEDED_RULES: Final = Rule.ETCD_PEER_URLS.value
@@ -61,7 +61,7 @@ def write_first_state(
     summary.machine_version = library_version(_NEEDED_RULES) | program_of(objects.signature.version)
     summary.rules = _NEEDED_RULES
     codec = codec_of(None, objects.signature)
-    local: AnyLocalMachine = LocalMachine(objects, codec, objects.signature)
+    local = LocalObjects(objects, codec, objects.signature)
     local.time.use_version(summary.machine_version)
     state = local.state.capture()
 

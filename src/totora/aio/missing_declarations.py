@@ -23,7 +23,7 @@ from ..schema.type_info import classes_in
 from ..schema.upgrade import Upgrade
 from ..storage.frozen import Frozen
 from ..wire.entries import EntryCodec
-from .server.apply.local_machine import AnyLocalMachine
+from .server.apply.local_machine import LocalMachine
 from .server.apply.machine_state import parts_of_machine
 
 
@@ -52,7 +52,7 @@ class Conflicts(ConfigurationError):
 
 
 def find_conflicts(
-    source: str, found: Frozen, codec: EntryCodec[Any], local: AnyLocalMachine | None
+    source: str, found: Frozen, codec: EntryCodec[Any], local: LocalMachine | None
 ) -> Conflicts | None:
     """The conflicts of a program that does not start on this data; None: no change of its types is the reason.
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from typing import Any, TypeVar, cast
+from typing import Any, TypeVar
 
 from ..machines.objects import Objects
 from .node import Node
@@ -22,11 +22,13 @@ async def between_commands(node: Node[Any, Any, Any, Any], read: Callable[[Objec
     result: asyncio.Future[T] = asyncio.get_running_loop().create_future()
 
     def call() -> None:
-        if applier.applied_index < applier.former_index:  # A repair has set the state back meanwhile.
-            applier.at(applier.former_index, call)
+        if (
+            applier.progress.applied_index < applier.progress.former_index
+        ):  # A repair has set the state back meanwhile.
+            applier.at(applier.progress.former_index, call)
         elif not result.done():
             try:
-                result.set_result(read(cast("Objects", applier.machine)))
+                result.set_result(read(applier.local.machine))
             except Exception as error:
                 result.set_exception(error)
 

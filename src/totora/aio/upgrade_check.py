@@ -39,7 +39,7 @@ from ..storage.restoring import plan, restore
 from ..types import Address, LogIndex, NodeId
 from .missing_declarations import find_conflicts
 from .node import Node
-from .server.apply.local_machine import AnyLocalMachine
+from .server.apply.local_machine import LocalMachine
 from .server.apply.notes import note_in
 from .service import Service
 from .system.disk import RealDisk
@@ -136,7 +136,7 @@ def check_upgrade(
         warnings += (
             node._local_machine.state.values.problems() + node._local_machine.state.unmarked_conversions
         )
-        if (group := node._local_machine.objects) is not None:
+        if (group := node._local_machine.group) is not None:
             for store in tables_of(group).values():
                 warnings += tuple(problems_in(store.label, store.rows))
     if why_not_back is not None:
@@ -149,7 +149,7 @@ def check_upgrade(
 def _way_back(found: Frozen, node: _Node, execute_on: str | None) -> tuple[str | None, str | None]:
     """`why_not_back` and `back_unless` of the status under a hold. The node of the check puts its version in force instead."""
     local = node._local_machine
-    if local is None or (objects := local.objects) is None:
+    if local is None or (objects := local.group) is None:
         return None, None
     summary = found.recovered.summary
     version = program_of(summary.machine_version) or 1
@@ -178,7 +178,7 @@ def _copy(source: Path, copy: Path) -> tuple[NodeId, LogIndex]:
     return recovery.node_id, recovery.last_index
 
 
-def _unchecked(found: Frozen, local: AnyLocalMachine | None) -> str | None:
+def _unchecked(found: Frozen, local: LocalMachine | None) -> str | None:
     """Why a start on this data cannot notice every change of the state; None: it can."""
     if not found.identity.schemas:
         return (
@@ -209,17 +209,17 @@ def _unchecked(found: Frozen, local: AnyLocalMachine | None) -> str | None:
     )
 
 
-def _executed_again(batches: Iterable[Batch], local: AnyLocalMachine) -> Iterator[LogIndex]:
+def _executed_again(batches: Iterable[Batch], local: LocalMachine) -> Iterator[LogIndex]:
     """The first index of each batch whose effect depends on the code of the program."""
     reader = EffectsReader()
     for batch in batches:
         if reader.read(batch) is not None or batch.kind != Kind.ENTRIES:
             continue
-        if local.objects is None or local.objects.plain_classes or may_run_commands(local.objects, batch):
+        if local.group is None or local.group.plain_classes or may_run_commands(local.group, batch):
             yield batch.first_index
 
 
-def _restores_exactly(found: Frozen, local: AnyLocalMachine) -> bool:
+def _restores_exactly(found: Frozen, local: LocalMachine) -> bool:
     """Whether a custom state machine keeps the newest saved state. It has no schemas that a start compares."""
     states = found.states()
     try:

@@ -16,7 +16,7 @@ OTHER_STATE: Final = (
     "a caller sees only what is committed",
 )
 NO_EFFECTS: Final = "NondeterminismError"
-APPLY_ALL: Final = "lambda: self._applier.committed(self._state.log.last_index)"
+APPLY_ALL: Final = "lambda: self._context.applier.committed(self._state.log.last_index)"
 
 
 def _bug(name: str, breaks: str, mistakes: Sequence[Mistake], violates: Sequence[str], test: str) -> Bug:
@@ -51,7 +51,7 @@ BUGS: Final = (
     _bug(
         "execution_before_the_log_is_applied",
         "A leader executes a command only when it has applied all earlier ones in its log.",
-        [(Executor._current_recorder, "applier.applied_index >= self._awaited_index", "True")],
+        [(Executor._current_recorder, "progress.applied_index >= self._awaited_index", "True")],
         OTHER_STATE,
         "test_new_leader_applies_its_log_before_it_executes_a_command",
     ),

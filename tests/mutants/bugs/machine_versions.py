@@ -112,7 +112,7 @@ BUGS: Final = (
         "failed_migration_not_undone",
         "A failed attempt leaves the state as it was.",
         "design/rules.md",
-        [(Trial._restore, "self._objects.restore(parts_of(self._files.parts(checkpoint)))", "pass")],
+        [(Trial._restore, "self._local.machine.restore(parts_of(self._files.parts(checkpoint)))", "pass")],
         tests=["test_failed_migration_changes_nothing"],
         unlikely=ONE,
     ),

@@ -7,6 +7,7 @@ from typing import Final
 from tests.mutants.bug import Bug
 from totora.aio.api.watching import LogCursor
 from totora.aio.server.apply.applier import Applier
+from totora.aio.server.apply.call_gate import CallGate
 from totora.aio.server.apply.calls import _Range
 from totora.aio.server.requests.requests import Requests
 from totora.core import heartbeat, reads
@@ -108,7 +109,7 @@ BUGS: Final = (
         "query_before_what_it_must_see_is_applied",
         "A query waits until the state machine has applied its read index.",
         "etcd 3.5 post-mortem",
-        [(Applier.query, "if index <= self.applied_index and", "if index and")],
+        [(CallGate.query, "if index <= progress.applied_index and", "if index and")],
         violates=["the history is not linearizable"],
         tests=["test_query_waits_for_committed_commands"],
         unlikely="It needs a rare sequence of faults.",

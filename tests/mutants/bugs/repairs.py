@@ -19,7 +19,7 @@ BUGS: Final = (
         "After a restore to a lower index, queries wait until the node has applied its former index.",
         "totora 0.3.0",
         [
-            (Applier.suspend, "max(self.former_index, self.applied_index)", "0"),
+            (Applier.suspend, "max(progress.former_index, progress.applied_index)", "0"),
             (Calls.state_replaced, "while self.ready:", "while False:"),
         ],
         violates=["no query is answered from the past"],

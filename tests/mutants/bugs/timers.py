@@ -73,7 +73,7 @@ BUGS: Final = (
         "Timers run while the leader is busy.",
         (
             Applier._slice,
-            "if self._unfinished is None and not self._pauses",
+            "if progress.unfinished is None and not self._pauses",
             "if is_idle and not self._pauses",
         ),
         ["timers run while commands do"],

@@ -145,7 +145,7 @@ def calls_get_the_result_of_the_entry_before(patch: pytest.MonkeyPatch) -> None:
 def replay_skips_a_batch(patch: pytest.MonkeyPatch) -> None:
     loaded = Applier._loaded
 
-    def hasty(self: Applier[Any, Any, Any, Any], batches: list[Batch] | RaftError) -> None:
+    def hasty(self: Applier, batches: list[Batch] | RaftError) -> None:
         loaded(self, batches if isinstance(batches, RaftError) else batches[:5] + batches[6:])
 
     patch.setattr(Applier, "_loaded", hasty)

@@ -26,13 +26,13 @@ async def advance(runner: TimerRunner | None, duration_ns: int, check_open: Call
     """Move the time and the age of the log forward, and stop at each timer to execute it. Raises NodeStopped."""
     assert runner is not None, "a service has objects"
     context = runner.context
-    engine, applier = context.engine, context.applier
+    engine, applier, local, progress = context.engine, context.applier, context.local, context.progress
 
     async def next_entry() -> None:
         check_open()  # A timer may have stopped the node.
-        await context.wait(partial(applier.at, applier.applied_index + 1), ROUND_NS)
+        await context.wait(partial(applier.at, progress.applied_index + 1), ROUND_NS)
 
-    while (now_ns := runner.now_ns()) is None or applier.time.term != context.raft.current_term:
+    while (now_ns := runner.now_ns()) is None or local.time.term != context.raft.current_term:
         await next_entry()
     end_ns = now_ns + duration_ns
     for _ in range(ROUNDS_MAX):
@@ -46,7 +46,7 @@ async def advance(runner: TimerRunner | None, duration_ns: int, check_open: Call
         raise ConfigurationError(f"timers ran at {ROUNDS_MAX:,} different times: advance in smaller steps")
     _skip_to(runner, end_ns)
     age_ns = engine.log_age_ns(context.clock.now_ns()) or 0
-    while applier.time.age_ns < age_ns:  # Keys and leases expire at the next entry.
+    while local.time.age_ns < age_ns:  # Keys and leases expire at the next entry.
         context.guard(engine.keep_time)
         await next_entry()
 

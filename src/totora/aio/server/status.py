@@ -3,12 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, cast
 
 import msgspec
 
 from ...core.roles import Leader
-from ...machines.records.records import RECORDS, Records
 from ...session.engine import Engine
 from ...session.explain import explain
 from ...types import NodeId, NodeStatus, PeerStatus, UpgradeStatus, format_address
@@ -17,9 +15,6 @@ from .health.delays import Delays
 from .peers import Dispute
 from .replica.opening import Opened
 from .replica.replica import Replica
-
-if TYPE_CHECKING:
-    from ...machines.objects import Objects
 
 
 def describe(
@@ -75,16 +70,9 @@ def describe(
         snapshot_index=0 if raft.snapshot is None else raft.snapshot.last_included_index,
         lease_s=lease_s_of(configuration),
         upgrade=upgrade,
-        records_checksum=0 if replica is None else _records_checksum(replica),
+        records_checksum=0 if replica is None else replica.context.local.records_checksum(),
     )
     return _with_delays(status if replica is None else _with_state(status, replica), delays)
-
-
-def _records_checksum(replica: Replica) -> int:
-    applier = replica.context.applier
-    if not applier.signature.has_objects:
-        return 0
-    return cast(Records, cast("Objects", applier.machine).objects[RECORDS]).names_checksum()
 
 
 def _with_delays(status: NodeStatus, delays: Delays) -> NodeStatus:
@@ -97,7 +85,7 @@ def _with_state(status: NodeStatus, replica: Replica) -> NodeStatus:
     auditor, saver = replica.auditor, replica.context.saver
     return msgspec.structs.replace(
         status,
-        applied_index=replica.context.applier.applied_index,
+        applied_index=replica.context.progress.applied_index,
         snapshot_index=replica.checkpoints.index,
         why=auditor.diverged or status.why or saver.loss or next(iter(saver.changes), None),
         diverged=auditor.diverged,

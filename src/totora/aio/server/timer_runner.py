@@ -10,7 +10,6 @@ import msgspec
 from ...core.roles import Leader
 from ...core.rules import Rule
 from ...errors import RaftError
-from ...machines.objects import Objects
 from ...machines.timers import TIMERS, Timers
 from ...ports import Timer
 from ...session.groups import LENGTH_BYTES, Appended
@@ -46,7 +45,7 @@ class TimerRunner:
 
     def __init__(self, context: Context, requests: Requests) -> None:
         self.context, self._requests = context, requests
-        self.timers: Final = cast(Timers, cast(Objects, context.applier.machine).objects[TIMERS])
+        self.timers: Final = cast(Timers, context.local.replicas[TIMERS])
         self._is_stopped = False
         self._wake_up: Timer | None = None
         self._awaited_ns: int | None = None
@@ -89,13 +88,13 @@ class TimerRunner:
     def check(self) -> None:
         """Append the entries that are due, or wait for the next timer."""
         self._stop_waiting()
-        applier, raft = self.context.applier, self.context.raft
-        if self._is_sending or raft.role_name != "leader" or applier.local.is_trial:
+        local, progress, raft = self.context.local, self.context.progress, self.context.raft
+        if self._is_sending or raft.role_name != "leader" or local.is_dry_run:
             return
         # The entries that were sent last are one batch.
-        is_executed = max(applier.command_index, applier.restored_index) >= self._sent_index
-        is_current = is_executed and applier.time.term == raft.current_term
-        has_state = not (applier.is_restoring or applier.is_unusable)
+        is_executed = max(progress.command_index, progress.restored_index) >= self._sent_index
+        is_current = is_executed and local.time.term == raft.current_term
+        has_state = not (progress.is_restoring or progress.is_unusable)
         if not has_state or not is_current or raft.log.summary.rules < Rule.TIMERS:
             self._wait(RETRY_NS)
             return

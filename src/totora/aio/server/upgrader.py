@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING, Final, NamedTuple, cast
+from typing import Final, NamedTuple
 
 from ...core.batch import HEADER_BYTES, Batch, join_payloads
 from ...core.events import UpgradeBegun, UpgradeEnded
@@ -32,15 +32,13 @@ from ...session.engine import Engine
 from ...types import SOURCE_CODE, LogIndex, Term, UpgradeStatus
 from ...wire.texts import escaped
 from .apply.notes import Note
+from .execution.executor import Executor
 from .execution.migration import LeaderMigration
 from .peers import Peers
 from .replica.context import Context
 from .replica.every_node.trial import Trial
 from .replica.full_comparison import PAUSE_NS, FullComparison
 from .replica.replica import Replica
-
-if TYPE_CHECKING:
-    from ...machines.objects import Objects
 
 FAILURE_BYTES_MAX: Final = 1_000
 """The log keeps this much of the description of a failed migration."""
@@ -82,12 +80,18 @@ class _Poll(NamedTuple):
 
 
 class Upgrader:
-    """The upgrades of one node. replica: None: it has no state machine."""
+    """The upgrades of one node. replica: None: it has no state machine. executor: None: it does not migrate alone."""
 
     def __init__(
-        self, engine: Engine, replica: Replica | None, peers: Peers, log: Callable[..., None]
+        self,
+        engine: Engine,
+        replica: Replica | None,
+        executor: Executor | None,
+        peers: Peers,
+        log: Callable[..., None],
     ) -> None:
         self._engine, self._replica, self._peers, self._log = engine, replica, peers, log
+        self._executor = executor
         self._trial: Trial | LeaderMigration | None = None
         self._attempts = Counter[int]()
         self._is_waiting = self._is_forced = False
@@ -106,23 +110,16 @@ class Upgrader:
 
     @property
     def _failure(self) -> str | None:
-        """The last attempt, if it has failed and this program has a version that is not in force."""
-        if self._replica is None or not self._replica.context.applier.signature.has_objects:
-            return None
-        applier = self._replica.context.applier
-        is_later = program_of(applier.signature.version) > program_of(applier.time.version)
-        return cast("Objects", applier.machine).failed_migration if is_later else None
+        return None if self._replica is None else self._replica.context.local.failed_migration()
 
     def status(self) -> UpgradeStatus:
         raft = self._engine.raft
         summary, version = raft.log.summary, raft.machine_versions[raft.id]
         in_force = version and (program_of(summary.machine_version) or 1)
-        objects = None if self._replica is None else self._replica.context.applier.local.objects
         runs_once = raft.state.migrates_alone and summary.rules >= Rule.EFFECTS
         why = unless = None
-        if objects is not None:
-            why = objects.why_not_back(summary.machine_version, summary.rules, runs_once=runs_once)
-            unless = None if why else objects.previous.condition(in_force or 1)
+        if self._replica is not None:
+            why, unless = self._replica.context.local.way_back(summary, in_force or 1, runs_once=runs_once)
         return UpgradeStatus(
             version=version,
             version_in_force=in_force,
@@ -299,7 +296,7 @@ class Upgrader:
     def _applied_index(self) -> LogIndex:
         if self._replica is None:
             return self._engine.raft.commit_index
-        return self._replica.context.applier.applied_index
+        return self._replica.context.progress.applied_index
 
     @property
     def _is_fit(self) -> bool:
@@ -308,7 +305,7 @@ class Upgrader:
             return True
         auditor = self._replica.auditor
         is_replaced = auditor.is_wrong or auditor.repair.source is not None
-        return not (is_replaced or self._replica.context.applier.is_unusable)
+        return not (is_replaced or self._replica.context.progress.is_unusable)
 
     def applied(self, _: LogIndex) -> None:
         """More entries are executed."""
@@ -366,11 +363,9 @@ class Upgrader:
 
     def _migrates_alone(self, version: int, rules: int) -> bool:
         state = self._engine.raft.state
-        objects = None if self._replica is None else self._replica.context.applier.local.objects
         return (
-            state.migrates_alone
-            and objects is not None
-            and objects.can_run_once(version)
+            self._executor is not None
+            and self._executor.objects.can_run_once(version)
             and rules >= Rule.EFFECTS
             and needs_trial(state, version)
         )
@@ -395,10 +390,10 @@ class Upgrader:
             if self._applied_index >= batch.first_index - 1 or not converts(state, batch.machine_version):
                 self._decide(batch, None, None)
         elif self._is_alone(batch):
-            applier = self._replica.context.applier
-            is_in_doubt = applier.is_restoring or applier.calls.is_held  # All members would get its errors.
+            gate, progress = self._replica.context.gate, self._replica.context.progress
+            is_in_doubt = progress.is_restoring or gate.calls.is_held  # All members would get its errors.
             if (
-                applier.applied_index >= batch.first_index - 1
+                progress.applied_index >= batch.first_index - 1
                 and not is_in_doubt
                 and self._may_attempt(batch)
             ):
@@ -410,7 +405,7 @@ class Upgrader:
     def _try(self, replica: Replica, batch: Batch) -> None:
         self._is_waiting = False
         context = replica.context
-        if not self._is_wanted(batch) or context.applier.applied_index != batch.first_index - 1:
+        if not self._is_wanted(batch) or context.progress.applied_index != batch.first_index - 1:
             return
         if context.saver.is_busy and not self._is_forbidden:
             # Otherwise the applier and this object would wake each other without a pause.
@@ -423,7 +418,7 @@ class Upgrader:
     @property
     def _is_forbidden(self) -> bool:
         """Only an operator repeats a failed attempt, or a test of a program. Nobody begins one that must fail."""
-        is_test = self._replica is not None and self._replica.context.applier.local.is_trial
+        is_test = self._replica is not None and self._replica.context.local.is_dry_run
         return (bool(self._failure) and self._resolve is None and not is_test) or self._is_disputed
 
     def _may_attempt(self, batch: Batch) -> bool:
@@ -440,12 +435,12 @@ class Upgrader:
         return False
 
     def _migrate_alone(self, context: Context, batch: Batch) -> None:
-        objects, threads = context.applier.local.objects, context.threads
-        assert objects is not None, "only objects have migrations"
+        executor, threads = self._executor, context.threads
+        assert executor is not None, "the node migrates alone"
         assert threads is not None, "the node executes commands alone"
         self._trial = LeaderMigration(
             context,
-            objects,
+            executor.objects,
             threads.new(),
             batch,
             lambda: self._is_wanted(batch) and self._is_fit,
@@ -481,7 +476,7 @@ class Upgrader:
 
     def _must_stop(self, context: Context) -> bool:
         """Whether a failed migration stops the node: a new cluster has no previous version, and a test must notice it."""
-        return awaits_first_version(context.raft.state) or context.applier.local.is_trial
+        return awaits_first_version(context.raft.state) or context.local.is_dry_run
 
     def _describe(self, error: MigrationFailed) -> tuple[str, bytes]:
         """The description of a failure, and a note with it that fits into a batch."""

@@ -10,7 +10,7 @@ from contextlib import suppress
 from typing import Any, Final, NamedTuple, cast
 
 from ...aio.api.execution import marked
-from ...aio.server.apply.timekeeping import MachineTime
+from ...aio.server.apply.timekeeping import MachineTime, ObjectsTime
 from ...core.batch import Batch, Kind
 from ...core.skipping import skips_to
 from ...errors import RaftError
@@ -124,7 +124,7 @@ class NewCluster:
         if machine is None:
             return None
         codec: EntryCodec[Any] = EntryCodec(self._world.entry_type)
-        time = MachineTime(machine, has_objects=signature_of(machine).has_objects)
+        time = (ObjectsTime if signature_of(machine).has_objects else MachineTime)(machine)
         with marked():
             time.start(self._first.clock, lambda *_, **__: None)
         reader = EffectsReader()

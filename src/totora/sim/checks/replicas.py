@@ -275,20 +275,6 @@ class _Restorable(_Replica):
         capture.prepend(self._head())
         return capture
 
-    @property
-    def failed_migration(self) -> str | None:
-        """Only used for replicated objects."""
-        failure: str | None = self.machine.failed_migration
-        return failure
-
-    @failed_migration.setter
-    def failed_migration(self, failure: str | None) -> None:
-        self.machine.failed_migration = failure
-
-    def assume(self, catalog: Catalog) -> None:
-        """Only called for replicated objects."""
-        self.machine.assume(catalog)
-
     def may_refuse(self, parts: Iterator[bytes], assumed: Catalog | None) -> bool:
         """Only called for replicated objects."""
         next(parts)
@@ -307,39 +293,6 @@ class _Restorable(_Replica):
     def objects(self) -> dict[str, Replicated]:
         """Only read for replicated objects."""
         return dict(self.machine.objects)
-
-    @property
-    def listed(self) -> dict[str, Replicated]:
-        """Only read for replicated objects."""
-        return dict(self.machine.listed)
-
-    @property
-    def current_migration(self) -> str | None:
-        """Only read for replicated objects."""
-        name: str | None = self.machine.current_migration
-        return name
-
-    def kind_of_query(self, message: type) -> Any:
-        """Only called for replicated objects."""
-        return self.machine.kind_of_query(message)
-
-    def is_own_query(self, message: type) -> Any:
-        """Only called for replicated objects."""
-        return self.machine.is_own_query(message)
-
-    @property
-    def stored(self) -> Any:
-        """Only read for replicated objects."""
-        return self.machine.stored
-
-    @property
-    def previous(self) -> Any:
-        """Only read for replicated objects."""
-        return self.machine.previous
-
-    def can_run_once(self, version: int) -> bool:
-        """Only called for replicated objects."""
-        return bool(self.machine.can_run_once(version))
 
     def restore(self, parts: Iterator[bytes]) -> None:
         self.applied = msgspec.msgpack.decode(next(parts))[2]

@@ -14,7 +14,7 @@ WOKEN = "a query that has an answer is woken"
 
 def check_parked(runtime: Runtime) -> None:
     """Repeat the parked queries of an idle node. Raises AssertionError if one has an answer."""
-    applier = runtime.applier
+    applier = None if runtime.machine is None else runtime.machine.applier
     if applier is not None and applier.is_between_batches and not applier._scheduled:
         for query in applier.calls.parked:
             assert not _has_answer(query, applier.queries.runner), (

@@ -16,7 +16,7 @@ from typing import Any, Final, cast
 
 from ...aio.api.machine_api import codec_of
 from ...aio.remote.backup import back_up
-from ...aio.server.apply.local_machine import LocalMachine
+from ...aio.server.apply.local_machine import LocalObjects
 from ...core.quorum import has_quorum
 from ...errors import Compacted, NotYet, RaftError
 from ...machines.objects import Objects
@@ -205,7 +205,7 @@ class TallyWorkload:
 
     def _errors_in(self, pieces: Iterator[bytes]) -> list[int]:
         objects = Objects([tally := Tally()])
-        LocalMachine(objects, codec_of(None, objects.signature), objects.signature).state.restore(pieces)
+        LocalObjects(objects, codec_of(None, objects.signature), objects.signature).state.restore(pieces)
         return tally.errors
 
     # -- checks
@@ -223,7 +223,7 @@ class TallyWorkload:
     def check_node(self, host: Host) -> None:
         """Note the errors that a node has now, and whether it is quarantined. Raises Violation."""
         applier = host.running._applier if host.up and self._last_error else None
-        if applier is None or applier.is_restoring:
+        if applier is None or applier.progress.is_restoring:
             return
         errors = set(_tally(host).errors)
         for error in errors:

@@ -267,8 +267,8 @@ def _has_ceased(host: Host | None) -> bool:
         return False
     if not host.up or host.gate is not Gate.inside():
         return True
-    applier = host.running._started().applier
-    return applier is not None and applier.refusal is not None
+    applier = host.running._applier
+    return applier is not None and applier.gate.refusal is not None
 
 
 class _Listener:

@@ -1,55 +1,76 @@
-"""`LocalMachine`: the state machine of a node and what is known about it. It needs no log and no event loop."""
+"""The state machine of a node and what is known about it. It needs no log and no event loop.
+
+`local_machine_of` chooses between the two implementations, so no other part asks which kind of state machine it has.
+"""
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Final, Generic, TypeAlias, TypeVar, cast
+import sys
+from collections.abc import Callable, Mapping
+from functools import partial
+from typing import Any, Final
 
+from ....config import Settings
+from ....core.batch import Batch
+from ....core.summary import LogSummary
+from ....core.version_numbers import program_of
+from ....errors import (
+    ConfigurationError,
+)
 from ....machines.declarations import declarations_of
-from ....machines.own import group_of
+from ....machines.effects.applying import EffectsApplier
+from ....machines.effects.pages import apply_pages
+from ....machines.effects.recorder import may_run_commands
+from ....machines.effects.records import Effects, EffectsReader
+from ....machines.objects import Objects
+from ....machines.own import is_ready_made
+from ....machines.replicated import Replicated
+from ....machines.running import RUNNING, Running
 from ....machines.signature import Signature
-from ....machines.timers import TIMERS
-from ....ports import AnswerT_co, QueryT_contra, ResultT_co, SnapshotMachine, StateMachine
+from ....machines.snapshots.agreed_values import require_first_defaults
+from ....machines.steps import Steps
+from ....machines.stored_calls import name_of_command
+from ....machines.timers import skip_timer
+from ....ports import (
+    SnapshotMachine,
+)
+from ....schema.declarations import Declarations
+from ....schema.depth import CALL_DEPTH_MAX
 from ....wire.entries import EntryCodec
+from ...user_code.every_node.completeness import Completeness
 from ...user_code.program import fingerprint_of
-from .machine_state import MachineState
-from .timekeeping import MachineTime
-
-if TYPE_CHECKING:
-    from ....machines.objects import Objects
-
-T = TypeVar("T")
+from .machine_state import MachineState, ObjectsState
+from .timekeeping import MachineTime, ObjectsTime
 
 
-class LocalMachine(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
-    """A state machine with its types, its time and its snapshots. A start restores it before an `Applier` exists.
+class LocalMachine:
+    """A custom state machine with its types, its time and its snapshots. A start restores it before an `Applier` exists.
 
-    is_trial: it only tests a program on a copy of the data. It checks all stored values, and it leaves timers
+    is_dry_run: it only tests a program on a copy of the data. It checks all stored values, and it leaves timers
         pending, because its state would otherwise depend on the time and the duration of the test.
-    objects: those that the machine consists of; None: it is another kind.
-    declarations: those of these objects.
     program: the fingerprint of its program. state: saves and restores it.
+    replicas, group, declarations: its replicated objects, what combines them, and their declarations.
+    running: has the execution of the current call. depth_max: the limit for the nesting of a command.
+    rules: of the batch that was begun last. commands: the codec of the commands that the version in force knows.
     """
 
     def __init__(
-        self,
-        machine: StateMachine[T, ResultT_co, QueryT_contra, AnswerT_co],
-        codec: EntryCodec[T],
-        signature: Signature,
-        *,
-        is_trial: bool = False,
+        self, machine: Any, codec: EntryCodec[Any], signature: Signature, *, is_dry_run: bool = False
     ) -> None:
-        self.machine: Final = machine
-        self.objects: Final = _objects_in(machine) if signature.has_objects else None
-        self.codec: Final = codec
-        self.signature: Final = signature
-        self.is_trial: Final = is_trial
+        self.machine, self.codec, self.signature, self.is_dry_run = machine, codec, signature, is_dry_run
         self.program: Final = fingerprint_of(signature.classes)
-        self.declarations: Final = None if self.objects is None else declarations_of(self.objects.objects)
         self.takes_snapshots: Final = isinstance(machine, SnapshotMachine)
-        self.time: Final = MachineTime(machine, has_objects=signature.has_objects)
-        self.state: Final = MachineState(
-            machine, codec, signature, self.time, self.program, checks_all_values=is_trial
-        )
+        self.start_command, self.start_query = machine.apply, machine.query
+        self.rules, self.commands, self.depth_max = 0, codec.of_version(1), sys.maxsize
+        self.replicas: Mapping[str, Replicated] = {}
+        self.group: Objects | None = None
+        self.declarations: Declarations | None = None
+        self.running: dict[Running, None] = {}
+        self.time, self.state = self._set_up()
+
+    def _set_up(self) -> tuple[MachineTime, MachineState]:
+        time = MachineTime(self.machine)
+        return time, MachineState(self.machine, self.codec, self.signature, time, self.program)
 
     @property
     def migration_versions(self) -> tuple[int, ...]:
@@ -60,17 +81,193 @@ class LocalMachine(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
     @property
     def conversion_versions(self) -> tuple[int, ...]:
         """The versions with which plain classes become transactional."""
-        replicas = () if self.objects is None else self.objects.objects.values()
-        return tuple(sorted({each.__totora_converted__ for each in replicas} - {1}))
+        return tuple(sorted({each.__totora_converted__ for each in self.replicas.values()} - {1}))
 
-    def duplicate(self) -> AnyLocalMachine:
+    def duplicate(self) -> LocalMachine:
         """The same state machine, with its own time and kept results."""
-        return LocalMachine(self.machine, self.codec, self.signature)
+        return type(self)(self.machine, self.codec, self.signature)
+
+    def name_of(self, payload: bytes | memoryview) -> str:
+        """The name of a command, without its arguments."""
+        try:
+            return name_of_command(self.codec.decode(payload))
+        except (ValueError, MemoryError):
+            return "unknown command"
+
+    def runs_once(self, settings: Settings) -> bool:
+        """Whether the leader alone is to execute its commands. Raises ConfigurationError."""
+        return False
+
+    def is_transactional(self, query: object) -> bool:
+        return False
+
+    def skip(self, command: object) -> None:
+        """This command is not executed, because it is in `Settings.skip_entries`."""
+
+    def effects_applier(self) -> Callable[[Effects], object]:
+        return lambda effects: None
+
+    def apply_pages(self, reader: EffectsReader) -> Steps[None]:
+        yield from ()
+
+    def ends_agreement(self, batch: Batch) -> bool:
+        """If every node executes a command of the user, the stored values may get other types."""
+        return False
+
+    def end_agreement(self) -> Steps[None]:
+        yield from ()
+
+    def migrate(
+        self, before: int, now: int, recorded: list[Effects] | None, *, is_tentative: bool
+    ) -> Steps[bool]:
+        """Run the migrations between two versions, or apply their effects. Returns whether one has run."""
+        yield from ()
+        return False
+
+    def current_migration(self) -> str | None:
+        return None
+
+    def failed_migration(self) -> str | None:
+        """The last attempt, if it has failed and this program has a version that is not in force."""
+        return None
+
+    def record_migration(self, failure: str | None) -> None:
+        """The log has this outcome of an attempt."""
+
+    def way_back(
+        self, summary: LogSummary, in_force: int, *, runs_once: bool
+    ) -> tuple[str | None, str | None]:
+        """`why_not_back` and `back_unless` of the status."""
+        return None, None
+
+    def records_checksum(self) -> int:
+        return 0
+
+    def watch_completeness(self) -> Callable[[], bool]:
+        """Returns a test of whether a snapshot is known to restore all data. Call this before any command runs."""
+        return lambda: False
+
+    def conflict(
+        self, settings: Settings, *, is_current: bool, has_effects: bool = False
+    ) -> ConfigurationError | None:
+        """Why this program must not run on its state. has_effects: the log has effects that are not applied yet.
+
+        is_current: it is the present state. An earlier one may have types that later entries have replaced.
+        """
+        return None
 
 
-def _objects_in(machine: object) -> Objects:
-    """The simulator wraps the machine."""
-    return cast("Objects", group_of(cast("Objects", machine).objects[TIMERS]))
+class LocalObjects(LocalMachine):
+    """A state machine of replicated objects. The simulator wraps `machine` to check what it applies, but not `objects`."""
+
+    def _set_up(self) -> tuple[MachineTime, MachineState]:
+        machine, time = self.machine, ObjectsTime(self.machine)
+        self.objects: Objects = getattr(machine, "machine", machine)
+        self.group, self.replicas = self.objects, self.objects.objects
+        self.declarations = declarations_of(self.objects.objects)
+        self.running, self.depth_max = RUNNING, CALL_DEPTH_MAX
+        self.start_command = getattr(machine, "start_command", machine.apply)
+        self.start_query = getattr(machine, "start_query", machine.query)
+        self._checked_types: object = None
+        return time, ObjectsState(machine, self.objects, self.codec, time, self.program, self.is_dry_run)
+
+    def runs_once(self, settings: Settings) -> bool:
+        return runs_once(self.objects, settings)
+
+    def is_transactional(self, query: object) -> bool:
+        return self.objects.kind_of_query(type(query)).replica.__totora_transactional__
+
+    def skip(self, command: object) -> None:
+        skip_timer(self.replicas, command)
+
+    def effects_applier(self) -> Callable[[Effects], object]:
+        start, around = EffectsApplier(self.objects).start, getattr(self.machine, "around_effects", None)
+        return start if around is None else partial(around, start)
+
+    def apply_pages(self, reader: EffectsReader) -> Steps[None]:
+        return apply_pages(self.objects, reader.pages)
+
+    def ends_agreement(self, batch: Batch) -> bool:
+        return bool(self.objects.agreed) and may_run_commands(self.objects, batch)
+
+    def end_agreement(self) -> Steps[None]:
+        return self.objects.end_agreement()
+
+    def migrate(
+        self, before: int, now: int, recorded: list[Effects] | None, *, is_tentative: bool
+    ) -> Steps[bool]:
+        effects = None if recorded is None else EffectsApplier(self.objects).migrate(recorded)
+        steps: Steps[bool] = self.machine.migrate_in_steps(
+            before, now, is_trial=is_tentative, recorded=effects
+        )
+        return steps
+
+    def current_migration(self) -> str | None:
+        return self.objects.current_migration
+
+    def failed_migration(self) -> str | None:
+        is_later = program_of(self.signature.version) > program_of(self.time.version)
+        return self.objects.failed_migration if is_later else None
+
+    def record_migration(self, failure: str | None) -> None:
+        self.objects.failed_migration = failure
+
+    def way_back(
+        self, summary: LogSummary, in_force: int, *, runs_once: bool
+    ) -> tuple[str | None, str | None]:
+        why = self.objects.why_not_back(summary.machine_version, summary.rules, runs_once=runs_once)
+        return why, None if why else self.objects.previous.condition(in_force)
+
+    def records_checksum(self) -> int:
+        return self.objects.records.names_checksum()
+
+    def watch_completeness(self) -> Callable[[], bool]:
+        own = [each for each in self.replicas.values() if not is_ready_made(type(each))]
+        if own and all(each.__totora_transactional__ for each in own):
+            # The rows are the state by definition, and a replay would not be allowed to give another one.
+            return lambda: True
+        return Completeness(self.replicas, self.signature.classes).holds
+
+    def conflict(
+        self, settings: Settings, *, is_current: bool, has_effects: bool = False
+    ) -> ConfigurationError | None:
+        objects = self.objects
+        # The leader alone has executed commands, so they may not be deterministic. Only the user can tell.
+        if (has_effects or objects.agreed) and objects.plain_classes and settings.execute_on != "all":
+            return ConfigurationError(
+                f"{objects.plain_classes[0]} is a plain class, so every node would execute every command, and so far "
+                "the leader alone has: derive it from Transactional, or make all commands deterministic and pass "
+                "execute_on='all'"
+            )
+        if is_current and objects.agreed is not self._checked_types:
+            self._checked_types = objects.agreed
+            try:
+                require_first_defaults(objects.objects, objects.agreed)
+            except ConfigurationError as error:
+                return error
+        return None
 
 
-AnyLocalMachine: TypeAlias = LocalMachine[Any, Any, Any, Any]
+def local_machine_of(
+    machine: object, codec: EntryCodec[Any], signature: Signature, *, is_dry_run: bool
+) -> LocalMachine:
+    kind = LocalObjects if signature.has_objects else LocalMachine
+    return kind(machine, codec, signature, is_dry_run=is_dry_run)
+
+
+def runs_once(objects: Objects, settings: Settings) -> bool:
+    """Whether the leader alone is to execute the commands of this program. Raises ConfigurationError."""
+    plain = objects.plain_classes
+    if plain and settings.execute_on == "leader":
+        raise ConfigurationError(
+            f"execute_on='leader' needs transactional classes, and {plain[0]} is a plain one: convert it, or leave "
+            "execute_on out"
+        )
+    is_once = not plain and settings.execute_on != "all"
+    if objects.unique_indexes and not is_once:
+        cause = f"{plain[0]} is a plain class" if plain else "execute_on is 'all'"
+        raise ConfigurationError(
+            f"{objects.unique_indexes[0]} is unique, which only a leader that executes commands alone can enforce, and "
+            f"{cause}: change that, or declare it with index() and check it in your commands"
+        )
+    return is_once

@@ -4,15 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING, Final, Literal, NamedTuple, Protocol, cast
+from typing import Final, Literal, NamedTuple, Protocol
 
 from ....machines.stored_calls import name_of_command
 from ....ports import CallThreads, Clock, Watch
 from ....types import LogIndex
-from .local_machine import AnyLocalMachine
-
-if TYPE_CHECKING:
-    from ....machines.objects import Objects
+from .local_machine import LocalMachine
 
 DECODING: Final = object()
 """In place of a command that is being decoded, which may run code of the user too."""
@@ -108,9 +105,8 @@ class LongCalls:
     job: the short commands that the leader executes, or None.
     """
 
-    def __init__(self, local: AnyLocalMachine, clock: Clock, applied_index: Callable[[], LogIndex]) -> None:
-        self._objects: Final = cast("Objects", local.machine) if local.signature.has_objects else None
-        self._clock, self._applied_index = clock, applied_index
+    def __init__(self, local: LocalMachine, clock: Clock, applied_index: Callable[[], LogIndex]) -> None:
+        self._local, self._clock, self._applied_index = local, clock, applied_index
         self.turns = 0
         self.is_applying = False
         self.command: object = None
@@ -131,8 +127,7 @@ class LongCalls:
     def _current(self) -> Activity | None:
         index, command, query = self._applied_index(), self.command, self.query
         if query is not None:
-            kind = None if self._objects is None else self._objects.kind_of_query(type(query))
-            is_short = kind is not None and kind.replica.__totora_transactional__
+            is_short = self._local.is_transactional(query)
             return Activity("short query" if is_short else "query", type(query).__name__, index)
         if (job := self.job) is not None:
             return Activity("short command", job.name, index)
@@ -141,7 +136,7 @@ class LongCalls:
         if command is not None:
             name = "the decoding of a command" if command is DECODING else name_of_command(command)
             return Activity("command", name, index + 1)
-        if self._objects is not None and (migration := self._objects.current_migration) is not None:
+        if (migration := self._local.current_migration()) is not None:
             return Activity("migration", migration, index + 1)
         return Activity("hook", "a method of the state machine", index + 1)
 

@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, Final
+from typing import Final
 
-from ....machines.running import RUNNING
-from ....machines.signature import Signature
 from ....machines.steps import Steps, Unfinished, advance
-from ....ports import Clock, StateMachine
+from ....ports import Clock
 from ...api.execution import Execution
+from .local_machine import LocalMachine
 from .long_calls import LongCalls
 
 
@@ -23,19 +22,16 @@ class QueryRunner:
 
     def __init__(
         self,
-        machine: StateMachine[Any, Any, Any, Any],
-        signature: Signature,
+        local: LocalMachine,
         clock: Clock,
         on_end: Callable[[str, int], None],
         read_time: Callable[[], int] | None,
         long_calls: LongCalls,
     ) -> None:
-        self._has_objects: Final = signature.has_objects
-        objects = machine if signature.has_objects else None
-        self._start: Final[Callable[[Any], object]] = getattr(objects, "start_query", machine.query)
+        self._start, self._running = local.start_query, local.running
         self._clock, self._on_end, self._long_calls = clock, on_end, long_calls
         self._run: Final = Execution()
-        self._run.group, self._run.read_time = objects, read_time
+        self._run.group, self._run.read_time = local.group, read_time
         self.unfinished: tuple[object, Steps[object], int] | None = None
 
     def ask(self, query: object) -> object:
@@ -44,8 +40,7 @@ class QueryRunner:
             self.drop()
         _, steps, began_ns = self.unfinished or (query, None, self._clock.now_ns())
         self.unfinished = self._run.query_ns = None
-        if self._has_objects:
-            RUNNING[self._run] = None
+        self._running[self._run] = None
         long_calls = self._long_calls
         long_calls.turns += 1
         long_calls.query = query
@@ -56,7 +51,7 @@ class QueryRunner:
             raise
         finally:
             long_calls.query = None
-            RUNNING.pop(self._run, None)
+            self._running.pop(self._run, None)
             if self.unfinished is None:
                 self._on_end(type(query).__name__, began_ns)
 

@@ -4,21 +4,17 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, cast
+from typing import Any, Final
 
 from ....errors import InvalidRequest
-from ....ports import CallThreads
 from ....types import LogIndex
 from ....wire.entries import EntryCodec
 from .calls import Calls
-from .local_machine import AnyLocalMachine
+from .local_machine import LocalMachine
 from .long_calls import LongCalls
 from .parked import Caller, Query
 from .query_runner import QueryRunner
 from .threaded_queries import Host, ThreadedQueries, ThreadedQuery
-
-if TYPE_CHECKING:
-    from ....machines.objects import Objects
 
 
 class QueryScheduler:
@@ -30,9 +26,9 @@ class QueryScheduler:
 
     def __init__(
         self,
-        local: AnyLocalMachine,
+        local: LocalMachine,
         calls: Calls,
-        threads: CallThreads | None,
+        threaded: ThreadedQueries | None,
         host: Host,
         slice_steps: int,
         slice_ns: int,
@@ -40,12 +36,8 @@ class QueryScheduler:
     ) -> None:
         self._calls, self._clock = calls, host.clock
         self._slice_steps, self._slice_ns = slice_steps, slice_ns
-        self.runner: Final = QueryRunner(
-            local.machine, local.signature, host.clock, host.on_end, host.read_time, long_calls
-        )
-        self.threaded: ThreadedQueries | None = None
-        if threads is not None and local.signature.has_objects:
-            self.threaded = ThreadedQueries(cast("Objects", local.machine), calls, threads, host)
+        self.runner: Final = QueryRunner(local, host.clock, host.on_end, host.read_time, long_calls)
+        self.threaded: Final = threaded
         self._query_type = local.signature.query
         self._codec: EntryCodec[Any] | None = None
         # The time that queries have taken outside a slice since the last one ended.

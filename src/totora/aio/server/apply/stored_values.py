@@ -53,20 +53,19 @@ class _Source(NamedTuple):
 
 
 class StoredValues:
-    """Those of one state machine. objects: None if it is a custom one. Nothing may change the state meanwhile.
+    """Those of one state machine. A custom one has none. Nothing may change the state meanwhile.
 
     checks_all: a start also reads the values whose code is known, and `problems` remembers what it finds.
     """
 
-    def __init__(self, objects: Objects | None, *, checks_all: bool = False) -> None:
-        self._objects: Final = objects
+    def __init__(self, *, checks_all: bool = False) -> None:
         self._checks_all: Final = checks_all
         self._found: dict[str, str] = {}
 
     @cached_property
     def _sources(self) -> dict[str, _Source]:
         """By their names in `Catalog.decoding`."""
-        return {} if self._objects is None else dict(_sources_of(self._objects))
+        return {}
 
     @property
     def checksums(self) -> dict[str, int]:
@@ -76,16 +75,7 @@ class StoredValues:
         self, releases: dict[int, Release], summary: LogSummary, execute_on: str | None
     ) -> dict[int, Release]:
         """The releases to store before this program runs on a log. See `PreviousRelease.begin`."""
-        if (objects := self._objects) is None:
-            return releases
-        version, rules = summary.machine_version, summary.rules
-        return objects.previous.begin(
-            releases,
-            {name: source.code.fingerprint for name, source in self._sources.items()},
-            program_of(version) or 1,
-            rules,
-            runs_once=execute_on != "all" and rules >= Rule.EFFECTS and objects.can_run_once(version),
-        )
+        return releases
 
     def edited_since(self, former: Catalog | None) -> list[str]:
         """The values whose code has never run on this data. Without a record, it may be unchanged."""
@@ -106,6 +96,30 @@ class StoredValues:
             if name not in self._found and (problem := _problem_in(source)):
                 self._found[name] = problem
         return tuple(self._found.values())
+
+
+class ObjectValues(StoredValues):
+    """Those of replicated objects."""
+
+    def __init__(self, objects: Objects, *, checks_all: bool = False) -> None:
+        super().__init__(checks_all=checks_all)
+        self._objects: Final = objects
+
+    @cached_property
+    def _sources(self) -> dict[str, _Source]:
+        return dict(_sources_of(self._objects))
+
+    def completed(
+        self, releases: dict[int, Release], summary: LogSummary, execute_on: str | None
+    ) -> dict[int, Release]:
+        objects, version, rules = self._objects, summary.machine_version, summary.rules
+        return objects.previous.begin(
+            releases,
+            {name: source.code.fingerprint for name, source in self._sources.items()},
+            program_of(version) or 1,
+            rules,
+            runs_once=execute_on != "all" and rules >= Rule.EFFECTS and objects.can_run_once(version),
+        )
 
 
 def _problem_in(source: _Source) -> str | None:

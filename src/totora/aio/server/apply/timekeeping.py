@@ -48,26 +48,20 @@ def wait_ns(remaining_ns: int) -> int:
 
 
 class MachineTime:
-    """The time and the version of one state machine. Both are part of its snapshots.
+    """The time and the version of a custom state machine. Both are part of its snapshots.
 
     version: the current one. passes: whether the state machine has methods for time.
-    has_objects: the state machine consists of replicated objects, and gets the complete version; others get only that of the
-        program.
     Errors of the state machine are logged, and the node continues. They happen on every node, so all would stop.
     """
 
-    def __init__(self, machine: object, *, has_objects: bool = False) -> None:
+    def __init__(self, machine: object) -> None:
         self._machine = machine if isinstance(machine, TimedMachine) else None
         self.passes = self._machine is not None
         self._versioned = machine if isinstance(machine, VersionedMachine) else None
         self._numbering = machine if isinstance(machine, NumberingMachine) else None
-        self._has_objects = has_objects
-        self._begin_term: Callable[[], None] | None = (
-            getattr(machine, "begin_term", None) if has_objects else None
-        )
-        self._in_steps: Callable[[int], Steps[None]] | None = (
-            getattr(machine, "pass_time_in_steps", None) if has_objects else None
-        )
+        self._reported: Callable[[int], int] = program_of
+        self._begin_term: Callable[[], None] | None = None
+        self._in_steps: Callable[[int], Steps[None]] | None = None
         self._election_ns: int | None = None
         """The age of the log at the last change of the term; None: none was applied."""
         self.version = 1
@@ -80,7 +74,7 @@ class MachineTime:
 
     def start(self, clock: Clock, log: Callable[..., None], run: Running | None = None) -> None:
         """Use this clock and log. run: marks the calls of replicated objects in this state machine."""
-        self._clock, self._log, self._run = clock, log, run
+        self._clock, self._log = clock, log
         self.begin()
 
     def begin(self) -> None:
@@ -92,8 +86,7 @@ class MachineTime:
         """The next command is the first one of this version."""
         self.version = version
         if self._versioned is not None:
-            reported = version if self._has_objects else program_of(version)
-            self._call(self._versioned.use_version, reported)
+            self._call(self._versioned.use_version, self._reported(version))
 
     def skip_numbers(self, next_number: int) -> None:
         """The cluster was restored from a backup, and the log continues at this index."""
@@ -188,6 +181,19 @@ class MachineTime:
         """The state machine has the state that this part belongs to, or will get it. `begin` follows."""
         *clock, self.version = msgspec.msgpack.decode(part, type=tuple[int, int, int, int])
         self._log_clock = LogClock(*clock)
+
+
+class ObjectsTime(MachineTime):
+    """The same for replicated objects. They get the complete version, and not only that of the program."""
+
+    def __init__(self, machine: Any) -> None:
+        super().__init__(machine)
+        self._reported, self._begin_term = int, machine.begin_term
+        self._in_steps = getattr(machine, "pass_time_in_steps", None)
+
+    def start(self, clock: Clock, log: Callable[..., None], run: Running | None = None) -> None:
+        self._run = run
+        super().start(clock, log)
 
 
 class Timekeeper:

@@ -26,7 +26,7 @@ from ....machines.objects import Objects
 from ....machines.running import Moment
 from ....ports import CallThreads, Timer
 from ....types import LogIndex, Term
-from ..apply.applier import SLOW_NS
+from ..apply.progress import SLOW_NS
 from ..replica.confirmation import Confirmation
 from ..replica.context import Context
 from .appender import Appender, Basis
@@ -64,11 +64,12 @@ class Executor:
         on_slow: Callable[[str, int], None],
         do_members_agree: Callable[[], bool | None],
     ) -> None:
-        self._context, self._engine, self._applier = context, context.engine, context.applier
+        self._context, self._engine = context, context.engine
+        self._gate, self._local, self._progress = context.gate, context.local, context.progress
         self._state: Final = context.raft.state
-        self._objects: Final = objects
+        self.objects: Final = objects
         self._attempts: Final = Attempts(context.crash_note, context.log)
-        self._roles: Final = roles_of(self._objects)
+        self._roles: Final = roles_of(self.objects)
         self._passing: Final = {name for name, role in self._roles.items() if role is Role.OTHER}
         self._short: Final = ShortCommands(objects, self._roles)
         self._on_slow: Final = on_slow
@@ -103,7 +104,7 @@ class Executor:
     @property
     def _is_wanted(self) -> bool:
         summary = self._state.log.summary
-        return summary.rules >= Rule.EFFECTS and self._objects.can_run_once(summary.machine_version)
+        return summary.rules >= Rule.EFFECTS and self.objects.can_run_once(summary.machine_version)
 
     @property
     def is_appending(self) -> bool:
@@ -121,7 +122,7 @@ class Executor:
 
     def outcomes_at(self, index: LogIndex, term: Term) -> list[object] | None:
         """The outcomes of a committed batch, if this leader knows them before it has applied it, and may tell them."""
-        if self._applier.refusal is not None or self._applier.calls.is_held:
+        if self._gate.refusal is not None or self._gate.calls.is_held:
             return None
         return self._appender.answers.find(index, term)
 
@@ -223,7 +224,7 @@ class Executor:
         leader = self._state.role
         if not isinstance(leader, Leader) or not (self._sessions or self._are_pages_due()):
             return False
-        if leader.is_leaving or leader.upgrade is not None or self._applier.refusal is not None:
+        if leader.is_leaving or leader.upgrade is not None or self._gate.refusal is not None:
             self._refuse_all("transfer")  # A leader whose state is wrong would give that state to all.
             return False
         if (
@@ -266,7 +267,7 @@ class Executor:
         appender, taken = self._appender, self._taken
         if not appender.is_busy and taken and len(taken[0].items) == len(taken[0].calls):
             assert self._basis is not None, "they were executed on a state"
-            if self._basis != self._current_basis() or self._applier.refusal is not None:
+            if self._basis != self._current_basis() or self._gate.refusal is not None:
                 self._start_over()
                 return
             finished: list[Work] = []
@@ -294,7 +295,8 @@ class Executor:
 
     def _current_basis(self) -> tuple[Basis, int]:
         summary = self._state.log.summary
-        return (self._state.current_term, summary.machine_version, summary.rules), self._applier.restore_count
+        term = self._state.current_term
+        return (term, summary.machine_version, summary.rules), self._progress.restore_count
 
     def _is_worn(self, recorder: Recorder) -> bool:
         return self._calls >= RENEW_CALLS or recorder.state.size_bytes >= self._renew_bytes
@@ -306,18 +308,18 @@ class Executor:
 
     def _current_recorder(self) -> Recorder | None:
         """None: the state after the last command in the log is not known yet."""
-        applier, log, basis = self._applier, self._state.log, self._current_basis()
+        progress, log, basis = self._progress, self._state.log, self._current_basis()
         if basis != self._basis or (self._recorder is not None and self._needs_new_state(self._recorder)):
             self._start_over()
             self._basis, self._awaited_index = basis, log.last_index
-        if applier.is_restoring or applier.is_unusable or applier.calls.is_held:
+        if progress.is_restoring or progress.is_unusable or self._gate.calls.is_held:
             return None
         # Until the log requires these rules, a member could go back to a release that cannot apply effects.
         is_required = library_of(log.summary.machine_version) >= Rule.EFFECTS
-        if self._recorder is None and is_required and applier.applied_index >= self._awaited_index:
-            state = LeaderState(self._objects, log.summary.rules)
+        if self._recorder is None and is_required and progress.applied_index >= self._awaited_index:
+            state = LeaderState(self.objects, log.summary.rules)
             state.check_types(log.summary.machine_version, self._do_members_agree)
-            self._recorder, self._calls = Recorder(state, self._roles, applier.migrator.commands.read), 0
+            self._recorder, self._calls = Recorder(state, self._roles, self._local.commands.read), 0
         return self._recorder
 
     def _next_moment(self, leader: Leader) -> Moment:

@@ -54,12 +54,12 @@ class LeaderMigration:
     ) -> None:
         self._context, self._clock, self._thread, self._batch = context, context.clock, thread, batch
         self._is_wanted, self._failed, self._succeeded = is_wanted, failed, succeeded
-        now_ns, applier = context.clock.now_ns(), context.applier
+        now_ns, local, progress = context.clock.now_ns(), context.local, context.progress
         self._recorder: Final = MigrationRecorder(
-            objects, batch.rules, applier.time.version, batch.machine_version, do_members_agree
+            objects, batch.rules, local.time.version, batch.machine_version, do_members_agree
         )
         self._moment: Final = Moment(batch, context.engine.log_age_ns(now_ns) or 0, MIGRATION_DRAWS)
-        self._restore_count: Final = applier.restore_count
+        self._restore_count: Final = progress.restore_count
         self._piece_bytes: Final = piece_bytes_for(context.settings)
         self._step_bytes, self._uncommitted_bytes = map(
             context.settings.threshold, (STEP_BYTES, UNCOMMITTED_BYTES)
@@ -125,7 +125,7 @@ class LeaderMigration:
 
     def _goes_on(self) -> bool:
         """If the state was replaced meanwhile, the migrations may have read a wrong one."""
-        is_replaced = self._context.applier.restore_count != self._restore_count
+        is_replaced = self._context.progress.restore_count != self._restore_count
         self.is_over = self.is_over or is_replaced or not self._is_wanted()
         return not self.is_over
 

@@ -41,7 +41,8 @@ class PageWriter:
         do_members_agree: Callable[[], bool | None],
     ) -> None:
         self._types = DueTypes(objects, do_members_agree)
-        self._context, self._applier, self._raft = context, context.applier, context.raft
+        self._context, self._raft = context, context.raft
+        self._local, self._progress = context.local, context.progress
         self._objects, self._appender = objects, appender
         self._confirmation, self._on_confirmed = confirmation, on_confirmed
         self._tables: dict[Name, Store] = {}
@@ -52,7 +53,7 @@ class PageWriter:
 
     def is_due(self) -> bool:
         """Whether this node should append pages or types now. It begins to ask for a confirmation if that is missing."""
-        if self._applier.is_restoring or self._raft.role_name != "leader":
+        if self._progress.is_restoring or self._raft.role_name != "leader":
             return False
         return self._are_rows_due() or self._are_types_due()
 
@@ -60,24 +61,24 @@ class PageWriter:
         """The applied state may lack types that are in the log. So it asks again only when its last pages are applied."""
         log = self._raft.log
         appended = min(self._appender.pages_index, log.last_index)
-        return self._applier.applied_index >= appended and self._types.are_due(log.summary.machine_version)
+        return self._progress.applied_index >= appended and self._types.are_due(log.summary.machine_version)
 
     def _are_rows_due(self) -> bool:
-        applier, equal, log = self._applier, self._objects.equal_rows, self._raft.log
+        progress, equal, log = self._progress, self._objects.equal_rows, self._raft.log
         version = log.summary.machine_version
         if self._tables_of != (equal.change_count, version):
             self._tables_of = equal.change_count, version
             self._tables = unequal_tables(self._objects, version)
-        if not self._tables or applier.applied_index < min(self._appender.pages_index, log.last_index):
+        if not self._tables or progress.applied_index < min(self._appender.pages_index, log.last_index):
             return False
         return equal.is_untouched or self._is_confirmed()
 
     def _is_confirmed(self) -> bool:
         """A confirmation holds until the nodes execute something themselves."""
-        context, applier = self._context, self._applier
-        if applier.time.term < self._raft.current_term:  # The entries of earlier leaders are not applied yet.
+        context, local, progress = self._context, self._local, self._progress
+        if local.time.term < self._raft.current_term:  # The entries of earlier leaders are not applied yet.
             return False
-        asked_for = self._raft.current_term, applier.restore_count, self._objects.equal_rows.end_count
+        asked_for = self._raft.current_term, progress.restore_count, self._objects.equal_rows.end_count
         if asked_for != self._asked_for:
             self._asked_for = asked_for
             self._confirmation.restart()

@@ -17,7 +17,7 @@ from ....machines.objects import Objects
 from ....machines.tables.store import stores_of
 from ....ports import Clock
 from ....types import LogIndex
-from ..apply.applier import AnyApplier
+from ..apply.progress import Progress
 from .measures import BOUNDS_S, Histogram
 from .metrics import Metric, Sample, buckets
 from .waiting_times import WaitingTimes
@@ -51,8 +51,8 @@ class _Calls:
 class Application:
     """Measures each call where it is executed, so it need not know in which thread, for whom, or on how many nodes."""
 
-    def __init__(self, objects: Objects, applier: AnyApplier, clock: Clock) -> None:
-        self._objects, self._applier, self._clock = objects, applier, clock
+    def __init__(self, objects: Objects, progress: Progress, clock: Clock) -> None:
+        self._objects, self._progress, self._clock = objects, progress, clock
         self._calls: Final[dict[CallType, _Calls]] = {}
         self._waiting: Final = {
             name: (each, WaitingTimes(), WaitingTimes())
@@ -64,10 +64,10 @@ class Application:
     def _measured(self, kind: CallType) -> Callable[..., Any]:
         calls = self._calls[kind] = _Calls(kind)
         run, counts, awake_ns = calls.run, calls.counts, self._clock.awake_ns
-        applier, is_command = self._applier, kind.method.changes
+        progress, is_command = self._progress, kind.method.changes
 
         def measured(*values: Any) -> Any:
-            if is_command and applier.is_in_replay:  # Each start would report old errors again.
+            if is_command and progress.is_in_replay:  # Each start would report old errors again.
                 return run(*values)
             began_ns = awake_ns()
             try:
@@ -94,7 +94,7 @@ class Application:
 
     def metrics(self) -> Iterator[Metric]:
         yield from self._of_calls()
-        if not self._applier.is_restoring:
+        if not self._progress.is_restoring:
             yield from self._of_queues()
             yield self._of_tables()
 

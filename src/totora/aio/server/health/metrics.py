@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from itertools import accumulate
-from typing import Any, Final, Literal, NamedTuple, TypeAlias
+from typing import Final, Literal, NamedTuple, TypeAlias
 
 from ....core.batch import UNCOMMITTED_BYTES_MAX
 from ....core.roles import Leader
@@ -13,7 +13,7 @@ from ....session.proposals import PENDING_PROPOSALS_MAX
 from ....session.reads import PENDING_READS_MAX
 from ....types import NodeStatus
 from ...links.interface import PeerLinks
-from ..apply.applier import PENDING_CALLS_MAX, Applier
+from ..apply.call_gate import PENDING_CALLS_MAX, CallGate
 from .delays import PARTS, Delays
 from .measures import BOUNDS_S, Histogram, Measures
 
@@ -47,7 +47,7 @@ _ROLES: Final = ("follower", "pre-candidate", "candidate", "leader")
 def collect(
     status: NodeStatus,
     engine: Engine,
-    applier: Applier[Any, Any, Any, Any] | None,
+    gate: CallGate | None,
     measures: Measures,
     delays: Delays,
     links: PeerLinks,
@@ -67,7 +67,7 @@ def collect(
     )
     yield histogram("totora_event_loop_lag_seconds", "Delay of a timer of the event loop.", measures.lag)
     yield from _delays(delays)
-    yield from _queues(engine, applier)
+    yield from _queues(engine, gate)
     yield from _peers(status, links)
     yield counter(
         "totora_snapshots", "Snapshots taken since the start.", measures.event_counts["snapshotted"]
@@ -171,7 +171,7 @@ def _delays(delays: Delays) -> Iterator[Metric]:
     )
 
 
-def _queues(engine: Engine, applier: Applier[Any, Any, Any, Any] | None) -> Iterator[Metric]:
+def _queues(engine: Engine, gate: CallGate | None) -> Iterator[Metric]:
     role = engine.raft.role
     queues = {
         "writes": (engine.proposals.pending, PENDING_PROPOSALS_MAX),
@@ -181,8 +181,8 @@ def _queues(engine: Engine, applier: Applier[Any, Any, Any, Any] | None) -> Iter
             UNCOMMITTED_BYTES_MAX,
         ),
     }
-    if applier is not None:
-        queues["results"] = applier.calls.count, PENDING_CALLS_MAX
+    if gate is not None:
+        queues["results"] = gate.calls.count, PENDING_CALLS_MAX
     yield Metric(
         "totora_queue_length",
         "gauge",

@@ -59,7 +59,7 @@ class AuditKeeper:
         """Update the file if it is outdated. Call this regularly, because a write may fail."""
         context, checkpoints, stored = self._context, self._checkpoints, self._file.stored
         # A repair writes the file during its restore, and these values would undo that.
-        if self._is_writing or context.applier.is_restoring:
+        if self._is_writing or context.progress.is_restoring:
             return
         quarantine, mismatch = checkpoints.quarantine, checkpoints.mismatch if self._is_kept else None
         wanted = quarantine, mismatch, checkpoints.is_disputed and self._is_kept, self.rejected
@@ -75,7 +75,7 @@ class AuditKeeper:
                 self._durable = quarantine, mismatch
             elif self._warning_limit.allows("failed", context.clock.now_ns()):
                 context.log(
-                    "warning", "checkpoint_failed", index=context.applier.applied_index, cause=str(error)
+                    "warning", "checkpoint_failed", index=context.progress.applied_index, cause=str(error)
                 )
             if error is None and not self.is_durable:  # More was found during the write.
                 self.write()

@@ -11,17 +11,15 @@ from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
-from typing import Final, cast
+from typing import Final
 
 from msgspec.structs import replace
 
 from ....core.summary import Snapshot
 from ....core.version_numbers import program_of
-from ....machines.objects import Objects
 from ....storage.checkpoints import JOINED, Label
 from ....types import FAR_NS, LogIndex
 from ...system.rate_limit import RateLimiter
-from ...user_code.every_node.completeness import Completeness
 from ...user_code.program import LIBRARY_ONLY
 from .context import Context
 from .opening import Opened
@@ -71,8 +69,9 @@ class Checkpoints:
 
     def __init__(self, context: Context, opened: Opened, may_save: Callable[[], bool]) -> None:
         self._context, self._applier = context, context.applier
+        self._local, self._progress = context.local, context.progress
         self.files = opened.checkpoints
-        self.is_enabled = context.applier.takes_snapshots and not opened.volatile
+        self.is_enabled = context.local.takes_snapshots and not opened.volatile
         self.may_save: Final = may_save
         label = opened.origin.label or Label(context.program)
         self.quarantine = label.quarantine
@@ -97,17 +96,13 @@ class Checkpoints:
         self._requests = deque[_Request]()
         self._changed_ns = FAR_NS
         self._batches = self._retry_ns = 0
-        self._version = program_of(context.applier.time.version)
+        self._version = program_of(context.local.time.version)
         self._is_waiting = False
         self._warning_limit = RateLimiter(WARN_EVERY_NS)
         self._lossy_index: LogIndex = 0
         """The state after this entry could not be saved exactly, so it is not tried again."""
-        self._completeness: Completeness | None = None
-        signature = context.applier.signature
-        if signature.has_objects and opened.origin.replay is None:
-            self._completeness = Completeness(
-                cast("Objects", context.applier.machine).objects, signature.classes
-            )
+        is_watched = opened.origin.replay is None and context.program != LIBRARY_ONLY
+        self._has_all_data = context.local.watch_completeness() if is_watched else lambda: False
 
     @property
     def changed_index(self) -> LogIndex:
@@ -127,7 +122,7 @@ class Checkpoints:
     @property
     def awaits_removal(self) -> bool:
         """Whether the state cannot be saved, because other members may still need a removed attribute or field."""
-        return program_of(self._applier.time.version) < self._applier.signature.saves_since
+        return program_of(self._local.time.version) < self._local.signature.saves_since
 
     @property
     def _label(self) -> Label:
@@ -146,16 +141,14 @@ class Checkpoints:
         """Whether a checkpoint is known to restore all data. That of a custom state machine is not."""
         if self._context.saver.changes:
             return False
-        return self._context.program == LIBRARY_ONLY or bool(
-            self._completeness and self._completeness.holds()
-        )
+        return self._context.program == LIBRARY_ONLY or self._has_all_data()
 
     @property
     def interval_ns(self) -> int:
         return self._scaled(INTERVAL_NS)
 
     def _scaled(self, limit: int) -> int:
-        return max(limit, limit * self._applier.state.size_bytes // UNIT_BYTES)
+        return max(limit, limit * self._local.state.size_bytes // UNIT_BYTES)
 
     @property
     def has_changes(self) -> bool:
@@ -166,7 +159,7 @@ class Checkpoints:
     @property
     def _executed_index(self) -> LogIndex:
         """The last entry that may have changed the state, if only by renewing a lease."""
-        return max(self._applier.changed_index, self._applier.command_index)
+        return max(self._progress.changed_index, self._progress.command_index)
 
     # -- taking one
 
@@ -182,20 +175,20 @@ class Checkpoints:
         saver = self._context.saver
         for request in self._requests:
             before = request.progress
-            request.progress = min(self._applier.applied_index, request.last_index), saver.step_count
+            request.progress = min(self._progress.applied_index, request.last_index), saver.step_count
             if request.on_progress and before and (saver.is_decoding or request.progress != before):
                 request.on_progress()
 
     def _is_due(self) -> bool:
-        applier, now = self._applier, self._context.clock.now_ns()
+        local, progress, now = self._local, self._progress, self._context.clock.now_ns()
         if self._label != self._saved_label:
             return self.is_enabled and now >= self._retry_ns
-        is_changed = self.is_enabled and applier.changed_index > max(self.index, self._lossy_index)
+        is_changed = self.is_enabled and progress.changed_index > max(self.index, self._lossy_index)
         self._changed_ns = min(self._changed_ns, now) if is_changed else FAR_NS
         return self.has_changes and (
             now - self._changed_ns >= self.interval_ns + MARK_WAIT_NS
-            or applier.batch_count - self._batches >= self._scaled(BATCHES_MAX)
-            or program_of(applier.time.version) > self._version
+            or progress.batch_count - self._batches >= self._scaled(BATCHES_MAX)
+            or program_of(local.time.version) > self._version
         )
 
     def _take_due(self) -> None:
@@ -204,7 +197,7 @@ class Checkpoints:
             return
         is_reusable = self._is_current
         while is_reusable and self._requests and self._requests[0].may_reuse:
-            if self._requests[0].last_index > self._applier.applied_index:
+            if self._requests[0].last_index > self._progress.applied_index:
                 return
             self._reuse(self._requests.popleft())
         if self._requests or self._is_due():
@@ -213,7 +206,7 @@ class Checkpoints:
     @property
     def _is_current(self) -> bool:
         """Whether `newest` has what a new checkpoint would have."""
-        needed_index = max(self._executed_index, self._applier.restored_index, self._context.snapshot_index)
+        needed_index = max(self._executed_index, self._progress.restored_index, self._context.snapshot_index)
         return (
             self.newest is not None
             and index_of(self.newest) >= needed_index
@@ -231,8 +224,8 @@ class Checkpoints:
 
     def take(self, done: Callable[[SaveJob], None]) -> None:
         """Compute the checksums of the state, and save it if that is allowed. Call this between two batches."""
-        context, applier = self._context, self._applier
-        index = applier.applied_index
+        context, local, progress = self._context, self._local, self._progress
+        index = progress.applied_index
         if not (self.may_save() and (self.is_enabled or self._requests)):
             context.saver.start(SaveJob(None, done))
             return
@@ -249,11 +242,11 @@ class Checkpoints:
                 self._taken(index, job)
             done(job)
 
-        self._changed_ns, self._batches = FAR_NS, applier.batch_count
-        self._version = program_of(applier.time.version)
+        self._changed_ns, self._batches = FAR_NS, progress.batch_count
+        self._version = program_of(local.time.version)
         label = self._label
         stored = replace(label, is_complete=self._is_complete())
-        create = partial(self.files.create, index, applier.time.term, stored)
+        create = partial(self.files.create, index, local.time.term, stored)
         context.saver.start(
             SaveJob(
                 create,
@@ -300,7 +293,7 @@ class Checkpoints:
             if saver.is_busy:
                 cause = f"it took more than {STOP_NS / 1e9:.0f} s while the node was stopping"
                 self._context.log(
-                    "warning", "checkpoint_failed", index=self._applier.applied_index, cause=cause
+                    "warning", "checkpoint_failed", index=self._progress.applied_index, cause=cause
                 )
                 saver.cancel()
 
@@ -319,7 +312,7 @@ class Checkpoints:
         may_reuse: provide the last one instead if no entry up to `index` has changed the state since.
         on_progress: called at each tick before which the node has come closer to the checkpoint.
         """
-        if not self._applier.takes_snapshots or len(self._requests) >= REQUESTS_MAX:
+        if not self._local.takes_snapshots or len(self._requests) >= REQUESTS_MAX:
             resolve(None)
         else:
             self._requests.append(_Request(index, resolve, may_reuse, on_progress))

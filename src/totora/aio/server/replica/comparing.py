@@ -58,6 +58,7 @@ class Comparer:
         is_changed: bool,
     ) -> None:
         self._context, self._applier = context, context.applier
+        self._local, self._progress = context.local, context.progress
         self._checkpoints = checkpoints
         self._found, self._is_repairing = found, is_repairing
         self.is_changed = is_changed
@@ -73,7 +74,7 @@ class Comparer:
     @property
     def is_replayed(self) -> bool:
         """Whether the state depends on commands that were executed again, and was not confirmed since."""
-        return self._applier.replayed_index > self.confirmed_index
+        return self._progress.replayed_index > self.confirmed_index
 
     def is_foreign(self, note: Note) -> bool:
         """Whether another program has written this note."""
@@ -95,9 +96,9 @@ class Comparer:
             self._compare_states()
 
     def _compare_results(self, index: LogIndex, note: Note) -> None:
-        applier = self._applier
-        wrong, mine = applier.digests.compare(note)
-        if differing_names(applier.signature.result_types, note.result_types):
+        local, progress = self._local, self._progress
+        wrong, mine = progress.digests.compare(note)
+        if differing_names(local.signature.result_types, note.result_types):
             return
         is_complete = len(mine) == len(note.digests)
         # The checksum of only some results equals that of no other node, so a majority would outvote this one even if it is
@@ -107,18 +108,18 @@ class Comparer:
                 index, note, mine, f"entry {wrong:,}{self._commands(wrong, wrong)} has another result"
             )
         elif is_complete:
-            if not applier.takes_snapshots:
+            if not local.takes_snapshots:
                 self.confirmed_index = note.first_index + len(mine) - 1
             self._found(Finding(note, self._agreeing(index, note), None))
 
     def _mark(self, index: LogIndex) -> None:
-        applier, must_wait = self._applier, self.is_replayed
+        applier, local, must_wait = self._applier, self._local, self.is_replayed
         self.mark_index, self.checksums, self._recorded = index, {}, None
         is_outdated = any(note.mark_index > index for note in filter(None, map(note_in, applier.upcoming)))
         is_urgent = must_wait and self.is_changed and not self._checkpoints.may_save()
         # An urgent job cancels the current one, which must not be the copy that a repair may return to.
         is_occupied = self._context.saver.is_busy and (self._is_repairing() or not is_urgent)
-        if is_outdated or is_occupied or not applier.takes_snapshots:
+        if is_outdated or is_occupied or not local.takes_snapshots:
             return
 
         may_save = not (must_wait or self._has_failed or self._checkpoints.awaits_removal)
@@ -147,7 +148,7 @@ class Comparer:
         (index, note), mine = self._recorded, self.checksums
         self._recorded, self.checksums = None, {}
         # Equal states of a custom state machine may have different snapshots. That must not stop an unchanged program.
-        is_comparable = self._applier.signature.has_objects or (self.is_replayed and self.is_changed)
+        is_comparable = self._local.state.is_canonical or (self.is_replayed and self.is_changed)
         differing = differing_names(mine, note.checksums) if is_comparable else []
         names = [name for name in differing if not name.startswith(STRICT)]
         if names:
@@ -166,13 +167,13 @@ class Comparer:
         )
 
     def _described(self, note: Note, names: Sequence[str]) -> str:
-        first, last = max(self.confirmed_index, self._applier.restored_index) + 1, note.mark_index
+        first, last = max(self.confirmed_index, self._progress.restored_index) + 1, note.mark_index
         names = list(map(shown, names))
         entries = f"entries {first:,} to {last:,}{self._commands(first, last, names)}"
         return f"{entries} leave other values in {_listed(names)}"
 
     def _agreeing(self, index: LogIndex, note: Note) -> StateView:
-        return StateView(index, 0, note.is_replayed and self._applier.replayed_index > 0)
+        return StateView(index, 0, note.is_replayed and self._progress.replayed_index > 0)
 
     def _differs(self, index: LogIndex, note: Note, mine: bytes, difference: str) -> None:
         self._found(Finding(note, StateView(index, zlib.crc32(mine) or 1, self.is_replayed), difference))
@@ -187,17 +188,17 @@ class Comparer:
             owner = command.rpartition(".")[0]
             return not any(each.startswith(f"{owner}.") or each == owner for each in attributes)
 
-        applier, log = self._applier, self._context.raft.log
+        applier, local, progress, log = self._applier, self._local, self._progress, self._context.raft.log
         start = max(first, last - NAMED_ENTRIES_MAX, log.first_index)
         batches = log.batches_from(start, log.tail_bytes, last) or applier.chunk
         commands = dict.fromkeys(
-            applier.name_of(payload)
+            local.name_of(payload)
             for batch in batches
             if batch.kind == Kind.ENTRIES
             for payload in batch.payloads_between(start, last)
         )
         names = sorted(commands, key=is_unrelated)
-        if first <= applier.migrated_index <= last:
+        if first <= progress.migrated_index <= last:
             names.insert(0, "a migration")
         is_complete = start == first and bool(batches) and batches[0].first_index <= first
         return f" ({'' if is_complete else 'among them '}{_listed(names)})" if names else ""

@@ -10,7 +10,10 @@ from ....config import Settings
 from ....core.raft import Raft
 from ....ports import CallThreads, Clock, CrashNote, Worker
 from ....session.engine import Engine
-from ..apply.applier import AnyApplier
+from ..apply.applier import Applier
+from ..apply.call_gate import CallGate
+from ..apply.local_machine import LocalMachine
+from ..apply.progress import Progress
 from .saver import StateSaver
 
 
@@ -18,12 +21,16 @@ from .saver import StateSaver
 class Context:
     """A running node with a state machine.
 
+    applier: for the parts that pause it, or that wait for an entry. The others need only the three before it.
     program: the fingerprint of its program.
     guard: calls a function, unless the node has stopped. fail: stops the node. log: logs an event.
     """
 
     engine: Engine
-    applier: AnyApplier
+    local: LocalMachine
+    progress: Progress
+    gate: CallGate
+    applier: Applier
     saver: StateSaver
     program: int
     settings: Settings

@@ -122,7 +122,8 @@ class Auditor:
         opened: Opened,
         send: Callable[[NodeId, Message], object],
     ) -> None:
-        self._context, self._applier = context, context.applier
+        self._context = context
+        self._gate, self._local, self._progress = context.gate, context.local, context.progress
         self._checkpoints = checkpoints
         self.audit = AuditKeeper(context, checkpoints, opened, self._announce)
         # The entry at which the node was outvoted, until the first attempt to record that has ended.
@@ -155,7 +156,7 @@ class Auditor:
         """No automatic repair begins before this time."""
         self._accepted_index = context.settings.accept_replay
         """Differences up to this entry are accepted. It is older than this start, whatever the setting says."""
-        self._recheck_index: LogIndex = self._applier.restored_index + 1 if checkpoints.is_disputed else 0
+        self._recheck_index: LogIndex = self._progress.restored_index + 1 if checkpoints.is_disputed else 0
         """The states must be compared after this entry, although no call waits for that."""
         self._retrial_index: LogIndex = context.raft.log.last_index + 1 if self._is_outvoted else 0
         """The node has started in quarantine, and is still to be compared at a mark from this entry on. 0: it is not."""
@@ -265,8 +266,8 @@ class Auditor:
         if self._check is not None:
             return self._check.index
         if self._mismatch is not None and self.repair.was_undone:
-            return self._applier.restored_index + 1
-        is_due = self._applier.takes_snapshots and self._recheck_index > self.comparer.mark_index
+            return self._progress.restored_index + 1
+        is_due = self._local.takes_snapshots and self._recheck_index > self.comparer.mark_index
         return self._recheck_index if is_due else 0
 
     @property
@@ -275,12 +276,12 @@ class Auditor:
 
     @property
     def _has_checkpoints(self) -> bool:
-        return self._applier.takes_snapshots and self._context.saver.loss is None
+        return self._local.takes_snapshots and self._context.saver.loss is None
 
     @property
     def _has_members(self) -> bool:
         """Whether there are members whose state this node could take."""
-        return self._applier.takes_snapshots and bool(self._context.raft.link_peers)
+        return self._local.takes_snapshots and bool(self._context.raft.link_peers)
 
     @property
     def _has_replayed_before(self) -> bool:
@@ -294,7 +295,7 @@ class Auditor:
         return not (is_suspect or self.is_contradicted or self.repair.source is not None)
 
     def _gate_calls(self) -> None:
-        self._applier.gate(refusal=self.quarantine, is_held=self.is_verifying)
+        self._gate.restrict(refusal=self.quarantine, is_held=self.is_verifying)
 
     def _after(self, election_timeouts: int) -> int:
         return self._context.clock.now_ns() + election_timeouts * self._context.settings.election_max_ns
@@ -309,12 +310,12 @@ class Auditor:
                 self._mismatch.deadline_ns = max(self._mismatch.deadline_ns, self._after(1))
         elif self._checkpoints.is_disputed:
             # The state differed from the notes before, so they cannot judge a replay. The node keeps its state and its vote.
-            self._applier.replayed_index = 0
-        elif not self._is_unchanged and self._applier.takes_snapshots and not self._is_outvoted:
+            self._progress.replayed_index = 0
+        elif not self._is_unchanged and self._local.takes_snapshots and not self._is_outvoted:
             self._hold_calls(self._doubt)
 
     def _hold_calls(self, doubt: _Doubt | None) -> None:
-        self._check = _Check(self._applier.replayed_index, self._after(1), doubt=doubt)
+        self._check = _Check(self._progress.replayed_index, self._after(1), doubt=doubt)
         self._gate_calls()
 
     def reached_new_entry(self, index: LogIndex) -> None:
@@ -334,13 +335,13 @@ class Auditor:
         raft = context.raft
         if raft.leader_id is None or (context.saver.is_busy and self.comparer.is_changed):
             check.deadline_ns = self._after(1)
-        if raft.leader_id is None or self._applier.time.term < raft.current_term:
+        if raft.leader_id is None or self._local.time.term < raft.current_term:
             return  # The log may have more notes.
         is_impossible = not raft.link_peers or raft.log.summary.rules < Rule.MARKS
         is_shared = check.note_index > 0 and all(
             reports.view_of(peer, check.note_index) for peer in reports.peers
         )
-        is_replaced = not self._applier.replayed_index
+        is_replaced = not self._progress.replayed_index
         if is_impossible or is_shared or is_replaced or context.clock.now_ns() >= check.deadline_ns:
             if check.doubt and not is_replaced:
                 cause = "the edited program may have given old commands another effect, and no member supplied a state"
@@ -481,7 +482,7 @@ class Auditor:
 
     def _confirmed(self, finding: Finding) -> None:
         if finding.may_differ and self._mismatch is None and not self._is_outvoted:
-            self._hold_calls(self._doubt or _Doubt(self._applier.restored_index))
+            self._hold_calls(self._doubt or _Doubt(self._progress.restored_index))
         if self._check is None or self._check.doubt or finding.note.mark_index < self._check.index:
             return
         if finding.note.is_replayed:
@@ -502,7 +503,7 @@ class Auditor:
             unconfirmed_index=self.unconfirmed_index,
             diverged=self.difference or (_DISPUTED if self._checkpoints.is_disputed else ""),
             unacknowledged=describe_unacknowledged(id, found[0].difference) if found else "",
-            applied_index=self._applier.applied_index,
+            applied_index=self._progress.applied_index,
             failed_mark_index=self.comparer.failed_mark_index,
             program=self._context.program,
             changed_index=self._checkpoints.changed_index,
@@ -587,7 +588,7 @@ class Auditor:
         """No views differ. That alone settles nothing, because a restart drops the views of a member."""
         raft, view = self._context.raft, self._state_view
         if self._undecided:
-            self._state_view, self._recheck_index = None, self._applier.applied_index
+            self._state_view, self._recheck_index = None, self._progress.applied_index
         elif view is not None and has_quorum(
             raft.configuration, lambda id: id == raft.id or self._reports.view_of(id, view.index) == view
         ):
@@ -611,7 +612,7 @@ class Auditor:
     def _log_undecided(self) -> None:
         """Called after a while, because the deciding report usually follows at once."""
         if self._undecided and not self._is_outvoted:
-            self._checkpoints.is_disputed |= self._applier.takes_snapshots and not self.comparer.is_replayed
+            self._checkpoints.is_disputed |= self._local.takes_snapshots and not self.comparer.is_replayed
             program = self._context.program if self._has_newest_program else None
             self.audit.remember(Found(self._undecided, program, is_dispute=True))
             self.audit.write()

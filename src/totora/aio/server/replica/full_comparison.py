@@ -65,7 +65,7 @@ class FullComparison:
     def _has_marks(self) -> bool:
         raft = self._context.raft
         has_rules = raft.log.summary.rules >= Rule.MARKS
-        return has_rules and self._context.applier.takes_snapshots and len(self._members) > 1
+        return has_rules and self._context.local.takes_snapshots and len(self._members) > 1
 
     def step(self) -> None:
         """Call this until `is_confirmed`."""
@@ -88,14 +88,14 @@ class FullComparison:
         self.due_ns = now + (STEP_NS if self.difference is None else TICK_NS)
 
     def _write_notes(self, now: int) -> None:
-        context, applier = self._context, self._context.applier
-        if applier.applied_index < self._index:
+        context, progress = self._context, self._context.progress
+        if progress.applied_index < self._index:
             return
         if self._results_index is None:
-            if len(self._members) > 1 and applier.digests and applier.digests.first_index <= self._index:
+            if len(self._members) > 1 and progress.digests and progress.digests.first_index <= self._index:
                 self._writer.request_results()
             else:
-                self._results_index = applier.applied_index
+                self._results_index = progress.applied_index
         mark_index, note_index = self._auditor.last_comparison
         if mark_index > self._index and note_index not in self._notes:
             self._notes = [*self._notes[1 - VIEWS_MAX :], note_index]

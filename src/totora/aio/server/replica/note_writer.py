@@ -26,7 +26,7 @@ class NoteWriter:
         self, context: Context, checkpoints: Checkpoints, comparer: Comparer, on_due: Callable[[], None]
     ) -> None:
         self._on_due = on_due
-        self._context, self._applier = context, context.applier
+        self._context, self._local, self._progress = context, context.local, context.progress
         self._checkpoints = checkpoints
         self._comparer = comparer
         self._max_bytes = context.settings.batch_limit_bytes - HEADER_BYTES - len(join_payloads([b""]))
@@ -38,12 +38,12 @@ class NoteWriter:
 
     def tick(self) -> None:
         """Find out which notes are due."""
-        applier, now = self._applier, self._context.clock.now_ns()
+        progress, now = self._progress, self._context.clock.now_ns()
         if now >= self._results_ns:
             self.request_results()
         if now >= self._mark_ns:
             self.request_mark(self._command_index)
-        has_results = len(applier.digests) > 0 and applier.command_index > self._results_index
+        has_results = len(progress.digests) > 0 and progress.command_index > self._results_index
         self._results_ns = min(self._results_ns, now + QUIET_NS) if has_results else FAR_NS
         has_commands = self._command_index > max(self._mark_index, self._comparer.mark_index)
         self._mark_ns = min(self._mark_ns, now + self._checkpoints.interval_ns) if has_commands else FAR_NS
@@ -51,20 +51,20 @@ class NoteWriter:
     @property
     def _command_index(self) -> LogIndex:
         """The last command or migration that needs a mark. The members may have stopped before they compared a restored state."""
-        applier, raft = self._applier, self._context.raft
+        progress, raft = self._progress, self._context.raft
         # Renewals of leases need no mark, and they do not count as changes.
-        index = max(min(applier.command_index, applier.changed_index), applier.migrated_index)
+        index = max(min(progress.command_index, progress.changed_index), progress.migrated_index)
         if index or not raft.link_peers or self._context.program == LIBRARY_ONLY:
             return index
-        return min(applier.restored_index, raft.log.summary.last_user_index)
+        return min(progress.restored_index, raft.log.summary.last_user_index)
 
     def request_results(self) -> None:
         """Write the digests of all results so far."""
-        self._results_index = self._applier.command_index
+        self._results_index = self._progress.command_index
 
     def request_mark(self, index: LogIndex) -> None:
         """Have all replicas compare their states after this committed entry."""
-        if self._applier.takes_snapshots:
+        if self._local.takes_snapshots:
             self._mark_index = max(self._mark_index, min(index, self._context.raft.commit_index))
 
     def request_new_mark(self) -> None:
@@ -74,14 +74,14 @@ class NoteWriter:
 
     def write(self) -> None:
         """Append the next note that is due, if this node leads and has executed the previous one."""
-        digests, comparer = self._applier.digests, self._comparer
+        digests, comparer = self._progress.digests, self._comparer
         count = len(digests)
         has_results = count >= NOTED_MAX or (count > 0 and digests.first_index <= self._results_index)
         if not (has_results or comparer.checksums or self._mark_index > comparer.mark_index):
             return
-        raft, applier = self._context.raft, self._applier
+        raft, local, progress = self._context.raft, self._local, self._progress
         # Before the first entry of its term, a leader may not have seen the notes of its predecessor.
-        reached = applier.time.term, applier.applied_index
+        reached = local.time.term, progress.applied_index
         if raft.role_name != "leader" or reached < max(self._written, (raft.current_term, 0)):
             return
         note = self._next_note(has_results=has_results)
@@ -90,7 +90,7 @@ class NoteWriter:
             self._written = raft.current_term, raft.log.last_index
 
     def _next_note(self, *, has_results: bool) -> Note | None:
-        context, comparer, digests = self._context, self._comparer, self._applier.digests
+        context, comparer, digests = self._context, self._comparer, self._progress.digests
         program = context.program if context.raft.log.summary.rules >= Rule.MARKS else 0
         note = partial(Note, program=program, is_replayed=comparer.is_replayed)
         if comparer.checksums:
@@ -98,6 +98,6 @@ class NoteWriter:
                 mark_index=comparer.mark_index, checksums=pack(comparer.checksums), has_loss=comparer.has_loss
             )
         if has_results:
-            result_types = pack(self._applier.signature.result_types)
+            result_types = pack(self._local.signature.result_types)
             return note(digests.first_index, bytes(digests), result_types=result_types)
         return note(is_mark=True) if program and not context.saver.is_busy else None

@@ -173,7 +173,7 @@ def open_store(
             recovered.summary.settle(recovered.commit_index)
         if recovered.summary.configuration.cluster_id is None:
             require_same_list(ports.disk.path, directory.identity, configuration)
-        values = StoredValues(None) if restore is None else restore.values
+        values = StoredValues() if restore is None else restore.values
         directory.begin(
             recovered.summary.machine_version,
             values.checksums,

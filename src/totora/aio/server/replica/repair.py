@@ -8,17 +8,16 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable
 from functools import partial
-from typing import Final, cast
+from typing import Final
 
 from ....core.summary import Snapshot
 from ....errors import ConfigurationError, RaftError, RepairFailed
-from ....machines.objects import Objects
 from ....machines.snapshots.footer import changed_by_prepare
 from ....storage.audit import Download
 from ....storage.checkpoints import CheckpointFiles, Label, state_of
 from ....storage.snapshots import SnapshotWriter
 from ....types import LogIndex, NodeId, RepairStatus
-from ..apply.applier import AnyApplier
+from ..apply.local_machine import LocalMachine
 from .audit_keeper import AuditKeeper
 from .checkpoints import Checkpoints
 from .context import Context
@@ -31,21 +30,20 @@ COPIES_MAX: Final = 3
 OFFERS_MAX: Final = 16
 
 
-def restore_difference(applier: AnyApplier) -> str | None:
+def restore_difference(local: LocalMachine) -> str | None:
     """A sentence about values that the last restore has changed. None: there are none."""
-    if not applier.state.not_restored:
+    if not local.state.not_restored:
         return None
-    name = applier.state.not_restored[0]
+    name = local.state.not_restored[0]
     return f"{name} cannot be restored: check the settings that __post_init__ and prepare() use"
 
 
-def restore_warnings(applier: AnyApplier) -> list[str]:
+def restore_warnings(local: LocalMachine) -> list[str]:
     """A sentence for each attribute that `prepare()` changed at the last restore."""
-    objects = cast("Objects", applier.machine).objects if applier.signature.has_objects else {}
     return [
         f"prepare() changes the stored values of {name}: remove that code, because what it computes from them "
         "may differ between the nodes, and an edited program is refused"
-        for name in changed_by_prepare(objects)
+        for name in changed_by_prepare(local.replicas)
     ]
 
 
@@ -67,6 +65,7 @@ class Repair:
         done: Callable[[RepairStatus | RaftError], None],
     ) -> None:
         self._context, self._applier = context, context.applier
+        self._local, self._progress = context.local, context.progress
         self._checkpoints, self._audit = checkpoints, audit
         self._kept_index: LogIndex = 0
         self._done = done
@@ -107,7 +106,7 @@ class Repair:
     def _save_copy(self, *, is_required: bool) -> None:
         files = self._copies
         files.log_needs_bytes = self._checkpoints.files.log_needs_bytes
-        index, term = self._applier.applied_index, self._applier.time.term
+        index, term = self._progress.applied_index, self._local.time.term
 
         def create() -> SnapshotWriter:
             files.inspect()
@@ -172,8 +171,8 @@ class Repair:
         """Returns why the fallback was restored instead; None: it was not."""
         files, copies = self._checkpoints.files, self._copies
         try:
-            self._applier.state.restore(state_of(files.parts(checkpoint)))
-            if (difference := restore_difference(self._applier)) is not None:
+            self._local.state.restore(state_of(files.parts(checkpoint)))
+            if (difference := restore_difference(self._local)) is not None:
                 raise ConfigurationError(difference)
             self._audit.record_repair(Download(checkpoint, self._kept_index))
         except Exception as error:
@@ -185,7 +184,7 @@ class Repair:
                 if self._refusal is not None and isinstance(error, ConfigurationError):
                     raise self._refusal from error
                 raise
-            self._applier.state.restore(state_of(copies.parts(fallback)))
+            self._local.state.restore(state_of(copies.parts(fallback)))
             return str(error) or type(error).__name__
         files.keep_only([checkpoint, *self._former])
         return None

@@ -13,9 +13,7 @@ from ....core.rules import Rule
 from ....core.summary import Snapshot
 from ....core.version_numbers import program_of
 from ....errors import ConfigurationError, NodeStopped, RaftError
-from ....machines.snapshots.agreed_values import require_first_defaults
 from ....ports import Timer
-from ....schema.catalog import Catalog
 from ....types import LogIndex, NodeId
 from ...user_code.program import LIBRARY_ONLY
 from ..apply.notes import note_in
@@ -39,15 +37,13 @@ class Replica:
 
     def __init__(self, context: Context, opened: Opened, send: Callable[[NodeId, Message], object]) -> None:
         self.context, self._applier = context, context.applier
+        self._local, self._progress = context.local, context.progress
         self._opened = opened
         self.checkpoints = Checkpoints(context, opened, self._may_save)
         self.auditor = Auditor(context, self.checkpoints, opened, send)
         self.writer = NoteWriter(context, self.checkpoints, self.auditor.comparer, self._write_note)
-        if (objects := context.applier.local.objects) is not None:
-            objects.previous.releases = (Catalog.decode(opened.types.schemas) or Catalog()).releases
         self._timer: Timer | None = None
         self._is_expedited = self._is_stopped = self._has_caught_up = False
-        self._checked_types: object = None
 
     def _may_save(self) -> bool:
         return self.auditor.may_save()
@@ -61,20 +57,14 @@ class Replica:
         """
         context, recovered, comparer = self.context, self._opened.recovered, self.auditor.comparer
         self.restored()
-        if any(
-            each.kind == Kind.EFFECTS
-            for each in recovered.tail
-            if each.first_index > self._applier.applied_index
-        ):
-            self._refuse_plain_classes()
-        else:
-            self._check_first_defaults()
+        later = [batch for batch in recovered.tail if batch.first_index > self._progress.applied_index]
+        has_effects = any(batch.kind == Kind.EFFECTS for batch in later)
+        self._check_program(is_current=not has_effects, has_effects=has_effects)
         context.guard(self.auditor.audit.discard_rejected)
         self.auditor.audit.write()
         self._arm()
         if self.auditor.quarantine is not None:
-            context.log("error", "diverged", index=self._applier.applied_index, why=self.auditor.quarantine)
-        later = (batch for batch in recovered.tail if batch.first_index > self._applier.applied_index)
+            context.log("error", "diverged", index=self._progress.applied_index, why=self.auditor.quarantine)
         notes = {batch.first_index: note for batch in later if (note := note_in(batch)) is not None}
         self.auditor.wrote_last_note = bool(notes) and notes[max(notes)].program == context.program
         if (skipped := self._opened.origin.skipped) is not None:
@@ -85,7 +75,7 @@ class Replica:
         def compare_rest() -> None:
             # A note describes committed entries, even if it is not known to be committed itself.
             for index, note in notes.items():
-                if index > context.raft.commit_index == self._applier.applied_index and not note.is_mark:
+                if index > context.raft.commit_index == self._progress.applied_index and not note.is_mark:
                     comparer.compare(index, note)
             notes.clear()
 
@@ -112,42 +102,20 @@ class Replica:
         self.auditor.cannot_execute(batch.first_index, error)
         self.expedite()
 
-    def _require_same_way(self) -> None:
-        objects = self._applier.local.objects
-        if objects is not None and objects.agreed:
-            self._refuse_plain_classes()
-
-    def _check_first_defaults(self) -> None:
-        """Call it only for the present state, because the log may have types that later entries have replaced."""
-        objects = self._applier.local.objects
-        if objects is not None and objects.agreed is not self._checked_types:
-            self._checked_types = objects.agreed
-            try:
-                require_first_defaults(objects.objects, objects.agreed)
-            except ConfigurationError as error:
-                self.context.fail(error)
-
-    def _refuse_plain_classes(self) -> None:
-        """The leader alone has executed commands, so they may not be deterministic. Only the user can tell."""
-        objects = self._applier.local.objects
-        if objects is not None and objects.plain_classes and self.context.settings.execute_on != "all":
-            self.context.fail(
-                ConfigurationError(
-                    f"{objects.plain_classes[0]} is a plain class, so every node would execute every command, and so far "
-                    "the leader alone has: derive it from Transactional, or make all commands deterministic and pass "
-                    "execute_on='all'"
-                )
-            )
+    def _check_program(self, *, is_current: bool, has_effects: bool = False) -> None:
+        context = self.context
+        if error := context.local.conflict(context.settings, is_current=is_current, has_effects=has_effects):
+            context.fail(error)
 
     def restored(self) -> None:
-        self._require_same_way()
-        for warning in restore_warnings(self._applier):
+        self._check_program(is_current=False)
+        for warning in restore_warnings(self._local):
             self.context.log("warning", "not_restorable", cause=warning)
-        if (difference := restore_difference(self._applier)) is not None:
-            self.auditor.contradicted(self._applier.restored_index, difference, is_fatal=False)
+        if (difference := restore_difference(self._local)) is not None:
+            self.auditor.contradicted(self._progress.restored_index, difference, is_fatal=False)
             self.expedite()
 
-    def noted(self, batch: Batch) -> None:
+    def passed(self, batch: Batch) -> None:
         note = note_in(batch)
         if note is not None:
             if not self.is_old(batch):
@@ -157,11 +125,9 @@ class Replica:
 
     def applied(self, index: LogIndex) -> None:
         """More entries are executed."""
-        self._require_same_way()
         if not self._has_caught_up and (old_index := self.context.engine.old_index) and index >= old_index:
             self._has_caught_up = True
-        if self._has_caught_up:
-            self._check_first_defaults()
+        self._check_program(is_current=self._has_caught_up)
         if self._is_expedited:
             self.auditor.review_check()
         self._write_note()
@@ -203,7 +169,7 @@ class Replica:
     @property
     def _has_user_classes(self) -> bool:
         """Whether a later program may have other code for this data: in its objects, or in the records that they store."""
-        values = (each for types in self._applier.signature.objects.values() for each in types.values)
+        values = (each for types in self._local.signature.objects.values() for each in types.values)
         return self.context.program != LIBRARY_ONLY or any(each.schema.records for each in values)
 
     def checkpoint_for_backup(
@@ -225,7 +191,7 @@ class Replica:
                 resolve(checkpoint)
 
         # After an upgrade, the snapshot and the log may need code that a release with a `Baseline` deletes.
-        is_needed = program_of(self._applier.time.version) > 1 or (
+        is_needed = program_of(self._local.time.version) > 1 or (
             self._has_user_classes and raft.log.summary.last_user_index > context.snapshot_index
         )
         if is_needed and raft.log.summary.rules >= Rule.MARKS:

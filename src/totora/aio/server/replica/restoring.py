@@ -35,7 +35,7 @@ class Restore(NamedTuple):
     program: int
     has_snapshots: bool = False
     may_refuse: Callable[[Iterator[bytes]], bool] = lambda parts: False
-    values: StoredValues = StoredValues(None)
+    values: StoredValues = StoredValues()
 
 
 class Replay(NamedTuple):

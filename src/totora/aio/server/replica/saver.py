@@ -20,7 +20,7 @@ from ....errors import SnapshotFailed, StorageError
 from ....ports import Clock, Worker
 from ....storage.snapshots import SnapshotWriter
 from ....types import LogIndex
-from ..apply.applier import AnyApplier
+from ..apply.applier import Applier
 from ..apply.parts import Piece, StateParts
 
 GROUPS_IN_FLIGHT_MAX: Final = 4
@@ -136,7 +136,7 @@ class StateSaver:
 
     def __init__(
         self,
-        applier: AnyApplier | None,
+        applier: Applier | None,
         clock: Clock,
         worker: Worker,
         log: Callable[..., None],
@@ -198,7 +198,7 @@ class StateSaver:
     def _capture(self, job: SaveJob) -> None:
         assert self._applier is not None, "only a state machine is captured"
         if job.state is None:
-            job.state = self._applier.state.capture(job.results_after, is_temporary=job.is_temporary)
+            job.state = self._applier.local.state.capture(job.results_after, is_temporary=job.is_temporary)
         if not job.state.capture.step():
             job.require_compatible()
             job.pieces = job.state.pieces()
@@ -252,7 +252,7 @@ class StateSaver:
         job.snapshot = snapshot
         if self._job is job and job.state is not None and self._applier is not None:
             job.checksums = job.state.capture.noted_checksums
-            self._applier.state.size_bytes = job.state.size_bytes
+            self._applier.local.state.size_bytes = job.state.size_bytes
             former, self.loss = self.loss, next(iter(job.state.capture.losses), None)
             if former is None and self.loss is not None:
                 self._log("warning", "not_restorable", cause=self.loss)
@@ -272,7 +272,9 @@ class StateSaver:
                 error.why if isinstance(error, SnapshotFailed) else str(error) or type(error).__name__
             )
         if job.state is not None and self._applier is not None:  # A failed attempt counts for the budget too.
-            self._applier.state.size_bytes = max(self._applier.state.size_bytes, job.state.size_bytes)
+            self._applier.local.state.size_bytes = max(
+                self._applier.local.state.size_bytes, job.state.size_bytes
+            )
         if job.snapshot is None:
             self._worker.submit(job.abandon, ignore)
         job.done(job)

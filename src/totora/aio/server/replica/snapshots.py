@@ -80,7 +80,7 @@ class Snapshots:
     def _begin(self, at: fx.SnapshotDue) -> None:
         if self._taking is not at:
             return
-        if self._machine is not None and self._machine.applied_index != at.index:
+        if self._machine is not None and self._machine.progress.applied_index != at.index:
             self._give_up(at, "the state was replaced")
         elif self._replica is not None and not self._replica.auditor.may_save():
             self._give_up(at, "the state is being verified or repaired")
@@ -287,7 +287,7 @@ class Snapshots:
                 else:
                     self._guard(machine.restored, index)
 
-            self._worker.submit(lambda: machine.state.restore(self._files.parts(snapshot)), done)
+            self._worker.submit(lambda: machine.local.state.restore(self._files.parts(snapshot)), done)
         self._prune()
 
     # -- the end

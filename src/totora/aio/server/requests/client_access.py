@@ -9,11 +9,10 @@ from __future__ import annotations
 import re
 from collections.abc import Callable
 from functools import partial
-from typing import Any, Final, Protocol, runtime_checkable
+from typing import Final, Protocol, runtime_checkable
 
 from ....core.messages import Propose, ProposeRejected
 from ....errors import RaftError, Unavailable
-from ....machines.objects import Objects
 from ....ports import Clock
 from ....session.requests import LINEARIZABLE, Level
 from ....types import LogIndex
@@ -28,7 +27,7 @@ from ....wire.client import (
 )
 from ....wire.codec import WireMessage
 from ...links.interface import Client
-from ..apply.applier import Applier
+from ..replica.context import Context
 from .requests import Requests
 from .serving import serve
 
@@ -50,10 +49,9 @@ class ClientAccess:
     The users are replicated state. So clients that might be users wait until this node has caught up once.
     """
 
-    def __init__(self, requests: Requests, applier: Applier[Any, Any, Any, Any] | None, clock: Clock) -> None:
-        self._requests, self._applier, self._clock = requests, applier, clock
-        machine: object = None if applier is None else applier.machine
-        objects = machine.objects.values() if isinstance(machine, Objects) else ()
+    def __init__(self, requests: Requests, context: Context | None, clock: Clock) -> None:
+        self._requests, self._context, self._clock = requests, context, clock
+        objects = () if context is None else context.local.replicas.values()
         self._stores = [each for each in objects if isinstance(each, HasUsers)]
         self._has_caught_up = False
 
@@ -89,7 +87,7 @@ class ClientAccess:
         if isinstance(
             message, RepairState | Acknowledge
         ):  # A quarantined node refuses reads until it is repaired.
-            return self._applier is not None and self._applier.refusal is not None
+            return self._context is not None and self._context.gate.refusal is not None
         return isinstance(message, RequestStatus | SubscribeResults)
 
     def _serve(self, client: Client, message: WireMessage) -> None:
@@ -111,8 +109,8 @@ class ClientAccess:
         self, timeout_s: float | None, level: Level, done: Callable[[RaftError | None], None]
     ) -> None:
         """Call `done` when the state is recent enough for a read of this level, or with an error."""
-        requests, applier = self._requests, self._applier
-        assert applier is not None, "only a state machine has users"
+        requests, context = self._requests, self._context
+        assert context is not None, "only a state machine has users"
 
         def applied(error: RaftError | None) -> None:
             self._has_caught_up |= error is None and level == LINEARIZABLE
@@ -121,10 +119,10 @@ class ClientAccess:
         def confirmed(deadline_ns: int, outcome: LogIndex | RaftError) -> None:
             if isinstance(outcome, RaftError):
                 applied(outcome)
-            elif outcome <= applier.applied_index and not applier.calls.is_held:
+            elif outcome <= context.progress.applied_index and not context.gate.calls.is_held:
                 applied(None)
             else:
-                applier.calls.await_index(outcome, deadline_ns, lambda: None, applied)
+                context.gate.calls.await_index(outcome, deadline_ns, lambda: None, applied)
 
         if (why := requests.outside()) is not None:
             applied(Unavailable(why))

@@ -52,7 +52,7 @@ from ...api.futures import new_future, settle
 from ...api.members import membership_of
 from ...api.ranges import RangeGroup, ResolveRanges
 from ...links.interface import Client, PeerLinks
-from ..apply.applier import Applier
+from ..apply.call_gate import CallGate
 from ..apply.parked import Caller
 from ..apply.reading import Answered, LogReader, RangeReads
 from ..replica.full_comparison import PAUSE_NS, STEP_NS
@@ -127,7 +127,7 @@ class Requests:
         self._replica = replica
         self._version_wait_ns = 0
         """Until then, questions for the version wait for the comparison of the replicas. 0: none has waited for it yet."""
-        self._applier = None if replica is None else replica.context.applier
+        self._gate = None if replica is None else replica.context.gate
         self._types = types
         self._timeout_ns = settings.request_timeout_ns
         self.clock = clock
@@ -193,10 +193,10 @@ class Requests:
     # -- of the state machine
 
     def admit(self) -> None:
-        (self._applier or self._machine()).admit()
+        (self._gate or self._machine()).admit()
 
     def await_results(self, index: LogIndex, count: int, deadline_ns: int, deliver: Deliver) -> None:
-        (self._applier or self._machine()).await_results(index, count, deadline_ns, deliver)
+        (self._gate or self._machine()).await_results(index, count, deadline_ns, deliver)
 
     def ask_machine(
         self,
@@ -206,7 +206,7 @@ class Requests:
         level: Level,
         caller: Caller | None = None,
     ) -> None:
-        machine, deadline_ns = self._applier or self._machine(), self.deadline_ns(timeout_s)
+        machine, deadline_ns = self._gate or self._machine(), self.deadline_ns(timeout_s)
 
         def confirmed(outcome: LogIndex | RaftError) -> None:
             if isinstance(outcome, RaftError):
@@ -253,11 +253,11 @@ class Requests:
 
         self._confirm_read(deadline_ns, confirmed, LINEARIZABLE)
 
-    def _machine(self) -> Applier[Any, Any, Any, Any]:
+    def _machine(self) -> CallGate:
         """The state machine. Raises ConfigurationError if there is none."""
-        if self._applier is None:
+        if self._gate is None:
             raise ConfigurationError("this node has no state machine: pass machine= to Node")
-        return self._applier
+        return self._gate
 
     # -- the log and the members
 
@@ -341,12 +341,12 @@ class Requests:
     ) -> None:
         if not self._lifecycle.is_open:
             self._lifecycle.check_open()
-        if self._applier is None:
+        if self._replica is None:
             raise SnapshotFailed(
                 "this node has no state machine, so its log is all the state that there is: the setting snapshot_bytes "
                 "says how much of it to keep"
             )
-        if not self._applier.takes_snapshots:
+        if not self._replica.context.local.takes_snapshots:
             raise SnapshotFailed(
                 "the state machine of this node has no snapshot() and restore(): give it both"
             )
@@ -464,9 +464,9 @@ class Requests:
         if self._queries_bytes + size_bytes > QUERIES_BYTES_MAX:
             raise Overloaded(QUERIES_BYTES_MAX, "bytes of queries")
 
-        applier = self._machine()
-        decoded = applier.queries.decode(query)
-        caller = self.running_queries.caller(client, message, decoded, applier.queries)
+        gate = self._machine()
+        decoded = gate.queries.decode(query)
+        caller = self.running_queries.caller(client, message, decoded, gate.queries)
 
         def answered(answer: object) -> None:
             self._queries_bytes -= size_bytes
@@ -477,7 +477,7 @@ class Requests:
 
     def accepted_for(self, client: Client, message: ProposeAccepted) -> None:
         """An entry of a client is committed. The client also wants the result of the state machine."""
-        machine = self._applier
+        machine = self._gate
         if machine is None:
             self._links.send_client(client, message)
             return
@@ -509,7 +509,7 @@ class Requests:
         # The clocks of the client and of this node may have different rates.
         until_ns = self.clock.now_ns() + message.remaining_ns + message.remaining_ns // 4
         client.waits_until_ns = max(client.waits_until_ns, until_ns)
-        if self._applier is not None and self._applier.refusal is not None:
+        if self._gate is not None and self._gate.refusal is not None:
             self._redirect(client, message.request_id, is_appended=False)
         else:
             self._lifecycle.guard(self._engine.client_message, client, message)
@@ -530,7 +530,7 @@ class Requests:
         self, timeout_s: float, resolve: Callable[[SnapshotStatus | RaftError], None]
     ) -> None:
         """A client may have written through another node before this one knows of any commit, so wait for one."""
-        if self._engine.raft.commit_index or self._applier is None:
+        if self._engine.raft.commit_index or self._gate is None:
             self.take_snapshot(timeout_s, resolve)
             return
         self._lifecycle.check_open()

@@ -59,8 +59,6 @@ class Completeness:
 
     def __init__(self, objects: Mapping[str, Replicated], classes: Sequence[type]) -> None:
         replicas = [each for each in objects.values() if not is_ready_made(type(each))]
-        self._is_transactional = bool(replicas) and all(each.__totora_transactional__ for each in replicas)
-        """Then the rows are the state by definition, and a replay would not be allowed to give another one."""
         attributes = [each for replica in replicas for each in state_of(type(replica)).attributes.values()]
         variants = [variant for each in attributes for variant in each.layout.within()]
         saved = {each.name for each in attributes} | {
@@ -89,7 +87,7 @@ class Completeness:
 
     def holds(self) -> bool:
         """Whether commands have kept data only in annotated attributes, and a restore runs no code of the user."""
-        return self._is_transactional or (
+        return (
             self._is_possible
             and len(self._compared) <= COMPARED_MAX
             and _are_identical(self._assignable(), self._first_assignable)

@@ -9,27 +9,20 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from functools import partial
 from hashlib import blake2b
-from itertools import chain, pairwise, starmap, zip_longest
-from operator import eq
-from typing import cast
 
 from .....config import Settings
 from .....core.log import RaftLog
-from .....machines.objects import Objects
-from .....machines.replicated import Replicated
-from .....machines.snapshots.capture import Capture
-from .....machines.snapshots.comparison import are_same
-from .....machines.snapshots.reading import short_parts
 from .....machines.snapshots.table_sums import tables_in
 from .....ports import Ports
 from .....types import LogIndex
 from ....system.worker import on_worker
-from ...apply.applier import Applier, Surroundings
-from ...apply.local_machine import AnyLocalMachine
+from ...apply.applier import Applier
+from ...apply.local_machine import LocalMachine
+from ...apply.progress import Surroundings, ignore
 from ...apply.reading import LogReader
 from ..opening import Opened
 from ..restoring import Replay, explained
@@ -37,7 +30,7 @@ from ..restoring import Replay, explained
 
 async def replay(
     plan: Replay,
-    local: AnyLocalMachine,
+    local: LocalMachine,
     opened: Opened,
     ports: Ports,
     settings: Settings,
@@ -46,15 +39,14 @@ async def replay(
     """Give a state machine that has not started the state of the checkpoint. Raises the errors of `restore()`."""
     log("info", "replaying", first_index=plan.base_index + 1, last_index=plan.last_index)
     temporary, replayed, is_same = local.duplicate(), None, False
-    objects = cast("Objects", local.machine).objects if local.signature.has_objects else None
     with suppress(Exception):  # The checkpoint replaces whatever a failed attempt has left.
         if plan.read_base is not None:
             await on_worker(ports.keeper, partial(temporary.state.restore_unchecked, plan.read_base()))
-        for _, _, store in tables_in(objects or {}):
+        for _, _, store in tables_in(local.replicas):
             store.forget_checksums()
         await _execute(plan, temporary, opened, ports, settings, log)
         is_same = await on_worker(
-            ports.keeper, partial(_are_same, temporary, objects, _parts(temporary), plan)
+            ports.keeper, partial(_are_same, temporary, temporary.state.present_parts(), plan)
         )
         if not is_same:
             replayed = await _digest(temporary, ports)
@@ -66,24 +58,16 @@ async def replay(
     await on_worker(ports.keeper, local.state.compare_with_file)
 
 
-def _are_same(
-    local: AnyLocalMachine, objects: Mapping[str, Replicated] | None, replayed: Iterator[bytes], plan: Replay
-) -> bool:
-    """Compare part by part, so that neither is in memory as a whole.
-
-    objects: None for a custom state machine. The last part of objects is their footer.
-    """
+def _are_same(local: LocalMachine, replayed: Iterator[bytes], plan: Replay) -> bool:
     saved = local.state.parts_in(plan.read_checkpoint())
     try:
-        if objects is None:
-            return all(starmap(eq, zip_longest(replayed, saved)))
-        return are_same(objects, replayed, (part for part, _ in pairwise(saved)))
+        return local.state.are_same(replayed, saved)
     finally:
         deque(replayed, maxlen=0)  # The rest would keep this state in memory during a restore.
 
 
 async def _restore(
-    plan: Replay, local: AnyLocalMachine, replayed: bytes | None, ports: Ports, log: Callable[..., None]
+    plan: Replay, local: LocalMachine, replayed: bytes | None, ports: Ports, log: Callable[..., None]
 ) -> None:
     """Restore the checkpoint. A failure is only logged if it has left the state with this digest intact."""
     try:
@@ -91,13 +75,13 @@ async def _restore(
     except Exception as error:
         if replayed is None or replayed != await _digest(local, ports):
             raise
-        await on_worker(ports.keeper, partial(local.state.note_file, plan.read_checkpoint()))
+        await on_worker(ports.keeper, partial(local.state.restore_metadata, plan.read_checkpoint()))
         log("warning", "not_restorable", cause=f"it cannot restore its own checkpoint: {error!r:.200}")
 
 
 async def _execute(
     plan: Replay,
-    local: AnyLocalMachine,
+    local: LocalMachine,
     opened: Opened,
     ports: Ports,
     settings: Settings,
@@ -120,7 +104,8 @@ async def _execute(
         if index >= plan.last_index and applier.is_between_batches:
             done.set_result(None)
 
-    reader = LogReader(RaftLog(opened.recovered), opened.store, ports.reader, ports.clock, fail, _ignore)
+    # The events were logged at the first execution.
+    reader = LogReader(RaftLog(opened.recovered), opened.store, ports.reader, ports.clock, fail, ignore)
     version = opened.recovered.summary.machine_version
     around = Surroundings(reader, ports.clock, guard, on_applied=on_applied, latest_version=lambda: version)
     applier = Applier(local, around, settings)
@@ -134,21 +119,8 @@ async def _execute(
         await reader.finish()
 
 
-def _parts(local: AnyLocalMachine) -> Iterator[bytes]:
-    """The parts of the state, for the worker."""
-    capture = local.state.capture().capture
-    if isinstance(capture, Capture):
-        fragments = chain.from_iterable(map(Capture.unverified_fragments, [capture]))
-        return short_parts(cast("Objects", local.machine).objects, fragments)
-    return iter(list(capture.parts()))  # A custom `snapshot()` always runs on the event loop.
-
-
-async def _digest(local: AnyLocalMachine, ports: Ports) -> bytes:
-    parts = _parts(local)
+async def _digest(local: LocalMachine, ports: Ports) -> bytes:
+    parts = local.state.present_parts()
     return await on_worker(
         ports.keeper, lambda: b"".join(blake2b(part, digest_size=16).digest() for part in parts)
     )
-
-
-def _ignore(*_: object, **__: object) -> None:
-    """The events were logged at the first execution."""

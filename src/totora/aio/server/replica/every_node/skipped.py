@@ -33,6 +33,7 @@ class SkippedCheckpoint:
         done: Callable[[LogIndex, str | None], None],
     ) -> None:
         self._context, self._applier = context, context.applier
+        self._local, self._progress = context.local, context.progress
         self._files, self._checkpoint = files, checkpoint
         self._index = checkpoint.last_included_index
         self._done = done
@@ -41,7 +42,7 @@ class SkippedCheckpoint:
     @property
     def _is_needed(self) -> bool:
         """False if no command was executed again, or if the state of a member has replaced the replay."""
-        return self._applier.applied_index == self._index and self._applier.replayed_index > 0
+        return self._progress.applied_index == self._index and self._progress.replayed_index > 0
 
     def _reached(self) -> None:
         if self._is_needed:
@@ -51,7 +52,7 @@ class SkippedCheckpoint:
             self._done(self._index, None)
 
     def _read(self) -> dict[str, int]:
-        return self._applier.state.recorded_checksums(state_of(self._files.parts(self._checkpoint)))
+        return self._local.state.recorded_checksums(state_of(self._files.parts(self._checkpoint)))
 
     def _compute(self, recorded: dict[str, int] | None, error: BaseException | None) -> None:
         if recorded is None:

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING, Final, cast
+from typing import Final
 
 from .....core.batch import Batch
 from .....core.summary import Snapshot
@@ -26,9 +26,6 @@ from ...apply.parts import StateParts, parts_of
 from ..context import Context
 from ..saver import SaveJob
 from .trial_run import TrialRun
-
-if TYPE_CHECKING:
-    from .....machines.objects import Objects
 
 
 class Trial:
@@ -49,7 +46,7 @@ class Trial:
         is_wanted: Callable[[], bool],
     ) -> None:
         self._context, self._applier = context, context.applier
-        self._objects: Final = cast("Objects", context.applier.machine)
+        self._gate, self._local, self._progress = context.gate, context.local, context.progress
         self._batch, self._decide, self._is_wanted = batch, decide, is_wanted
         self._files: Final = SnapshotFiles(MemoryDisk())
         self._appended_after: Snapshot | None = None
@@ -57,12 +54,13 @@ class Trial:
 
     def start(self) -> None:
         self._applier.lend(self._replaced)
-        self._applier.calls.parked.wake_all()  # Otherwise the worker would wake them, while the event loop uses them.
+        self._gate.calls.parked.wake_all()  # Otherwise the worker would wake them, while the event loop uses them.
         # Only the parts are read again, so the file needs no summary of the log.
-        create = partial(self._files.begin, self._applier.applied_index, self._batch.term, b"")
+        create = partial(self._files.begin, self._progress.applied_index, self._batch.term, b"")
         job = SaveJob(create, lambda job: self._soon(self._saved, job), must_be_exact=True, is_temporary=True)
         try:
-            job.state = StateParts((), self._objects.capture_for_trial(), self._context.program)
+            capture = self._local.state.capture_machine(is_temporary=True)
+            job.state = StateParts((), capture, self._context.program)
         except SnapshotFailed as error:
             job.failure = error.why
             job.done(job)
@@ -114,7 +112,7 @@ class Trial:
     def _restore(self, checkpoint: Snapshot) -> None:
         def restore() -> None:
             with marked():
-                self._objects.restore(parts_of(self._files.parts(checkpoint)))
+                self._local.machine.restore(parts_of(self._files.parts(checkpoint)))
 
         def restored(_: None, error: BaseException | None) -> None:
             if error is None:
@@ -125,7 +123,7 @@ class Trial:
         self._context.keeper.submit(restore, restored)
 
     def _end_unchanged(self) -> None:
-        self._applier.time.begin()
+        self._local.time.begin()
         self._end()
 
     def _end(self) -> None:

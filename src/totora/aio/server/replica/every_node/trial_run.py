@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from contextvars import copy_context
 from functools import partial
-from typing import TYPE_CHECKING, Final, cast
+from typing import Final
 
 from .....core.batch import Batch
 from .....errors import LocalFailure
@@ -16,9 +16,6 @@ from .....ports import Timer
 from ....api.execution import Execution
 from ...apply.long_calls import Activity, Naming
 from ..context import Context
-
-if TYPE_CHECKING:
-    from .....machines.objects import Objects
 
 SLICE_NS: Final = 50_000_000
 """After this time and the current step, the worker does its other jobs."""
@@ -48,7 +45,6 @@ class TrialRun:
     ) -> None:
         self._context, self._clock, self._batch = context, context.clock, batch
         self._is_wanted, self._timed_out, self._ended = is_wanted, timed_out, ended
-        self._objects: Final = cast("Objects", context.applier.machine)
         self._thread: Final = None if context.threads is None else context.threads.new()
         self._variables: Final = copy_context()
         """An interruption may leave a variable set, so no other code has these."""
@@ -146,7 +142,7 @@ class TrialRun:
             self._timed_out(timed_out(self._name(), version, limit_s, self._place()))
 
     def _name(self) -> str:
-        return self._objects.current_migration or "the migration"
+        return self._context.local.current_migration() or "the migration"
 
     def _place(self) -> str:
         return "totora" if self._thread is None else self._thread.place()

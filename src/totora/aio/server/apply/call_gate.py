@@ -1,0 +1,113 @@
+"""`CallGate`: admits commands and queries to a state machine, lets them wait, or refuses them."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Any, Final
+
+from ....errors import (
+    OutcomeUnknown,
+    Overloaded,
+    RaftError,
+    Unavailable,
+)
+from ....types import LogIndex
+from ...api.backend import Deliver
+from .calls import Calls
+from .local_machine import LocalMachine
+from .parked import Caller
+from .progress import Progress
+from .query_scheduler import QueryScheduler
+
+PENDING_CALLS_MAX: Final = 65_536
+"""The maximum number of commands and queries that wait for the state machine. A group that has begun may exceed it."""
+
+
+class CallGate:
+    """The side of a state machine that callers see.
+
+    wake: runs a slice soon. expedite: gets an entry that a caller waits for.
+    refusal: why calls are refused; None: they are not.
+    """
+
+    def __init__(
+        self,
+        local: LocalMachine,
+        progress: Progress,
+        calls: Calls,
+        queries: QueryScheduler,
+        wake: Callable[[], None],
+        expedite: Callable[[LogIndex], None],
+    ) -> None:
+        self._local, self._progress, self.calls, self.queries = local, progress, calls, queries
+        self._threaded, self._wake, self._expedite = queries.threaded, wake, expedite
+        self.refusal: str | None = None
+        self._is_held = False
+
+    def restrict(self, *, refusal: str | None, is_held: bool) -> None:
+        """Refuse all calls for a reason, or let them wait, because the state is in doubt. Commands are still executed."""
+        self.refusal, self._is_held = refusal, is_held
+        if refusal is not None:
+            self.calls.refuse(refusal, lambda: Unavailable(refusal))
+            if self._threaded is not None:
+                self._threaded.refuse(lambda: Unavailable(refusal))
+        if is_held:
+            self.calls.hold()
+        elif self.calls.is_held:
+            self.release()
+
+    def release(self) -> None:
+        if not self._is_held and not self._progress.suspended:
+            self.calls.release(self._progress.first_index - 1, self._remembered)
+        self._wake()
+
+    def admit(self) -> None:
+        """Called before each command or query. Raises Overloaded, Unavailable."""
+        if self.refusal is not None:
+            raise Unavailable(self.refusal)
+        if self.calls.count >= PENDING_CALLS_MAX:
+            raise Overloaded(PENDING_CALLS_MAX, "commands and queries")
+
+    def await_results(self, index: LogIndex, count: int, deadline_ns: int, deliver: Deliver) -> None:
+        """The results of `count` committed commands from `index` on; 0: of the whole batch that begins there.
+
+        They belong to one batch. `deliver` is called once, possibly at once.
+        """
+        if self.refusal is not None:
+            deliver(OutcomeUnknown(f"committed at {index}; {self.refusal}"))
+        elif index < self._progress.first_index and not self.calls.is_held:
+            deliver(self._remembered(index, count))
+        else:
+            self.calls.await_results(index, count, deadline_ns, deliver)
+            self._expedite(index)
+
+    def _remembered(self, index: LogIndex, count: int) -> Sequence[object] | RaftError:
+        found = self._local.state.kept.find(index, count, self._local.signature.packages)
+        return OutcomeUnknown(f"applied at {index}; its result is not kept") if found is None else found
+
+    def query(
+        self,
+        index: LogIndex,
+        query: object,
+        deadline_ns: int,
+        respond: Callable[[Any], None],
+        caller: Caller | None = None,
+    ) -> None:
+        """Answer a query once the entries up to `index` are executed. `respond` gets the answer or a RaftError once."""
+        progress = self._progress
+        index = max(index, progress.former_index)
+        if self.refusal is not None:
+            respond(Unavailable(self.refusal))
+        elif index <= progress.applied_index and not progress.suspended and not self._is_held:
+            self.queries.ask_soon(index, query, deadline_ns, respond, caller, progress.unfinished is not None)
+            if self.calls.ready:
+                self._wake()
+        else:
+            self.queries.ask_later(index, query, deadline_ns, respond, caller)
+            self._expedite(index)
+
+    def expire(self, now: int) -> None:
+        """End all calls whose deadline has passed."""
+        self.calls.expire(now, self._progress.applied_index)
+        if self.calls.ready:
+            self._wake()
