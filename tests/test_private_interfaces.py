@@ -13,7 +13,7 @@ import pydantic_core
 import pytest
 
 import totora
-from totora.aio.user_code.every_node import interception
+from totora.aio.host.user_code.every_node import interception
 from totora.machines import bytecode
 from totora.schema import models
 from totora.sim.env.clock import VirtualLoop
@@ -22,7 +22,7 @@ from totora.wire import exceptions
 SOURCE = Path(totora.__file__).parent
 
 PERMITTED = {
-    "sys._getframe": ("aio/user_code/", "sim/determinism/"),  # The documentation of `sys` describes it.
+    "sys._getframe": ("aio/host/user_code/", "sim/determinism/"),  # The documentation of `sys` describes it.
     "sys._current_frames": ("aio/system/call_threads.py", "aio/system/interpreter.py"),  # And this one.
     "os._exit": ("",),  # So does that of `os`.
     **{

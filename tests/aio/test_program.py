@@ -7,8 +7,8 @@ from zipfile import ZipFile
 
 import pytest
 
-from totora.aio.user_code.every_node.completeness import COMPARED_MAX, Completeness
-from totora.aio.user_code.program import LIBRARY_ONLY, fingerprint_of
+from totora.aio.host.user_code.every_node.completeness import COMPARED_MAX, Completeness
+from totora.aio.host.user_code.program import LIBRARY_ONLY, fingerprint_of
 from totora.machines import Objects
 from totora.sim.workloads.key_value import KeyValue
 

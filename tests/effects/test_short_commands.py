@@ -2,20 +2,20 @@
 
 import importlib.util
 import sys
-from contextvars import copy_context
 
 import msgspec
 import pytest
 
 from tests import probe
 from totora import Settings, Table, Transactional, command
+from totora.aio.host.user_code.short_code import is_short
 from totora.aio.server.apply.long_calls import Naming
-from totora.aio.user_code.short_code import is_short
 from totora.core.rules import RULES
 from totora.machines import Objects
 from totora.machines.drafts.draft import Draft
 from totora.machines.effects.leader_state import LeaderState
 from totora.machines.effects.recorder import Recorder, roles_of
+from totora.machines.running import CurrentCall
 from totora.machines.tables.store import Store
 from totora.sim import Cluster
 from totora.sim.env import call_threads
@@ -175,13 +175,14 @@ def test_error_from_outside_is_no_outcome(monkeypatch, owner, name, error):
     recorder = Recorder(LeaderState(objects, RULES), roles_of(objects), lambda _: call)
 
     def record():
-        recorder.enter(None, lambda *_: None, lambda: True, gets_signals=True)
-        return recorder.record(msgspec.msgpack.encode(call))
+        with CurrentCall():
+            recorder.enter(None, lambda *_: None, lambda: True, gets_signals=True)
+            return recorder.record(msgspec.msgpack.encode(call))
 
     def fail(*_):
         raise error
 
-    assert msgspec.msgpack.decode(copy_context().run(record))[1] == 1
+    assert msgspec.msgpack.decode(record())[1] == 1
     monkeypatch.setattr(owner, name, fail)
     with pytest.raises(error):
-        copy_context().run(record)
+        record()

@@ -25,7 +25,7 @@ from totora import (
     migration,
     query,
 )
-from totora.aio.user_code.short_code import is_short
+from totora.aio.host.user_code.short_code import is_short
 from totora.machines import Objects
 from totora.machines.containers.rows import Rows
 from totora.machines.indexes import entries, own_changes, sorting

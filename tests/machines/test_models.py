@@ -34,7 +34,7 @@ from totora import (
 )
 from totora.aio.api.execution import Execution
 from totora.aio.api.machine_api import codec_of
-from totora.aio.user_code.every_node.completeness import Completeness
+from totora.aio.host.user_code.every_node.completeness import Completeness
 from totora.errors import SnapshotFailed, VersionTooNew
 from totora.machines import Buckets, Objects
 from totora.machines.encoding.state import state_of

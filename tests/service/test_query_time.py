@@ -7,7 +7,7 @@ import pytest
 
 from totora import ConfigurationError, Context, Replicated, Service, Settings, Transactional, command, query
 from totora.aio.api.execution import marked
-from totora.aio.user_code.short_code import is_short
+from totora.aio.host.user_code.short_code import is_short
 from totora.core.rules import Rule
 from totora.machines import Objects
 from totora.machines.replicated import moment_of

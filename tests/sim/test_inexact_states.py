@@ -201,7 +201,9 @@ def details(value):
 @pytest.mark.parametrize("name", CHANGED)
 def test_dropped_detail_is_reported_and_survives_a_restart(name, wait_s, monkeypatch):
     # Without this, the start would execute the log anyway, because of the table above.
-    monkeypatch.setattr("totora.aio.user_code.every_node.completeness.Completeness.holds", lambda _: True)
+    monkeypatch.setattr(
+        "totora.aio.host.user_code.every_node.completeness.Completeness.holds", lambda _: True
+    )
     hint, make = CHANGED[name]
     with Service(1) as service:
         service.deploy(keeper(hint, name)).ask(1, "add")

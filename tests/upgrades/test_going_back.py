@@ -15,8 +15,8 @@ from tests.upgrades.guide import documented, rows
 from tests.upgrades.transactional_edits import OWN_EDITS, changed, transactional
 from totora import ConfigurationError, OutcomeUnknown, Service, VersionTooNew, check_upgrade
 from totora.aio.api.machine_api import codec_of
+from totora.aio.host.user_code.decoding_code import DecodingCode
 from totora.aio.server.apply.stored_values import ObjectValues
-from totora.aio.user_code.decoding_code import DecodingCode
 from totora.machines import Objects
 
 ONCE, EVERYWHERE, PLAIN = WAYS

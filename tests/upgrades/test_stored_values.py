@@ -13,7 +13,7 @@ from tests.levels import by_level
 from tests.upgrades.deployment import SETTINGS, Deployment
 from tests.upgrades.folders import saved
 from totora import ConfigurationError, Context, Replicated, check_upgrade, command
-from totora.aio.user_code.decoding_code import DecodingCode
+from totora.aio.host.user_code.decoding_code import DecodingCode
 from totora.machines import Objects
 from totora.schema.catalog import DECODING_CODES_MAX, Catalog
 from totora.sim import World

@@ -25,6 +25,7 @@ from ..machines.state_guard import guard
 from ..ports import Ports
 from ..types import Address, NodeId, format_address
 from .api.cleanups import finish_cleanups
+from .api.execution import HelperThreads
 from .api.portal import Portal
 from .client import Client
 from .system.contexts import background_context
@@ -156,6 +157,10 @@ class Service:
         for replica in self._replicas:
             replica.__totora__.portal = self._portal
             guard(replica, _refuse_access)
+            if replica.__totora_transactional__:
+                replica.__totora__.helpers = HelperThreads(
+                    replica.__totora__, self.settings.request_timeout_s
+                )
 
     def _portal(self) -> Portal:
         """The event loop of this process's client, which is started if necessary."""
@@ -216,9 +221,9 @@ class Service:
 
     def _start_test(self, version: int | None, stack: ExitStack) -> None:
         """The node executes the objects themselves: commands may use other objects by their global names."""
+        from .host.user_code.mistakes import warning_of_mistakes
         from .node import Node  # Clients do not load the server.
         from .server.advancing import client_ports
-        from .user_code.mistakes import warning_of_mistakes
 
         if self._test is not None:
             raise ConfigurationError("service.testing() is active already: use one block at a time")

@@ -37,6 +37,7 @@ from ..storage.identity import LOCK
 from ..storage.rescue import rescue
 from ..storage.restoring import plan, restore
 from ..types import Address, LogIndex, NodeId
+from .host.user_code.program import LIBRARY_ONLY
 from .missing_declarations import find_conflicts
 from .node import Node
 from .server.apply.local_machine import LocalMachine
@@ -44,7 +45,6 @@ from .server.apply.notes import note_in
 from .service import Service
 from .system.disk import RealDisk
 from .system.real import real_ports
-from .user_code.program import LIBRARY_ONLY
 
 POLL_S: Final = 0.01
 SNAPSHOT_TIMEOUT_S: Final = 3_600.0

@@ -110,6 +110,8 @@ class Rule(IntEnum):
 
     DEADLINES = 8
     """The leader begins no call after the deadline of its caller."""
+    OWN_THREAD = 8
+    """A transaction can be used only by its own thread, and its iterators only until it ends."""
 
 
 RULES: Final[int] = max(Rule).value

@@ -42,10 +42,10 @@ from .encoding.values import custom_types, format_type, may_change, refused, res
 from .every_node.conversion import transaction_for
 from .own import is_ready_made
 from .replicated import Method, Replicated
-from .running import running_here
+from .running import HERE, running_here
 from .steps import Steps, advance, steps_of
 from .tables.results import as_dicts, encode_with_tables, with_table_as_dict
-from .transaction import CURRENT, NEW_COMMAND, Transaction
+from .transaction import Transaction
 
 RESULT_DEPTH_MAX: Final = DEPTH_MAX + 10
 """A result may have the deepest row inside a few collections or records."""
@@ -133,7 +133,7 @@ def _in_transaction(function: Callable[..., Any], *, writes: bool) -> Callable[.
     """Wrap a method of a transactional object. This is the outermost wrapper, so a bad result undoes the command too."""
 
     def run_command(*values: Any) -> Any:
-        if (new := NEW_COMMAND.get()) is not None:
+        if (new := HERE.call.new_command) is not None:
             return new(values[0].__totora__).run(function, values)
         return transaction_for(values[0], True).run(function, values)
 
@@ -155,7 +155,7 @@ def _checking_result(
     allows_none = returns in (Any, NoneType)
 
     def run(*values: Any) -> Any:
-        if (transaction := CURRENT.get()) is not None and not transaction.is_atomic:
+        if (transaction := HERE.call.transaction) is not None and not transaction.is_atomic:
             return as_plain(*values)
         result = function(*values)
         if result is None and allows_none:
@@ -179,7 +179,7 @@ def _refusing_additions(function: Callable[..., Any], schema: Schema, name: str)
     fitting_at = cache(partial(unreadable_additions, schema))
 
     def run(replica: Replicated, *values: Any) -> Any:
-        result, transaction = function(replica, *values), CURRENT.get()
+        result, transaction = function(replica, *values), HERE.call.transaction
         version = replica.program_version or 1
         if transaction is not None and transaction.keeps_to_version and (fitting := fitting_at(version)):
             try:
@@ -253,7 +253,7 @@ def _converting_result(
         try:
             return convert(result)
         except Exception as error:
-            running, transaction = running_here(), CURRENT.get()
+            running, transaction = running_here(), HERE.call.transaction
             has_effect = changes and (transaction is None or not transaction.is_atomic)
             if not has_effect or (running is not None and running.rules < Rule.UNSENT_RESULTS):
                 raise

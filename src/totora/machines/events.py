@@ -8,8 +8,7 @@ While commands run once, the events are `EncodedEvents`, so that only a reader r
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Mapping
-from contextvars import ContextVar
+from collections.abc import Callable, Iterable, Iterator
 from functools import cached_property
 from itertools import takewhile
 from types import GenericAlias
@@ -30,8 +29,8 @@ from .names import object_here, object_to_change
 from .nesting import require_depth
 from .own import group_of
 from .replicated import Replicated, moment_of, query
-from .running import running_here
-from .transaction import Transaction, at_commit, staged, writing
+from .running import HERE, running_here
+from .transaction import Transaction, at_commit, current, refuse_helper, staged, writing
 from .waiting import not_yet, wake
 from .written import before_rules_7
 from .written.check import Checks
@@ -47,11 +46,6 @@ HISTORY_BYTES_MAX: Final = 64 << 20
 """A history keeps no more events than needed to reach this size, apart from an eighth that is removed at once."""
 
 COUNTERS: Final = ("last", "next_position")
-
-POSITIONS_READ: Final[ContextVar[Mapping[tuple[int, str], int] | None]] = ContextVar(
-    "positions_read", default=None
-)
-"""The positions that queries read (`state_version`); None: the current ones."""
 
 
 class History(msgspec.Struct):
@@ -226,9 +220,11 @@ class EventLog(Declaration):
 
     def position(self, replica: Replicated) -> int:
         """The position of the latest event, as the current call sees it."""
-        replica, positions = object_here(replica), POSITIONS_READ.get()
+        replica, positions = object_here(replica), HERE.call.positions
         if positions is not None and (id(replica), self.name) in positions:
             return positions[id(replica), self.name]
+        if current() is None:
+            refuse_helper(replica.__totora__, f"{self.name}.position")
         return staged(self.history(replica), COUNTERS).last
 
     def append(self, replica: Replicated, event: object) -> int:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Callable
-from contextvars import ContextVar
 from typing import Final, TypeVar
 
 from ..core.version_numbers import program_of
@@ -16,9 +15,6 @@ F = TypeVar("F", bound=Callable[..., None])
 
 _ATTRIBUTE: Final = "__totora_migration__"
 _TABLE: Final = "__totora_migrated_table__"
-
-MIGRATING_TO: Final = ContextVar("migrating_to", default=0)
-"""The version whose migrations the leader runs on its own state, before that version is in force; 0: it runs none."""
 
 
 class MigrationFailed(ConfigurationError):

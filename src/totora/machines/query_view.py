@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Hashable, Mapping
-from contextvars import ContextVar
-from typing import Final
 
 from ..ports import CallInterrupted
+from .running import HERE
 
 
 class QueryView:
@@ -31,21 +30,18 @@ class QueryView:
         return not (self.is_pinned and self.is_outdated)
 
 
-VIEW: Final[ContextVar[QueryView | None]] = ContextVar("query_view", default=None)
-
-
 def as_of_query(key: Hashable, current: int) -> int:
     """A number as it was when this thread's query began.
 
     current: its value now. The caller has read it first, so it is the right one if there is no copy yet.
     """
-    view = VIEW.get()
+    view: QueryView | None = HERE.call.view
     return current if view is None or view.numbers is None else view.numbers.get(key, current)
 
 
 def use_live_state() -> None:
     """Call this before an object without rows is used. Raises CallInterrupted in a query that must begin again."""
-    if (view := VIEW.get()) is not None:
+    if (view := HERE.call.view) is not None:
         view.is_pinned = True
         if view.is_outdated:
             raise CallInterrupted

@@ -1,4 +1,4 @@
-"""Tells which state machines are executing a command or query, to distinguish their calls from those of users.
+"""Describes the call that each thread executes, and tells the calls of state machines from those of users.
 
 Every replica executes each command. If a command called `self.add(...)` as users do, each replica would send another request, and
 would send it again at each restart.
@@ -6,7 +6,8 @@ would send it again at each restart.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable
+from collections.abc import Awaitable, Callable, Mapping
+from threading import local
 from typing import Any, Final, Protocol, TypeVar
 
 from ..core.batch import Batch
@@ -36,6 +37,61 @@ class Moment:
         return self.batch.term == 0
 
 
+class CurrentCall:
+    """How a thread reaches the state, within `with CurrentCall():`. Higher modules define the types of the fields.
+
+    It belongs to the thread and not to a context of `contextvars`, because users' code can keep a context, or pass it on.
+
+    transaction: the `Transaction` that is being executed; None: there is none.
+    rows: the rows that new drafts begin with, by their `Store`; None: the stored ones.
+    positions: those of the events that a query reads (`StateVersion`); None: the current ones.
+    view: the `QueryView` of a query that runs beside commands.
+    new_command: makes the transaction of a command from the `Metadata` of its object, while the leader records effects.
+    migrating_to: the version whose migrations the leader runs on its own state; 0: it runs none.
+    may_keep: its code is not known to be short, so it may keep records (`KeptRecords`).
+    is_expired: its outcome is not needed, so each access to the state raises CallInterrupted. Another thread sets this.
+    """
+
+    __slots__ = (
+        "_outer",
+        "is_expired",
+        "may_keep",
+        "migrating_to",
+        "new_command",
+        "positions",
+        "rows",
+        "transaction",
+        "view",
+    )
+
+    def __init__(self, *, may_keep: bool = False) -> None:
+        self.transaction: Any = None
+        self.rows: Mapping[Any, Any] | None = None
+        self.positions: Mapping[tuple[int, str], int] | None = None
+        self.view: Any = None
+        self.new_command: Callable[[Any], Any] | None = None
+        self.migrating_to = 0
+        self.may_keep = may_keep
+        self.is_expired = False
+        self._outer: CurrentCall
+
+    def __enter__(self) -> CurrentCall:
+        self._outer, HERE.call = HERE.call, self
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        HERE.call = self._outer
+
+
+class _Here(local):
+    def __init__(self) -> None:
+        self.call = CurrentCall()
+
+
+HERE: Final = _Here()
+"""`HERE.call` is the call of the current thread."""
+
+
 class Running(Protocol):
     """A state machine that is executing a command or query in one thread.
 
@@ -52,6 +108,11 @@ class Running(Protocol):
 
     @property
     def group(self) -> Any: ...
+
+    @property
+    def allows_helpers(self) -> bool:
+        """Whether every node executes its entry, and with rules under which other threads can read the state."""
+        ...
 
     def is_here(self) -> bool:
         """Whether the current thread is that thread."""

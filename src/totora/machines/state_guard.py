@@ -15,7 +15,8 @@ from .indexes.declaration import declarations_in
 from .names import object_here
 from .own import is_ready_made
 from .replicated import Replicated
-from .running import running_here
+from .running import RUNNING, running_here
+from .transaction import refuse_helper
 
 _ADVICE: Final = {
     "__getattribute__": "read it in a method with @query",
@@ -69,6 +70,8 @@ def _checked(kind: Any, method: str) -> Callable[..., Any]:
             and running_here() is None
             and object_here(replica) is replica
         ):
+            if any(each.group is own.group for each in tuple(RUNNING)):
+                refuse_helper(own, f"{own.name}.{name}")
             report(f"{own.name}.{name} is on the nodes, not in this process: {_ADVICE[method]}")
         return getattr(super(kind, replica), method)(name, *value)
 

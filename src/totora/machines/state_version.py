@@ -7,10 +7,11 @@ from contextlib import contextmanager
 from typing import Final
 
 from .containers.rows import Rows
-from .events import POSITIONS_READ, event_logs_of
+from .events import event_logs_of
 from .every_node.conversion import is_converting
 from .own import Group
-from .tables.store import ROWS_READ, Store, stores_of
+from .running import HERE
+from .tables.store import Store, stores_of
 
 
 class StateVersion:
@@ -46,9 +47,9 @@ class StateVersion:
 @contextmanager
 def reading(version: StateVersion) -> Generator[None]:
     """During this block, the queries of transactional objects that this thread runs read this version."""
-    rows, positions = ROWS_READ.set(version.rows), POSITIONS_READ.set(version.positions)
+    call = HERE.call
+    before, call.rows, call.positions = (call.rows, call.positions), version.rows, version.positions
     try:
         yield
     finally:
-        POSITIONS_READ.reset(positions)
-        ROWS_READ.reset(rows)
+        call.rows, call.positions = before

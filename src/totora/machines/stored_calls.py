@@ -15,11 +15,10 @@ from ..wire.entries import EntryCodec, EntryReader
 from .call_types import CallType, result_schema
 from .fingerprints import Fingerprints
 from .idempotency import KEYS
-from .migrations import MIGRATING_TO
 from .nesting import require_depth
 from .own import Group, name_of_call
 from .parameters import require_arguments
-from .running import follows, require_moment, running_here
+from .running import HERE, follows, require_moment, running_here
 from .steps import Steps, Unfinished
 from .timers import TIMERS
 from .transaction import current
@@ -51,7 +50,7 @@ class StoredCalls:
 
     @property
     def _version(self) -> int:
-        return MIGRATING_TO.get() or self.version
+        return HERE.call.migrating_to or self.version
 
     def encode(self, replica: Any, method: str, args: Sequence[Any], kwargs: Mapping[str, Any]) -> bytes:
         """Encode a call that a command makes. Raises TypeError, InvalidRequest and VersionTooNew as for other callers."""

@@ -2,20 +2,23 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextvars import ContextVar
 from functools import partial
+from operator import itemgetter
 from types import SimpleNamespace
 from typing import Any, ClassVar, Final, TypeVar, cast
 
 from ..core.rules import RULES, Rule
 from ..errors import ConfigurationError
+from ..ports import CallInterrupted
 from .changes import Change
 from .drafts.draft import Draft, Encoded, Lent, RowStore
+from .drafts.kept import require_unchanged
 from .drafts.sharing import require_unshared
 from .indexes.unique import require_unique
 from .own import Metadata
-from .running import running_here
+from .running import HERE, RUNNING, running_here
 from .written.check import Checks, checks_of
 
 R = TypeVar("R")
@@ -32,7 +35,7 @@ class Transaction:
     group: the state machine whose objects the call may use. None: they have none, as in a unit test.
     writes: False in a query, also while a command calls one.
     rules: those of the entry.
-    is_running: whether the call is being executed. A callback that it has scheduled inherits `CURRENT`, and must ignore it.
+    is_running: whether the call is being executed.
     effects: called in this order at the commit. None of them may fail.
     lent: what the command has given to the query that it is calling with `.direct`; None: it is calling none.
     """
@@ -90,13 +93,23 @@ class Transaction:
 
     def execute(self, function: Callable[..., R], values: tuple[Any, ...] = ()) -> R:
         """Call the function as a part of this transaction."""
-        token = CURRENT.set(self)
-        self.is_running = True
+        call, kept = HERE.call, None if self.group is None else self.group.kept
+        # Only the leader may refuse this, because replicas differ in what their processes keep.
+        watched = kept.watch() if self.is_recorded and kept is not None and kept.values else None
+        outer, token = call.transaction, _INHERITED.set(self)
+        call.transaction, self.is_running = self, True
         try:
-            return function(*values)
+            result = function(*values)
         finally:
-            self.is_running = False
-            CURRENT.reset(token)
+            call.transaction, self.is_running = outer, False
+            _INHERITED.reset(token)
+            if call.may_keep and kept is not None:
+                kept.add(self.drafts.values())
+        if call.is_expired:
+            raise CallInterrupted
+        if watched:
+            require_unchanged(watched, self.drafts.values())
+        return result
 
     def encoded(self) -> list[tuple[Draft, Encoded]]:
         """Encode and check the rows to be stored. Raises InvalidRequest, ConfigurationError or VersionTooNew."""
@@ -192,18 +205,51 @@ class Transaction:
             draft.lent = lent
 
 
-CURRENT: Final[ContextVar[Transaction | None]] = ContextVar("transaction", default=None)
-
-NEW_COMMAND: Final[ContextVar[Callable[[Metadata], Transaction] | None]] = ContextVar(
-    "new_command", default=None
-)
-"""Makes the transaction of a command of this object, while the leader records effects."""
+_INHERITED: Final[ContextVar[Transaction | None]] = ContextVar("transaction", default=None)
+"""The transaction in which this context was copied, as `asyncio.to_thread` does for its thread."""
 
 
 def current() -> Transaction | None:
-    """The transaction that this thread is executing; None: there is none."""
-    transaction = CURRENT.get()
-    return transaction if transaction is not None and transaction.is_running else None
+    """The transaction that this thread is executing; None: there is none. Raises CallInterrupted if the call has expired."""
+    call = HERE.call
+    if call.is_expired:
+        raise CallInterrupted
+    transaction: Transaction | None = call.transaction
+    if transaction is None and (other := _INHERITED.get()) is not None:
+        return other if other.is_running and other.rules < Rule.OWN_THREAD and not other.is_recorded else None
+    return transaction
+
+
+def refuse_helper(own: Metadata, what: str) -> None:
+    """Call this before the state is used without a transaction. Raises ConfigurationError if this thread may work for one."""
+    other = _INHERITED.get()
+    if (other is None or not other.is_running) and (own.helpers is None or not own.helpers.is_here()):
+        return
+    if not any(each.is_here() or each.allows_helpers for each in tuple(RUNNING)):
+        raise ConfigurationError(
+            f"{what} is used outside of the thread of a command or query, so it would not be a part of that call: read "
+            "and change the state in the method itself, and pass only values to other threads and processes"
+        )
+
+
+def within_call(items: Iterator[T]) -> Iterator[T]:
+    """The same iterator over rows, which raises an error once the current call of a node has ended or expired."""
+    call, transaction = HERE.call, current()
+    if transaction is None or running_here() is None:
+        return items
+
+    def check() -> bool:
+        if not transaction.is_running and (transaction.is_recorded or transaction.rules >= Rule.OWN_THREAD):
+            raise ConfigurationError(
+                "this iterator over a table belongs to a command or query that has ended: keep the last key instead, "
+                "and continue with page() or range()"
+            )
+        if call.is_expired:
+            raise CallInterrupted
+        return True
+
+    # A generator would raise the error once, and look empty afterwards.
+    return map(itemgetter(1), zip(iter(check, False), items, strict=False))
 
 
 def writing(what: str) -> Transaction | None:

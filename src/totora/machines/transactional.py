@@ -7,7 +7,7 @@ from collections import deque
 from collections.abc import Callable, Mapping, MutableMapping
 from copy import copy
 from functools import cached_property, partial, wraps
-from typing import TYPE_CHECKING, Any, ClassVar, Final, Self, TypeVar
+from typing import TYPE_CHECKING, Any, ClassVar, Final, Self, TypeVar, cast
 
 from ..core.rules import RULES, Rule
 from ..errors import ConfigurationError
@@ -19,11 +19,11 @@ from .indexes.index import Index
 from .migrations import migrations_of, table_of
 from .parameters import own_annotations
 from .replicated import Call, Replicated
-from .running import follows, running_here
+from .running import HERE, follows, running_here
 from .tables.attribute import RowAttribute, require_valid_indexes, row_attributes
 from .tables.store import ONLY_KEY, STORES, is_in_use, stores_of
 from .tables.table import Table
-from .transaction import NEW_COMMAND, Transaction, current
+from .transaction import Transaction, current, refuse_helper
 from .written.check import Checks
 
 R = TypeVar("R")
@@ -170,6 +170,7 @@ class Transactional(Replicated):
         if changes and (not outer.writes if outer else running is not None and running.moment is None):
             raise ConfigurationError(f"a query cannot change the state, so it cannot call the command {name}")
         if outer is None:
+            refuse_helper(self.__totora__, f"{name}.direct")
             if changes and running is None and is_in_use(self.__totora__):
                 raise ConfigurationError(
                     f"{name}.direct would change only the state in this process: call {name} without .direct"
@@ -216,8 +217,8 @@ class Transactional(Replicated):
 
 def atomic_transaction(replica: Replicated) -> Transaction:
     """A new transaction for a migration or a hook of this object. No member runs it as a plain class does."""
-    if (new := NEW_COMMAND.get()) is not None:
-        return new(replica.__totora__)
+    if (new := HERE.call.new_command) is not None:
+        return cast(Transaction, new(replica.__totora__))
     running = running_here()
     return Transaction(replica.__totora__, True, RULES if running is None else running.rules)
 

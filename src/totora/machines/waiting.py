@@ -13,9 +13,9 @@ from collections.abc import Hashable
 from ..errors import NotYet
 from .changes import QueriesWoken
 from .names import object_here
-from .query_view import VIEW
 from .replicated import Replicated
-from .transaction import at_commit
+from .running import HERE
+from .transaction import at_commit, current, refuse_helper
 from .waiters import Topic
 
 
@@ -52,7 +52,9 @@ def wake(replica: Replicated, key: Hashable = None) -> None:
             self.stock[sku] = self.stock.get(sku, 0) + count
             wake(self, sku)
     """
-    if VIEW.get() is None:  # A query changes nothing, and its thread must not touch the waiting ones.
+    if HERE.call.view is None:  # A query changes nothing, and its thread must not touch the waiting ones.
         own = object_here(replica).__totora__
+        if current() is None:
+            refuse_helper(own, "wake")
         hash(key)  # An unhashable key must fail the command, not its commit.
         at_commit(QueriesWoken.of(own.name, key), own.waiters.wake, key)

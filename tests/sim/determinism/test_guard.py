@@ -26,8 +26,8 @@ from typing import Any, Final
 
 import pytest
 
+from totora.aio.host.user_code.every_node import interception
 from totora.aio.server.runtime import Runtime
-from totora.aio.user_code.every_node import interception
 from totora.errors import RaftError
 from totora.sim import Cluster, NondeterminismError, Plan, Simulation, World
 from totora.sim.determinism import guard

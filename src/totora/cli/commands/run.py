@@ -150,7 +150,7 @@ def _free_address() -> Address:
 
 def _run_dev_node(service: Service, options: NodeOptions, directory: DevDirectory) -> None:
     """The second process of --dev."""
-    from ...aio.user_code.mistakes import checked_objects  # Other nodes do not need it.
+    from ...aio.host.user_code.mistakes import checked_objects  # Other nodes do not need it.
 
     async def report_start(node: Node[Any]) -> int:
         directory.set_status("started")

@@ -21,7 +21,7 @@ from typing import Final
 
 import click
 
-from ...aio.user_code.program import LIBRARIES
+from ...aio.host.user_code.program import LIBRARIES
 from ...errors import ConfigurationError
 from .children import Child, first_of, run_server, supervised
 from .exits import Failed

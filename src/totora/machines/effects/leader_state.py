@@ -193,7 +193,7 @@ class LeaderState:
 
 
 class RecordedTransaction(Transaction):
-    """A transaction that reads a `LeaderState`, and commits to that. `ROWS_READ` must have its rows."""
+    """A transaction that reads a `LeaderState`, and commits to that. `CurrentCall.rows` must have its rows."""
 
     __slots__ = ("_state",)
 

@@ -16,12 +16,12 @@ from ..containers.rows import Rows
 from ..drafts.draft import Draft, Encoded, RowStore
 from ..encoding.state import state_of
 from ..indexes.unique import require_no_new_duplicates
-from ..migrations import MIGRATING_TO, MigrationFailed
+from ..migrations import MigrationFailed
 from ..objects import Objects, run_migration
+from ..running import HERE
 from ..steps import STEP_ITEMS, finish
 from ..tables.attribute import row_attributes
-from ..tables.store import ROWS_READ, stores_of
-from ..transaction import NEW_COMMAND
+from ..tables.store import stores_of
 from .leader_state import EFFECTS_BYTES_MAX, LeaderState
 from .records import Effects, encode_effects
 from .tables import tables_of
@@ -75,11 +75,11 @@ class MigrationRecorder:
         self.name = "the migration"
 
     def record(self) -> list[bytes]:
-        """The items for `pieces_of`. Raises MigrationFailed. Call it in a copy of the context that is then discarded."""
-        ROWS_READ.set(self._state.rows)
-        NEW_COMMAND.set(self._state.new_transaction)
+        """The items for `pieces_of`. Raises MigrationFailed. Call it within a new `CurrentCall`."""
+        HERE.call.rows = self._state.rows
+        HERE.call.new_command = self._state.new_transaction
         for version, migrations in self._objects.migrations_between(self._before, self._now):
-            MIGRATING_TO.set(joined(self._before, version))
+            HERE.call.migrating_to = joined(self._before, version)
             self._convert(version)
             for replica, name in migrations:
                 self.name = f"the migration {replica.__totora__.name}.{name}"

@@ -21,16 +21,20 @@ from ..idempotency import KEYS, full_fingerprint
 from ..objects import Objects
 from ..own import name_of_call
 from ..records.records import RECORDS
-from ..running import Moment
-from ..tables.store import ROWS_READ
+from ..running import HERE, Moment
 from ..timers import POSTPONE_NS, TIMERS
-from ..transaction import NEW_COMMAND
 from .imports import record_import
 from .leader_state import LeaderState
 from .records import EVERYWHERE, Effects, checked_item
 
 INTERRUPTED_MAX: Final = 3
 """After so many interrupted calls, the remaining commands of their request fail without an execution."""
+
+SUSPENDED_NS: Final = 300_000_000_000
+
+
+class TimerSuspected(CommandInterrupted):
+    """A timer may harm its leader, but that is not certain. So it is postponed by `SUSPENDED_NS`, and not deleted."""
 
 
 class Role(enum.Enum):
@@ -113,7 +117,7 @@ class Recorder:
         *,
         gets_signals: bool = False,
     ) -> None:
-        """Let the commands of this context use the leader's state. Call it in a copy of the context that is then discarded.
+        """Let the commands of this thread use the leader's state. Call it within a new `CurrentCall`.
 
         begin: gets the name of each command and the ID of its timer, or 0, before any code of the user runs for it. An error
             that it raises is the outcome of the command.
@@ -123,8 +127,8 @@ class Recorder:
         """
         self._gets_signals = gets_signals
         self._moment, self._on_begin, self._may_fire = moment, begin, may_fire
-        ROWS_READ.set(self.state.rows)
-        NEW_COMMAND.set(self.state.new_transaction)
+        HERE.call.rows = self.state.rows
+        HERE.call.new_command = self.state.new_transaction
 
     def record(self, call: bytes) -> bytes:
         """Execute a call, and return its item for `pieces_of`."""
@@ -276,8 +280,9 @@ class Recorder:
         if is_user:
             try:
                 self._execute_timer(id, call)
-            except VersionTooNew:
-                state.postpone_timer(id, now_ns + POSTPONE_NS, call)
+            except (VersionTooNew, TimerSuspected) as error:
+                delay_ns = SUSPENDED_NS if isinstance(error, TimerSuspected) else POSTPONE_NS
+                state.postpone_timer(id, now_ns + delay_ns, call)
                 raise
         return Effects(state.changes)
 

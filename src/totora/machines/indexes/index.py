@@ -40,6 +40,8 @@ class IndexedStore(Protocol):
 
     def draft(self) -> Draft: ...
 
+    def within_call(self, items: Iterator[V]) -> Iterator[V]: ...
+
 
 @dataclass
 class Page(Generic[V]):
@@ -164,10 +166,10 @@ class Index(Generic[K, V, *Fields]):
         return any(self._keys(self._read()[1], reverse=False))
 
     def __iter__(self) -> Iterator[V]:
-        return self._records(reverse=False)
+        return self._store.within_call(self._records(reverse=False))
 
     def __reversed__(self) -> Iterator[V]:
-        return self._records(reverse=True)
+        return self._store.within_call(self._records(reverse=True))
 
     def _records(self, *, reverse: bool) -> Iterator[V]:
         """Those that match when the loop begins, unless it deletes them. So a loop ends, however it changes them."""

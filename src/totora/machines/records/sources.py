@@ -28,10 +28,10 @@ from ..encoding.unset_fields import completed
 from ..encoding.values import in_order
 from ..own import group_of
 from ..replicated import Replicated
-from ..running import running_here
+from ..running import HERE, running_here
 from ..steps import Steps, collect, drain
 from ..tables.attribute import RowAttribute, row_attributes
-from ..tables.store import ONLY_KEY, ROWS_READ, Store, stores_of
+from ..tables.store import ONLY_KEY, Store, stores_of
 from ..written.check import Checks, checks_of
 
 Record: TypeAlias = tuple[bytes, bytes, int]
@@ -211,7 +211,7 @@ class RowSource(Source):
         return self.store.rows.count
 
     def get(self, key: bytes) -> bytes | None:
-        store, tables = self.store, ROWS_READ.get()
+        store, tables = self.store, HERE.call.rows
         row = (store.rows if tables is None else tables[store]).get(self.decode_key(key))
         return row and store.codec.prepared(row)
 

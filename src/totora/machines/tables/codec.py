@@ -41,6 +41,7 @@ class RowCodec:
     from_stored: gives the renamed fields in a row their present names.
     mutable: the classes of values that can be changed in place.
     may_change: whether a value, or anything inside it, can be.
+    changing: the classes at any depth of which that is true.
     may_be_deep: whether the type allows any depth.
     """
 
@@ -58,6 +59,9 @@ class RowCodec:
         )
         self.mutable: Final = frozenset(each.kind for each in self._layout.values() if each.is_mutable)
         self.may_change: Final = any(each.may_change for each in self._layout.values())
+        self.changing: Final = frozenset(
+            (dict, list, *(each.kind for each in self._layout.within() if each.may_change))
+        )
         self._mutable_within: Final = {each.kind for each in self._layout.within() if each.is_mutable}
         self._is_flat: Final = not any(
             inner.may_change

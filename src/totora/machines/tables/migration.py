@@ -5,9 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
+from ..running import HERE
 from ..steps import Steps
 from ..transaction import Transaction
-from .store import ROWS_READ, Store
+from .store import Store
 
 
 def migrate_rows(
@@ -33,7 +34,7 @@ def migrate_rows(
             raise
 
     try:
-        tables = ROWS_READ.get()
+        tables = HERE.call.rows
         for keys, _ in (table.settled() if tables is None else tables[table]).copy().spans():
             for key in keys:
                 transaction.execute(migrate_row, (key,))

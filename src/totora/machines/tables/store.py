@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 import reprlib
-from collections.abc import Callable, Mapping
-from contextvars import ContextVar
+from collections.abc import Callable, Iterator, Mapping
 from typing import Any, Final, NamedTuple
 
 import msgspec
@@ -16,8 +15,8 @@ from ..drafts.draft import Draft
 from ..indexes.unique import require_unique
 from ..names import object_here
 from ..own import Metadata
-from ..running import RUNNING, running_here
-from ..transaction import CURRENT, Transaction, current, writing
+from ..running import HERE, RUNNING, running_here
+from ..transaction import Transaction, current, refuse_helper, within_call, writing
 from ..written.check import IS_CONVERTING, Checks, Unstorable
 from .codec import RowCodec
 from .keys import KeyType
@@ -31,9 +30,6 @@ LARGE_ATTRIBUTE_BYTES: Final = 64 << 10
 
 STORES: Final = "__totora_stores__"
 """The attribute in which a transactional object keeps its stores."""
-
-ROWS_READ: Final[ContextVar[Mapping[Store, Rows] | None]] = ContextVar("rows_read", default=None)
-"""The rows that new drafts begin with (`state_version`); None: the stored ones."""
 
 
 class Summed(NamedTuple):
@@ -162,10 +158,14 @@ class Store:
 
     def draft(self) -> Draft:
         """This attribute as the current call sees it. Raises ConfigurationError where a change of a value would be lost."""
-        transaction = CURRENT.get()
-        if transaction is None or not transaction.is_running:
+        call = HERE.call
+        transaction: Transaction | None = call.transaction
+        if (transaction is None or call.is_expired) and (transaction := current()) is None:
             return self._outside()
         return transaction.drafts.get(self) or self._first_draft(transaction)
+
+    def within_call(self, items: Iterator[Any]) -> Iterator[Any]:
+        return within_call(items)
 
     def settled_draft(self) -> Draft:
         """Like `draft`. Outside of a call, its rows have the changes in place too."""
@@ -188,7 +188,7 @@ class Store:
             self.settled()
             if running_here() is not None:
                 self.end_set_up()
-        version = ROWS_READ.get()
+        version = HERE.call.rows
         rows = self.rows if version is None else version.get(self, self.rows)  # A copy is in no version.
         # At the leader, a migration has converted rows before the stored ones are.
         draft = transaction.drafts[self] = (Draft if type(rows) is Rows else self.new_draft)(
@@ -202,6 +202,7 @@ class Store:
     def _outside(self) -> Draft:
         if IS_CONVERTING.get():  # The transaction has ended, so the table would lack its changes.
             raise TypeError("a table cannot be inside a value: store its copy()")
+        refuse_helper(self._own, self.label)
         if self.before_use is not None:
             self.before_use()
         attached = None
@@ -231,8 +232,8 @@ class Store:
         return draft.get(key if type(key) is self.plain else draft.checked(key))
 
     def _for_change(self) -> Draft:
-        transaction = CURRENT.get()
-        if transaction is not None and transaction.is_running and transaction.writes:
+        transaction = current()
+        if transaction is not None and transaction.writes:
             return transaction.drafts.get(self) or self._first_draft(transaction)
         writing(f"an assignment to {self.label}")
         draft = self._outside()

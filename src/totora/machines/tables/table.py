@@ -15,7 +15,7 @@ from ..encoding.values import SHOWN_MAX
 from ..indexes.declaration import Declaration
 from ..indexes.index import Index
 from ..running import follows
-from ..transaction import current
+from ..transaction import current, within_call
 from .keys import KeyType
 from .store import Store
 
@@ -79,10 +79,10 @@ class TableView(Mapping[K, V]):
         return self._store.draft().in_order().spans(self._start, self._stop)
 
     def __iter__(self) -> Iterator[K]:
-        return self._store.draft().keys(self._start, self._stop, reverse=False)
+        return within_call(self._store.draft().keys(self._start, self._stop, reverse=False))
 
     def __reversed__(self) -> Iterator[K]:
-        return self._store.draft().keys(self._start, self._stop, reverse=True)
+        return within_call(self._store.draft().keys(self._start, self._stop, reverse=True))
 
     def __repr__(self) -> str:
         count = len(self)
@@ -96,9 +96,9 @@ class TableView(Mapping[K, V]):
         store = self._store
         draft = store.draft()
         if store.is_only_read:
-            return self._scan(draft, reverse=reverse)
+            return within_call(self._scan(draft, reverse=reverse))
         get = store.get if current() is None else draft.get  # Outside of a call, each read has a new draft.
-        return ((key, get(key)) for key in (reversed(self) if reverse else iter(self)))
+        return within_call((key, get(key)) for key in (reversed(self) if reverse else iter(self)))
 
     def _scan(self, draft: Draft, *, reverse: bool) -> Iterator[tuple[K, V]]:
         return draft.scan(self._start, self._stop, reverse=reverse)
@@ -233,10 +233,10 @@ class Table(TableView[K, V], MutableMapping[K, V]):
         return self._store.draft().contains(key)
 
     def __iter__(self) -> Iterator[K]:
-        return self._store.draft().all_keys(reverse=False)
+        return within_call(self._store.draft().all_keys(reverse=False))
 
     def __reversed__(self) -> Iterator[K]:
-        return self._store.draft().all_keys(reverse=True)
+        return within_call(self._store.draft().all_keys(reverse=True))
 
     def _scan(self, draft: Draft, *, reverse: bool) -> Iterator[tuple[K, V]]:
         return draft.scan_all(reverse=reverse)
@@ -289,6 +289,9 @@ class _Keys(KeysView[K]):
     def __init__(self, view: TableView[K, Any]) -> None:
         super().__init__(view)
         self._view: Final = view
+
+    def __iter__(self) -> Iterator[K]:
+        return iter(self._view) if follows(Rule.OWN_THREAD) else super().__iter__()
 
     def __reversed__(self) -> Iterator[K]:
         return reversed(self._view)

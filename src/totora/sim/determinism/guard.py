@@ -20,9 +20,9 @@ from functools import partial
 from types import FrameType
 from typing import Final, NoReturn
 
+from ...aio.host.user_code.every_node.interception import Replacement, Report, Source, caller_of, intercepted
 from ...aio.system import running_loop
-from ...aio.user_code.every_node.interception import Replacement, Report, Source, caller_of, intercepted
-from ...machines.transaction import NEW_COMMAND
+from ...machines.running import HERE
 from ..env.clock import VirtualLoop
 from ..env.gate import Gate
 
@@ -62,7 +62,7 @@ def current_loop() -> VirtualLoop | None:
 
 def is_run_once() -> bool:
     """Whether the leader alone executes the current code, so that replicas cannot differ by it."""
-    return NEW_COMMAND.get() is not None
+    return HERE.call.new_command is not None
 
 
 def report(frame: FrameType, does: str, what: str, instead: str) -> NoReturn:

@@ -37,8 +37,8 @@ from ....ports import (
 from ....schema.declarations import Declarations
 from ....schema.depth import CALL_DEPTH_MAX
 from ....wire.entries import EntryCodec
-from ...user_code.every_node.completeness import Completeness
-from ...user_code.program import fingerprint_of
+from ...host.user_code.every_node.completeness import Completeness
+from ...host.user_code.program import fingerprint_of
 from .machine_state import MachineState, ObjectsState
 from .timekeeping import MachineTime, ObjectsTime
 

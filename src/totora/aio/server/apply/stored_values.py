@@ -35,7 +35,7 @@ from ....schema.decoding import decoder_of
 from ....schema.models import encode
 from ....schema.translation import FromStored
 from ...api.execution import marked
-from ...user_code.decoding_code import DecodingCode
+from ...host.user_code.decoding_code import DecodingCode
 
 _Values = Iterator[tuple[str, object, bytes]]
 """For each value: what identifies it, such as "key", that key, and its bytes."""

@@ -16,17 +16,17 @@ from functools import partial
 from typing import TYPE_CHECKING, Final, cast
 
 from ....errors import NodeStopped, NotYet, RaftError, Unavailable
-from ....machines.query_view import VIEW, QueryView
-from ....machines.running import RUNNING
+from ....machines.query_view import QueryView
+from ....machines.running import HERE, RUNNING, CurrentCall
 from ....machines.state_version import StateVersion, reading
 from ....machines.waiters import Wakes, topic_of
 from ....ports import CallInterrupted, CallThread, CallThreads, Clock, Timer
 from ....types import LogIndex
 from ....wire.results import EncodedAnswer, encode_answer
 from ...api.execution import Execution
+from ...host.user_code.query_code import may_use_plain_objects
+from ...host.user_code.short_code import is_short
 from ...system.rate_limit import RateLimiter
-from ...user_code.query_code import may_use_plain_objects
-from ...user_code.short_code import is_short
 from .calls import Calls
 from .long_calls import REPEAT_NS, Activity, Kind, Naming
 from .parked import Query
@@ -112,6 +112,10 @@ class _Group:
         self.execution: Execution | None = None
 
     def __call__(self) -> None:
+        with CurrentCall(may_keep=True):
+            self._run()
+
+    def _run(self) -> None:
         until_ns, query = self._clock.awake_ns() + WAIT_NS // 2, self._first
         self.execution = execution = Execution()
         execution.group, execution.read_time = self._objects, self._read_time
@@ -136,7 +140,7 @@ class _Group:
 
     def _execute(self, query: Query) -> None:
         threaded = _threaded(query)
-        VIEW.set(threaded.view)
+        HERE.call.view = threaded.view
         try:
             answer = self._objects.query(threaded.message)
             threaded.answer = answer if query.caller is None else EncodedAnswer(encode_answer(answer))

@@ -11,7 +11,7 @@ from ....core.events import Proposed
 from ....machines.effects.leader_state import EFFECTS_BYTES_MAX
 from ....machines.effects.recorder import Recorder
 from ....machines.own import name_of_call
-from ....machines.running import RUNNING, Moment
+from ....machines.running import RUNNING, CurrentCall, Moment
 from ....ports import Clock
 from ...api.execution import Execution
 from .attempts import Attempts, Call
@@ -90,8 +90,13 @@ class Job:
         self._execution: Execution | None = None
 
     def __call__(self) -> None:
+        with CurrentCall(may_keep=not self.is_short):
+            self._run()
+
+    def _run(self) -> None:
         self._execution = execution = Execution(self._warn)
         execution.rules, execution.moment = self._moment.batch.rules, self._moment
+        execution.group = self._recorder.state.objects
         RUNNING[execution] = None
         try:
             self._execute()

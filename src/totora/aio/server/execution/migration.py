@@ -19,7 +19,7 @@ from ....machines.effects.migrating import MigrationRecorder
 from ....machines.effects.records import pieces_of
 from ....machines.migrations import MigrationFailed, timed_out
 from ....machines.objects import Objects
-from ....machines.running import RUNNING, Moment
+from ....machines.running import RUNNING, CurrentCall, Moment
 from ....ports import CallThread, Timer
 from ....types import LogIndex
 from ...api.execution import Execution
@@ -83,6 +83,10 @@ class LeaderMigration:
     # -- in the thread
 
     def _record(self) -> None:
+        with CurrentCall(may_keep=True):
+            self._run()
+
+    def _run(self) -> None:
         self._execution = execution = Execution()
         execution.rules, execution.moment = self._batch.rules, self._moment
         RUNNING[execution] = None

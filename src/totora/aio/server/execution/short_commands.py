@@ -6,7 +6,7 @@ from typing import Final
 
 from ....machines.effects.recorder import Role
 from ....machines.objects import Objects
-from ...user_code.short_code import is_short
+from ...host.user_code.short_code import is_short
 
 
 class ShortCommands:

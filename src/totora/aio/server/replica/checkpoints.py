@@ -19,8 +19,8 @@ from ....core.summary import Snapshot
 from ....core.version_numbers import program_of
 from ....storage.checkpoints import JOINED, Label
 from ....types import FAR_NS, LogIndex
+from ...host.user_code.program import LIBRARY_ONLY
 from ...system.rate_limit import RateLimiter
-from ...user_code.program import LIBRARY_ONLY
 from .context import Context
 from .opening import Opened
 from .restoring import index_of

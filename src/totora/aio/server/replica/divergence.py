@@ -26,7 +26,7 @@ from ....session.differences import CHOOSE_A_STATE, NO_MAJORITY, describe_unackn
 from ....storage.audit import Found
 from ....storage.checkpoints import JOINED
 from ....types import LogIndex, NodeId, RepairStatus
-from ...user_code.program import LIBRARY_ONLY
+from ...host.user_code.program import LIBRARY_ONLY
 from .audit_keeper import AuditKeeper
 from .checkpoints import Checkpoints
 from .comparing import Comparer, Finding

@@ -9,7 +9,7 @@ from typing import Final
 from ....core.batch import HEADER_BYTES, join_payloads
 from ....core.rules import Rule
 from ....types import FAR_NS, LogIndex, Term
-from ...user_code.program import LIBRARY_ONLY
+from ...host.user_code.program import LIBRARY_ONLY
 from ..apply.notes import NOTED_MAX, Note, pack
 from .checkpoints import Checkpoints
 from .comparing import Comparer

@@ -15,7 +15,7 @@ from ....core.version_numbers import program_of
 from ....errors import ConfigurationError, NodeStopped, RaftError
 from ....ports import Timer
 from ....types import LogIndex, NodeId
-from ...user_code.program import LIBRARY_ONLY
+from ...host.user_code.program import LIBRARY_ONLY
 from ..apply.notes import note_in
 from .checkpoints import Checkpoints
 from .context import Context

@@ -26,16 +26,16 @@ from typing import Any, Final, get_args
 
 from msgspec import inspect as mi
 
-from ...errors import NotYet
-from ...machines.call_types import CallType
-from ...machines.context import Context
-from ...machines.encoding.state import declarations_of, state_of
-from ...machines.indexes.declaration import declarations_in, table_of
-from ...machines.replicated import Replicated
-from ...machines.tables.store import stores_of
-from ...machines.waiting import not_yet
-from ...schema.models import is_model
-from ...schema.type_info import RecordInfo, children, classes_in, fields_of, type_info
+from ....errors import NotYet
+from ....machines.call_types import CallType
+from ....machines.context import Context
+from ....machines.encoding.state import declarations_of, state_of
+from ....machines.indexes.declaration import declarations_in, table_of
+from ....machines.replicated import Replicated
+from ....machines.tables.store import stores_of
+from ....machines.waiting import not_yet
+from ....schema.models import is_model
+from ....schema.type_info import RecordInfo, children, classes_in, fields_of, type_info
 from .program import Walk, default_factories, is_library, is_reserved, names_in, wrapped_by
 
 METHODS_MAX: Final = 8

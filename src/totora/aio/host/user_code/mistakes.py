@@ -22,23 +22,22 @@ from traceback import walk_stack, walk_tb
 from types import FrameType
 from typing import Any, Final, NamedTuple
 
-from ...errors import LocalFailure, describe_error
-from ...machines.call_types import CallType
-from ...machines.containers.buckets import Buckets
-from ...machines.encoding.state import Attribute, state_of
-from ...machines.every_node.unsaved import observe
-from ...machines.objects import Handle, Objects
-from ...machines.own import is_ready_made
-from ...machines.query_view import VIEW
-from ...machines.replicated import Call, Replicated
-from ...machines.snapshots.cycles import SpanningTree, has_cycle
-from ...machines.steps import finish
-from ...machines.transaction import NEW_COMMAND
-from ...schema.decoding import decoder_of
-from ...schema.models import encode
-from ...types import NodeId
-from ...wire.texts import escaped
-from ..system.log_messages import log_event
+from ....errors import LocalFailure, describe_error
+from ....machines.call_types import CallType
+from ....machines.containers.buckets import Buckets
+from ....machines.encoding.state import Attribute, state_of
+from ....machines.every_node.unsaved import observe
+from ....machines.objects import Handle, Objects
+from ....machines.own import is_ready_made
+from ....machines.replicated import Call, Replicated
+from ....machines.running import HERE
+from ....machines.snapshots.cycles import SpanningTree, has_cycle
+from ....machines.steps import finish
+from ....schema.decoding import decoder_of
+from ....schema.models import encode
+from ....types import NodeId
+from ....wire.texts import escaped
+from ...system.log_messages import log_event
 from .every_node.interception import Report, Source, caller_of, intercepted, package_of
 from .program import is_library, is_reserved
 
@@ -158,14 +157,14 @@ class _Checks:
         try:
             return run(*values)
         finally:
-            changed, view = self._changed_since(before), VIEW.get()
+            changed, view = self._changed_since(before), HERE.call.view
             if changed and not (view is not None and view.is_outdated):  # Commands ran meanwhile.
                 self._note(_mistake_in(kind, _changing_query(kind.message.__name__, changed)))
 
     def _run_command(self, kind: CallType, run: Callable[..., Any], values: tuple[Any, ...]) -> Any:
         unstored = _unstored(kind.replica)
         try:
-            is_at_leader_alone = NEW_COMMAND.get() is not None
+            is_at_leader_alone = HERE.call.new_command is not None
             return run(*values) if is_at_leader_alone else self._run_on_every_node(kind, run, values)
         finally:
             for attribute, seen in _unstored(kind.replica).items():

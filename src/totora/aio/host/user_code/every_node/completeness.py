@@ -27,13 +27,13 @@ from uuid import UUID
 
 from msgspec import Struct
 
-from ....machines.bytecode import instructions
-from ....machines.encoding.state import Declaration, state_of
-from ....machines.own import is_ready_made
-from ....machines.replicated import Call, Method, Replicated
-from ....machines.state_guard import is_check
-from ....schema.models import is_model
-from ....schema.type_info import fields_of
+from .....machines.bytecode import instructions
+from .....machines.encoding.state import Declaration, state_of
+from .....machines.own import is_ready_made
+from .....machines.replicated import Call, Method, Replicated
+from .....machines.state_guard import is_check
+from .....schema.models import is_model
+from .....schema.type_info import fields_of
 from ..program import Walk, is_library, is_reserved, wrapped_by
 
 WATCHED_MAX: Final = 100_000

@@ -22,9 +22,9 @@ from types import CodeType, FunctionType, MemberDescriptorType, ModuleType, None
 from typing import Any, Final, NamedTuple
 from zipimport import zipimporter
 
-from ...machines.bytecode import instructions
-from ...machines.columns import declared_members
-from ...schema.models import is_model
+from ....machines.bytecode import instructions
+from ....machines.columns import declared_members
+from ....schema.models import is_model
 
 LIBRARY_ONLY: Final = 1
 """The fingerprint of a state machine without code of the user. The rules of totora keep its behaviour."""

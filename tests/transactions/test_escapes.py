@@ -1,0 +1,180 @@
+"""Each way to reach the state from outside of its transaction gives the right result, or an error."""
+
+import asyncio
+import os
+from concurrent.futures import ThreadPoolExecutor
+from contextvars import Context, copy_context
+from dataclasses import dataclass, field
+
+import pytest
+
+from totora import ConfigurationError, Events, Node, Service, Table, Transactional, command, query
+
+STEPS = []
+
+
+@dataclass
+class Item:
+    count: int = 1
+    tags: dict[str, list[int]] = field(default_factory=lambda: {"a": []})
+
+
+class Shop(Transactional):
+    stock: Table[str, Item] = Table()
+    by_count = stock.index(lambda item: item.count)
+    total: int = 0
+    sales = Events(int)
+
+    @command
+    def change(self) -> None:
+        STEPS.pop()(self)
+
+    @query
+    def look(self) -> None:
+        STEPS.pop()(self)
+
+    @query
+    def left(self) -> int:
+        return self.stock["pear"].count
+
+
+def run(method, step):
+    STEPS.append(step)
+    method.using(timeout_s=60).wait()
+
+
+@pytest.fixture(scope="module", params=["node", "testing"])
+def served(request):
+    service = Service(shop := Shop())
+    if request.param == "testing":
+        block = service.testing()
+    else:
+        block = Node(1, {1: ("127.0.0.1", 1)}, bind=("127.0.0.1", 0), objects=service.objects)
+    with block:
+        yield shop
+
+
+@pytest.fixture
+def shop(served):
+    run(served.change, lambda self: self.stock.update(pear=Item(), plum=Item()))
+    return served
+
+
+def in_pool(function):
+    with ThreadPoolExecutor(1) as pool:
+        return pool.submit(function).result()
+
+
+def with_context(function):
+    return asyncio.run(asyncio.to_thread(function))
+
+
+def sell(self):
+    self.stock["pear"].count -= 1
+
+
+USES = {
+    "row": lambda self: self.stock["pear"],
+    "change": sell,
+    "assignment": lambda self: self.stock.update(fig=Item()),
+    "attribute": lambda self: self.total,
+    "loop": lambda self: list(self.stock),
+    "index": lambda self: len(self.by_count),
+    "direct": lambda self: self.left.direct(),
+    "position": lambda self: self.sales.position,
+}
+
+
+@pytest.mark.parametrize("use", USES)
+def test_helper_thread_is_refused(shop, use):
+    for method in shop.change, shop.look:
+        for helper in in_pool, with_context:
+            with pytest.raises(ConfigurationError, match="pass only values"):
+                run(method, lambda self, helper=helper: helper(lambda: USES[use](self)))
+
+
+def test_query_from_a_helper_does_not_miss_the_changes_of_its_command(shop):
+    left = shop.left.using(timeout_s=0.02)
+    for ask in left.wait, lambda: asyncio.run(left.run()):
+        with pytest.raises(Exception, match="in the command itself"):
+            run(shop.change, lambda _, ask=ask: in_pool(ask))
+    assert in_pool(shop.left.wait) == 1
+
+
+@pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
+@pytest.mark.parametrize("helper", [in_pool, lambda function: function()])
+def test_forked_child_is_refused(shop, helper):
+    def fork():
+        if not (child := os.fork()):
+            try:
+                sell(shop)
+            except ConfigurationError:
+                os._exit(0)
+            finally:
+                os._exit(1)
+        assert os.waitpid(child, 0)[1] == 0
+
+    run(shop.change, lambda _: helper(fork))
+
+
+def test_any_context_in_the_thread_has_the_running_transaction(shop):
+    async def selling():
+        sell(shop)
+
+    runner, contexts = asyncio.Runner(loop_factory=asyncio.new_event_loop), [Context()]
+    run(shop.change, lambda _: contexts.append(copy_context()))
+    for context in contexts:
+        run(shop.change, lambda self, context=context: context.run(sell, self))
+        run(shop.change, lambda _: runner.run(selling()))
+    run(shop.change, lambda _: runner.close())
+    assert shop.left.wait() == -3
+
+
+ITERATORS = {
+    "table": lambda self: iter(self.stock),
+    "keys": lambda self: iter(self.stock.keys()),
+    "values": lambda self: iter(self.stock.values()),
+    "items": lambda self: reversed(self.stock.items()),
+    "range": lambda self: iter(self.stock.prefix("p")),
+    "index": lambda self: iter(self.by_count),
+    "generator": lambda self: (item for item in self.stock.values()),
+}
+
+
+@pytest.mark.parametrize("kind", ITERATORS)
+def test_kept_iterator_is_refused(shop, kind):
+    kept = []
+    for method in shop.change, shop.look:
+        run(method, lambda self: kept.append(ITERATORS[kind](self)))
+        with pytest.raises(ConfigurationError, match="has ended"):
+            run(shop.change, lambda _: next(kept.pop()))
+
+
+@pytest.mark.parametrize(
+    ("part", "change"),
+    [
+        (lambda item: item, lambda item: setattr(item, "count", item.count + 1)),
+        (lambda item: item, lambda item: item.tags["a"].append(1)),
+        (lambda item: item.tags["a"], lambda tags: tags.append(1)),
+        (lambda item: item.tags["a"].append, lambda append: append(1)),
+    ],
+)
+def test_change_of_a_kept_record_is_refused(shop, part, change):
+    kept = []
+    for method in shop.change, shop.look:
+        run(method, lambda self: kept.append(part(self.stock["pear"])))
+        for _ in range(2):
+            run(shop.change, sell)
+            with pytest.raises(ConfigurationError, match=r"Shop\.stock was kept"):
+                run(shop.change, lambda _: change(kept[-1]))
+
+
+def test_kept_record_can_be_assigned_again(shop):
+    def store(self):
+        item.count += 1
+        self.stock["pear"] = item
+
+    item = Item()
+    for _ in range(3):
+        run(shop.change, store)
+    assert shop.left.wait() == 4
