@@ -14,7 +14,7 @@ import pytest
 
 import totora
 from totora.aio.host.user_code.every_node import interception
-from totora.machines import bytecode
+from totora.machines.transactions import bytecode
 from totora.schema import models
 from totora.sim.env.clock import VirtualLoop
 from totora.wire import exceptions

@@ -35,7 +35,7 @@ from totora import Node, Settings
 from totora.aio.server.replica import checkpoints
 from totora.aio.system.loops import new_event_loop
 from totora.machines.objects import Objects
-from totora.machines.steps import portions
+from totora.machines.store.steps import portions
 
 __all__ = ["WORKLOADS", "main", "measure"]
 

@@ -9,7 +9,7 @@ import pytest
 from support.ports import free_addresses
 from support.waiting import HANG_S, eventually, run
 from totora import LocalFailure, Node, Settings, Table, Transactional, command, migration, query
-from totora.machines.running import RUNNING
+from totora.machines.transactions.running import RUNNING
 
 pytestmark = pytest.mark.ci
 

@@ -13,9 +13,9 @@ from tests.aio.backups import copied
 from tests.cli.in_process import invoke
 from tests.transactions.stock import migrated, node, program
 from totora.aio.system.disk import RealFile
-from totora.machines.containers.rows import CHUNK_MAX
-from totora.machines.encoding.large_dicts import PIECE_ITEMS
-from totora.machines.tables.attribute import RowAttribute
+from totora.machines.classes.tables.attribute import RowAttribute
+from totora.machines.store.containers.rows import CHUNK_MAX
+from totora.machines.values.large_dicts import PIECE_ITEMS
 from totora.storage import snapshot_format
 
 pytestmark = pytest.mark.ci

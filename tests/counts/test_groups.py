@@ -48,7 +48,13 @@ def test_follower_applies_a_group_at_once(many):
 
 @pytest.mark.parametrize(
     "place",
-    ["machines/transaction.py", "execution/job.py", "encode_with_digests", "Calls.applied", "needed_version"],
+    [
+        "machines/transactions/transaction.py",
+        "execution/job.py",
+        "encode_with_digests",
+        "Calls.applied",
+        "needed_version",
+    ],
 )
 def test_follower_leaves_out_what_it_does_not_need(many, place):
     assert calls(many.follower, "machines/")

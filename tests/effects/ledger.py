@@ -7,7 +7,7 @@ from uuid import UUID
 from tests import probe
 from totora import Context, Events, Settings, Table, Transactional, command, not_yet, query, wake
 from totora.machines import Objects
-from totora.machines.tables.store import stores_of
+from totora.machines.classes.tables.store import stores_of
 from totora.objects import Locks, Queue
 from totora.sim import World
 

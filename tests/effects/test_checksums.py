@@ -11,10 +11,10 @@ from tests import probe
 from tests.sim.releases import back_up_and_restore, logged
 from totora import ConfigurationError, Replicated, Settings, Table, Transactional, command, query
 from totora.machines import Objects
-from totora.machines.effects import pages
-from totora.machines.equal_rows import ALL
-from totora.machines.snapshots.footer import check_restored, footer_of
-from totora.machines.tables.store import stores_of
+from totora.machines.classes.tables.store import stores_of
+from totora.machines.effects import row_ranges as pages
+from totora.machines.saving.footer import check_restored, footer_of
+from totora.machines.store.equal_rows import ALL
 from totora.sim import World
 
 DECODED = Counter()

@@ -12,11 +12,11 @@ from totora.aio.host.user_code.short_code import is_short
 from totora.aio.server.apply.long_calls import Naming
 from totora.core.rules import RULES
 from totora.machines import Objects
-from totora.machines.drafts.draft import Draft
+from totora.machines.classes.tables.store import Store
 from totora.machines.effects.leader_state import LeaderState
 from totora.machines.effects.recorder import Recorder, roles_of
-from totora.machines.running import CurrentCall
-from totora.machines.tables.store import Store
+from totora.machines.transactions.draft import Draft
+from totora.machines.transactions.running import CurrentCall
 from totora.sim import Cluster
 from totora.sim.env import call_threads
 

@@ -17,7 +17,7 @@ from totora.etcd.wire.auth import PermissionType
 from totora.etcd.wire.message import M, Message
 from totora.etcd.wire.protobuf import decode, encode
 from totora.etcd.wire.status import Code
-from totora.machines.running import running_here
+from totora.machines.transactions.running import running_here
 
 DENIED = (Code.PERMISSION_DENIED, "etcdserver: permission denied")
 

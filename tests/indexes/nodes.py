@@ -3,7 +3,7 @@
 import msgspec
 
 from totora.machines import Objects
-from totora.machines.changes import RecordChange
+from totora.machines.store.changes import RecordChange
 from totora.sim import World
 
 encode = msgspec.msgpack.encode

@@ -27,10 +27,10 @@ from totora import (
 )
 from totora.aio.host.user_code.short_code import is_short
 from totora.machines import Objects
-from totora.machines.containers.rows import Rows
-from totora.machines.indexes import entries, own_changes, sorting
-from totora.machines.state_version import StateVersion, reading
-from totora.machines.tables.store import stores_of
+from totora.machines.classes.state_version import StateVersion, reading
+from totora.machines.classes.tables.store import stores_of
+from totora.machines.store.containers.rows import Rows
+from totora.machines.transactions.indexes import entries, own_changes, sorting
 
 
 @dataclass

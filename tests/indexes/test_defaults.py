@@ -10,12 +10,12 @@ import pytest
 from tests.indexes.nodes import Nodes
 from totora import Table, Transactional, command, query
 from totora.machines import Objects
-from totora.machines.changes import Agreed, TypeAgreed
-from totora.machines.encoding.state import state_of
-from totora.machines.indexes import sorting
-from totora.machines.indexes.entries import Entries
-from totora.machines.steps import finish
-from totora.machines.tables.store import stores_of
+from totora.machines.classes.tables.store import stores_of
+from totora.machines.store.changes import Agreed, TypeAgreed
+from totora.machines.store.steps import finish
+from totora.machines.transactions.indexes import sorting
+from totora.machines.transactions.indexes.entries import Entries
+from totora.machines.values.attributes import state_of
 
 BY_NAME, BY_PERIOD = (lambda each: each.name), (lambda each: each.period)
 

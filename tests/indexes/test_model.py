@@ -13,8 +13,8 @@ from tests.indexes.nodes import Nodes
 from tests.levels import by_level
 from tests.transactions.machines import Machine
 from totora import NotUnique, Table, Transactional, command, query
-from totora.machines.containers import rows as rows_module
-from totora.machines.indexes import sorting
+from totora.machines.store.containers import rows as rows_module
+from totora.machines.transactions.indexes import sorting
 from totora.sim.simulation import Plan, simulate
 
 

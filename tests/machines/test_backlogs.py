@@ -12,13 +12,13 @@ from tests.transactions.machines import Machine
 from totora import Context, Events, Removed, Replicated, command
 from totora.aio.api.execution import marked
 from totora.aio.server.apply.parts import StateParts, parts_of
-from totora.machines import idempotency
-from totora.machines.changes import KeyUsed
-from totora.machines.encoding.state import state_of
-from totora.machines.events import EncodedEvents, event_logs_of
-from totora.machines.own import name_of_call
+from totora.machines.classes import idempotency
+from totora.machines.classes.events import EncodedEvents, event_logs_of
+from totora.machines.classes.metadata import name_of_call
 from totora.machines.snapshots.capture import Capture
-from totora.machines.steps import STEP_ITEMS, finish
+from totora.machines.store.changes import KeyUsed
+from totora.machines.store.steps import STEP_ITEMS, finish
+from totora.machines.values.attributes import state_of
 from totora.objects import Queue
 from totora.wire.results import encode_with_digests
 
@@ -328,7 +328,7 @@ def test_timers_of_removed_objects_are_cancelled_in_steps(monkeypatch):
         for number in range(count):
             for shop in shops:
                 Context(shop).after(1_000, shop.ring, number)
-        monkeypatch.setattr("totora.machines.timers.name_of_call", counted(name_of_call))
+        monkeypatch.setattr("totora.machines.classes.timers.name_of_call", counted(name_of_call))
         monkeypatch.setattr(type(timers), "cancel", counted(type(timers).cancel))
         steps = machine.objects.migrate_in_steps(1, 2)
         while next(steps, None) is not None:

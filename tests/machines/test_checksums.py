@@ -11,8 +11,9 @@ import pytest
 
 from tests.machines.holders import CONTAINERS, RECORDS, Folder, holder, restart
 from totora.machines import Buckets, Objects
-from totora.machines.encoding import pieces, state
-from totora.machines.snapshots.checksums import differing, fingerprint
+from totora.machines.store import pieces
+from totora.machines.values import attributes as state
+from totora.machines.values.checksums import differing, fingerprint
 from totora.wire.results import encode_with_digests
 
 

@@ -13,7 +13,7 @@ from tests.levels import by_level
 from tests.machines.holders import Booking, Paid, holder, restart
 from totora import ConfigurationError, SnapshotFailed, evolved
 from totora.machines import Buckets, Objects
-from totora.machines.encoding.state import PART
+from totora.machines.values.attributes import PART
 from totora.schema.type_info import fields_of
 
 

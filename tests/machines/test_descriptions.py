@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 
 from totora import Replicated, command, query
-from totora.machines.containers.buckets import Buckets
 from totora.machines.objects import Objects
+from totora.machines.store.containers.buckets import Buckets
 from totora.objects import Dict, Locks, Queue
 
 

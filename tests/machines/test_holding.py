@@ -11,9 +11,9 @@ from totora.machines.builtin.barriers import Barriers
 from totora.machines.builtin.leases import LeaseHolder
 from totora.machines.builtin.locks import Holder, Locks
 from totora.machines.builtin.queues import Job, Jobs, Queue
-from totora.machines.containers.deadlines import Deadlines
+from totora.machines.classes.replicated import Replicated
 from totora.machines.objects import Objects
-from totora.machines.replicated import Replicated
+from totora.machines.store.containers.deadlines import Deadlines
 
 S = 1_000_000_000
 TTL_NS = 10 * S

@@ -7,9 +7,9 @@ import pytest
 
 from totora import SnapshotFailed
 from totora.machines.builtin.plain import Members
-from totora.machines.encoding.pieces import LARGE_BYTES
-from totora.machines.encoding.state import state_of
 from totora.machines.objects import Objects
+from totora.machines.store.pieces import LARGE_BYTES
+from totora.machines.values.attributes import state_of
 
 
 def set_of(count, size_bytes):

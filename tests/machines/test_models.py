@@ -37,8 +37,8 @@ from totora.aio.api.machine_api import codec_of
 from totora.aio.host.user_code.every_node.completeness import Completeness
 from totora.errors import SnapshotFailed, VersionTooNew
 from totora.machines import Buckets, Objects
-from totora.machines.encoding.state import state_of
-from totora.machines.running import RUNNING
+from totora.machines.transactions.running import RUNNING
+from totora.machines.values.attributes import state_of
 from totora.objects import Dict, Set
 from totora.schema import models
 from totora.schema.compatibility import difference

@@ -6,8 +6,9 @@ import pytest
 from tests.machines.holders import holder
 from totora import ConfigurationError, Table, Transactional, command
 from totora.machines import Objects
-from totora.machines.encoding import pieces, state
-from totora.machines.encoding.state import PART, read_part
+from totora.machines.store import pieces
+from totora.machines.values import attributes as state
+from totora.machines.values.attributes import PART, read_part
 
 NAMES = ["", "a", "é" * 15, "a" * 31, "a" * 32, "a" * 255, "a" * 256, "a" * 65_536]
 

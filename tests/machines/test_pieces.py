@@ -11,8 +11,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from tests.levels import by_level
-from totora.machines.encoding import pieces
-from totora.machines.encoding.pieces import split
+from totora.machines.store import pieces
+from totora.machines.store.pieces import split
 
 texts = st.text(st.characters(codec="utf-8"), max_size=30)
 

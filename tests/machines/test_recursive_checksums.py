@@ -12,9 +12,9 @@ from tests.machines.holders import holder
 from totora import ConfigurationError, evolved
 from totora.aio.server.apply.notes import differing_names, pack
 from totora.machines import Objects
+from totora.machines.saving.footer import check_restored
 from totora.machines.snapshots.capture import Capture
-from totora.machines.snapshots.checksums import differing
-from totora.machines.snapshots.footer import check_restored
+from totora.machines.values.checksums import differing
 
 DIVISIONS = ["AA", "ABB", "ABA", "ABCB", "ABCC", "ABCDEE"]
 """The classes of the levels of a thread. The last one is that of an earlier level."""

@@ -14,8 +14,8 @@ import pytest
 from tests.machines.store import Colour, Label, Shelf, Store
 from totora.errors import ConfigurationError
 from totora.machines.builtin.plain import Counter
+from totora.machines.classes.replicated import Replicated, command, query
 from totora.machines.objects import Objects
-from totora.machines.replicated import Replicated, command, query
 
 
 class Shop(Store):

@@ -17,8 +17,8 @@ from tests.levels import by_level
 from tests.machines.holders import CONTAINERS, Booking, Paid, holder, restart
 from totora import Replicated, SnapshotFailed, command
 from totora.machines import Buckets, Objects
-from totora.machines.encoding.state import PART
-from totora.machines.snapshots import scan
+from totora.machines.every_node import scan
+from totora.machines.values.attributes import PART
 
 
 @pytest.mark.parametrize("first", CONTAINERS)

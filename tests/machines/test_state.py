@@ -18,7 +18,7 @@ from tests.machines.store import Label, Store
 from totora.core.version_numbers import program_of
 from totora.errors import ConfigurationError, SnapshotFailed
 from totora.machines import Objects, Replicated
-from totora.machines.replicated import command
+from totora.machines.classes.replicated import command
 
 ReplicatedT = TypeVar("ReplicatedT", bound=Replicated)
 

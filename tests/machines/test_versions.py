@@ -9,7 +9,7 @@ import pytest
 
 from totora import ConfigurationError, Replicated, Since, VersionTooNew, command
 from totora.machines.objects import Objects
-from totora.machines.signature import signature_of
+from totora.machines.program.signature import signature_of
 from totora.objects import Dict, Locks
 from totora.ports import VersionedMachine
 from totora.wire.entries import EntryCodec

@@ -11,7 +11,7 @@ import pytest
 from totora import Context, NotYet, Settings, Table, Transactional, command, not_yet, query
 from totora.aio.server.health.waiting_times import MARKS_MAX, WaitingTimes
 from totora.machines import Objects
-from totora.machines.containers.fifo import Fifo
+from totora.machines.store.containers.fifo import Fifo
 from totora.objects import Queue
 from totora.sim import World
 

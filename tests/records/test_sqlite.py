@@ -22,7 +22,7 @@ from totora import Table, Transactional, command
 from totora.cli.records.line_format import Formats, LineFormat
 from totora.cli.records.sqlite_file import sqlite_file
 from totora.cli.support.exits import Failed
-from totora.machines.records.sources import sources_of
+from totora.machines.program.records.sources import sources_of
 from totora.objects import Dict
 from totora.schema.models import encode
 

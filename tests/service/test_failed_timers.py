@@ -18,7 +18,7 @@ from totora import (
     command,
     query,
 )
-from totora.machines import late_chains
+from totora.machines.classes import late_chains
 
 
 class OddError(Exception):

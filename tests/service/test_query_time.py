@@ -10,7 +10,7 @@ from totora.aio.api.execution import marked
 from totora.aio.host.user_code.short_code import is_short
 from totora.core.rules import Rule
 from totora.machines import Objects
-from totora.machines.replicated import moment_of
+from totora.machines.classes.replicated import moment_of
 from totora.sim import World
 
 DAY = timedelta(days=1)

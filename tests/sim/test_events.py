@@ -9,9 +9,9 @@ from pydantic import BaseModel
 
 from totora import Compacted, Events, Replicated, command
 from totora.machines import Objects
-from totora.machines.encoding.large_dicts import STEP_BYTES
-from totora.machines.encoding.state import state_of
-from totora.machines.snapshots.checksums import differing
+from totora.machines.values.attributes import state_of
+from totora.machines.values.checksums import differing
+from totora.machines.values.large_dicts import STEP_BYTES
 from totora.objects.feed import Feed
 from totora.sim import Cluster
 
@@ -65,7 +65,7 @@ def test_history_of_models_is_encoded_in_steps():
 
 
 def test_history_is_limited_in_bytes(monkeypatch):
-    monkeypatch.setattr("totora.machines.events.HISTORY_BYTES_MAX", 16_000, raising=False)
+    monkeypatch.setattr("totora.machines.classes.events.HISTORY_BYTES_MAX", 16_000, raising=False)
     with Cluster(1, machine=Holds) as cluster:
         holds = cluster.start().attach(Holds())
         for count in range(1, 60):

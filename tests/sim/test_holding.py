@@ -12,8 +12,8 @@ import pytest
 from totora.config import Settings
 from totora.errors import LeaseLost, NotYet
 from totora.machines.builtin.locks import Locks as LocksMachine
-from totora.machines.containers import pages
 from totora.machines.objects import Objects
+from totora.machines.store.containers import pages
 from totora.objects import Barriers, Held, Jobs, Locks, Queue, Task
 from totora.sim import Cluster
 from totora.sim.cluster import Pending

@@ -8,8 +8,8 @@ from tests.sim.queues import required
 from tests.sim.releases import logged
 from totora import Context, Transactional, command
 from totora.core import versions
-from totora.machines import late_chains
-from totora.machines.late_chains import CHAINS_MAX, LINKS, LateChains
+from totora.machines.classes import late_chains
+from totora.machines.classes.late_chains import CHAINS_MAX, LINKS, LateChains
 from totora.sim import Cluster
 
 SECOND = timedelta(seconds=1)

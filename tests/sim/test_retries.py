@@ -13,7 +13,8 @@ from pydantic import BaseModel
 from totora import KeyReused, OutcomeUnknown, Replicated, command
 from totora.core.rules import Rule
 from totora.core.version_numbers import library_of
-from totora.machines import Objects, idempotency
+from totora.machines import Objects
+from totora.machines.classes import idempotency
 from totora.objects import Dict, Queue, Set
 from totora.sim import Cluster
 

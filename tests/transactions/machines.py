@@ -7,8 +7,8 @@ from totora.aio.api.execution import marked
 from totora.core.batch import Batch, Kind
 from totora.core.rules import RULES
 from totora.machines import Objects
-from totora.machines.running import Moment
 from totora.machines.snapshots.capture import Capture
+from totora.machines.transactions.running import Moment
 
 
 class Machine:

@@ -12,7 +12,7 @@ from uuid import UUID
 from support.ports import free_addresses
 from support.waiting import HANG_S
 from totora import Context, Node, Replicated, Settings, Table, Transactional, command, migration, query
-from totora.machines.tables.store import stores_of
+from totora.machines.classes.tables.store import stores_of
 
 
 def note_of(number: int, length: int) -> str:

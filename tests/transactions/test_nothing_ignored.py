@@ -32,7 +32,7 @@ from totora.core import versions
 from totora.core.rules import Rule
 from totora.core.version_numbers import library_of
 from totora.machines import Objects
-from totora.machines.tables.codec import RowCodec
+from totora.machines.values.row_codec import RowCodec
 from totora.objects import Queue
 from totora.sim import Cluster
 

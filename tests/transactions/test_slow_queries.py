@@ -31,8 +31,8 @@ from totora import (
 )
 from totora.aio.server.apply.threaded_queries import THREADS_PER_METHOD_MAX
 from totora.core.version_numbers import library_of
-from totora.machines.running import RUNNING
-from totora.machines.waiters import Topic, Waiters, Wakes
+from totora.machines.classes.waiters import Topic, Waiters, Wakes
+from totora.machines.transactions.running import RUNNING
 
 SETTINGS = Settings(request_timeout_s=HANG_S)
 

@@ -17,9 +17,9 @@ from totora.aio.api.execution import marked
 from totora.core.rules import Rule
 from totora.core.version_numbers import program_of
 from totora.machines import Buckets
-from totora.machines.containers import rows
 from totora.machines.snapshots import tables
-from totora.machines.steps import STEP_ITEMS, Unfinished, advance
+from totora.machines.store.containers import rows
+from totora.machines.store.steps import STEP_ITEMS, Unfinished, advance
 from totora.objects import Queue
 
 DECODED = []

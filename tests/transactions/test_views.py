@@ -16,10 +16,10 @@ from tests.transactions.bank import STEPS, started, state_of
 from tests.transactions.machines import Machine, Running, holder, with_table
 from totora import ConfigurationError, Events, Table, TableView, Transactional, command, query
 from totora.core.rules import Rule
-from totora.machines.containers import rows
-from totora.machines.drafts import draft
-from totora.machines.state_version import StateVersion, reading
-from totora.machines.transaction import Transaction
+from totora.machines.classes.state_version import StateVersion, reading
+from totora.machines.store.containers import rows
+from totora.machines.transactions import draft
+from totora.machines.transactions.transaction import Transaction
 
 EARLIER = Rule.OWN_VIEWS - 1
 

@@ -23,9 +23,9 @@ from totora.core import versions
 from totora.core.batch import Kind
 from totora.core.rules import Rule
 from totora.core.version_numbers import library_of, program_of
-from totora.machines.containers import rows as rows_module
-from totora.machines.containers.rows import Rows
 from totora.machines.effects import leader_state, migrating
+from totora.machines.store.containers import rows as rows_module
+from totora.machines.store.containers.rows import Rows
 from totora.session import engine
 
 RUNS = []

@@ -6,7 +6,7 @@ from tests import probe
 from tests.upgrades.deployment import WINDOW_S
 from tests.upgrades.shop import OLD, changed, run
 from totora import DecodeFailed
-from totora.machines.events import EncodedEvents
+from totora.machines.classes.events import EncodedEvents
 
 CHECK = """
     def __post_init__(self):

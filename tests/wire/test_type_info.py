@@ -8,7 +8,7 @@ import pytest
 from msgspec import inspect as mi
 from pydantic import create_model
 
-from totora.machines.encoding.values import custom_types, refused
+from totora.machines.values.hints import custom_types, refused
 from totora.schema.schema_reader import schema_of
 from totora.schema.type_info import fields_of, types_in
 

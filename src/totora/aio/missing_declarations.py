@@ -11,11 +11,11 @@ from msgspec.structs import asdict
 
 from ..core.version_numbers import program_of
 from ..errors import ConfigurationError
-from ..machines.encoding.values import format_type
-from ..machines.migrations import migrations_of, table_of
+from ..machines.classes.migrations import migrations_of, table_of
+from ..machines.classes.replicated import Method, Replicated
 from ..machines.objects import Objects
-from ..machines.replicated import Method, Replicated
 from ..machines.snapshots.stored_types import conflicts_in
+from ..machines.values.hints import format_type
 from ..schema.catalog import Catalog
 from ..schema.conflicts import Conflict, Missing
 from ..schema.evolution import own_evolution

@@ -8,13 +8,13 @@ from functools import partial
 from itertools import groupby
 from typing import Any, Final, TypeAlias
 
-from ..machines.encoding.pieces import first_key
-from ..machines.equal_rows import Name
+from ..machines.classes.tables.attribute import RowAttribute
 from ..machines.objects import Objects
-from ..machines.snapshots.footer import without_checksums
+from ..machines.saving.footer import without_checksums
 from ..machines.snapshots.sorted_tables import SortedTables
 from ..machines.snapshots.tables import head_of
-from ..machines.tables.attribute import RowAttribute
+from ..machines.store.equal_rows import Name
+from ..machines.store.pieces import first_key
 from ..storage.snapshot_format import UnreadPart
 from .server.apply.parts import PIECE_BYTES, is_continued, parts_of
 

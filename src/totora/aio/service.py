@@ -18,10 +18,10 @@ from ..config import Settings, checked_nodes, is_loopback, with_execute_on
 from ..core.version_numbers import program_of
 from ..environment import DEV_NODES, ClusterConfig
 from ..errors import ConfigurationError, NodeStopped
-from ..machines.context import delay_ns_of
+from ..machines.classes.context import delay_ns_of
+from ..machines.classes.replicated import Replicated
+from ..machines.classes.state_guard import guard
 from ..machines.objects import Handle, Objects, replicas_of
-from ..machines.replicated import Replicated
-from ..machines.state_guard import guard
 from ..ports import Ports
 from ..types import Address, NodeId, format_address
 from .api.cleanups import finish_cleanups

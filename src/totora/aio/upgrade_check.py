@@ -24,12 +24,12 @@ from ..config import Settings
 from ..core.batch import Batch, Kind
 from ..core.version_numbers import program_of
 from ..errors import ConfigurationError, NodeStopped, ReplayMismatch, SnapshotFailed, StorageError
+from ..machines.classes.replicated import Replicated
 from ..machines.effects.recorder import may_run_commands
-from ..machines.effects.records import EffectsReader
 from ..machines.effects.tables import tables_of
-from ..machines.indexes.unique import problems_in
 from ..machines.objects import Handle
-from ..machines.replicated import Replicated
+from ..machines.store.effects import EffectsReader
+from ..machines.transactions.indexes.unique import problems_in
 from ..ports import Ports, StateMachine, StreamHandler
 from ..storage.backup import open_backup
 from ..storage.frozen import Frozen, frozen

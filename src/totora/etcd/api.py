@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from ..config import SECONDS_MAX
 from ..errors import ConfigurationError, InvalidRequest
 from ..http.listening import checked_listener
-from ..machines.wrapper import Options, checked_options
+from ..machines.classes.wrapper import Options, checked_options
 from ..objects.holding import until_answered
 from ..objects.requests import ReadyMade, Stream, reads, writes
 from ..types import Address

@@ -11,8 +11,8 @@ from ..aio.api.cleanups import start_cleanup
 from ..aio.api.futures import new_future, settle
 from ..aio.api.owners import Owner, current_owner
 from ..errors import LeaseLost, NotAppended, NotYet, OutcomeUnknown, Unavailable
-from ..machines.replicated import Call
-from ..machines.wrapper import Options
+from ..machines.classes.replicated import Call
+from ..machines.classes.wrapper import Options
 from ..ports import Clock
 from ..session.requests import timeout_ns_of
 from ..types import FAR_NS

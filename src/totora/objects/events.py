@@ -7,8 +7,8 @@ from dataclasses import dataclass
 from typing import Final, Generic, Self, TypeVar, overload
 
 from ..errors import DecodeFailed, InvalidRequest
-from ..machines.events import EventLog
-from ..machines.replicated import Replicated
+from ..machines.classes.events import EventLog
+from ..machines.classes.replicated import Replicated
 from .feed import feed_of
 from .requests import Stream
 from .values import TypeForm

@@ -9,10 +9,10 @@ from functools import partial
 from itertools import islice
 from typing import Final, TypeAlias
 
-from ..machines.encoding.state import state_of
-from ..machines.events import EVENTS, EventLog, EventReader
-from ..machines.own import group_of
-from ..machines.replicated import Replicated
+from ..machines.classes.events import EVENTS, EventLog, EventReader
+from ..machines.classes.metadata import group_of
+from ..machines.classes.replicated import Replicated
+from ..machines.values.attributes import state_of
 from .holding import until_answered
 
 RECENT_MAX: Final = 4_096

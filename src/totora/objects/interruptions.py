@@ -16,7 +16,7 @@ from types import MethodType
 from typing import Any, Concatenate, Final, ParamSpec, Protocol, TypeVar, cast
 
 from ..aio.api.eager import error_of_start
-from ..machines.wrapper import Options
+from ..machines.classes.wrapper import Options
 from .requests import Request, _Method, writes
 
 P = ParamSpec("P")

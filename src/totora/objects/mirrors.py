@@ -36,8 +36,8 @@ from ..errors import (
     Unavailable,
 )
 from ..machines.builtin.dictionary import Dictionary, Item
-from ..machines.own import Caller
-from ..machines.wrapper import Options
+from ..machines.classes.metadata import Caller
+from ..machines.classes.wrapper import Options
 from ..session.requests import timeout_ns_of
 from .holding import alarm
 from .requests import caller_of, waits

@@ -7,7 +7,7 @@ from typing import Any, TypeVar
 
 from ..core.rules import Rule
 from ..errors import InvalidRequest, VersionTooNew
-from ..machines.replicated import Replicated
+from ..machines.classes.replicated import Replicated
 from .requests import Stream
 
 R = TypeVar("R")

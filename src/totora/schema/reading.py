@@ -132,7 +132,7 @@ class Reading(_Completion):
     It adds the fields that a record lacks if this program has other defaults for them. It never changes a field that is there.
 
     own: the type of the attribute in this program. values: the part of it that describes one row or event.
-    agreed, common: see `machines.changes.Agreed`.
+    agreed, common: see `machines.store.changes.Agreed`.
     written: completes a new value with the defaults of this program, so that reading adds nothing to it. Raises Unfit if
         such a field is left out and has no default.
     """

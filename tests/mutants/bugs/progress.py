@@ -11,7 +11,7 @@ from totora.aio.remote.connection import ClusterConnection
 from totora.aio.remote.progress import Progress
 from totora.core.transitions import follow_leader
 from totora.machines.builtin.endings import Endings
-from totora.machines.timers import Timers
+from totora.machines.classes.timers import Timers
 from totora.session.pending import LeaderRequests
 
 __all__ = ["BUGS"]

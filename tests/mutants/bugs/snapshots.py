@@ -11,7 +11,7 @@ from totora.core import snapshots
 from totora.core.log import RaftLog
 from totora.core.state import State
 from totora.core.summary import LogSummary, SessionTable
-from totora.machines.containers.buckets import Buckets
+from totora.machines.store.containers.buckets import Buckets
 from totora.session.engine import Engine
 from totora.session.snapshots import Download
 from totora.storage.snapshots import _Unfinished

@@ -8,11 +8,11 @@ from tests.mutants.bug import Bug, Mistake
 from totora.aio.server.apply.applier import Applier
 from totora.aio.server.requests.requests import Requests
 from totora.aio.server.timer_runner import TimerRunner
-from totora.machines.context import Context
-from totora.machines.events import EventLog
-from totora.machines.idempotency import Keys
-from totora.machines.randomness import Random
-from totora.machines.timers import Timers
+from totora.machines.classes.context import Context
+from totora.machines.classes.events import EventLog
+from totora.machines.classes.idempotency import Keys
+from totora.machines.classes.timers import Timers
+from totora.machines.transactions.randomness import Random
 from totora.objects.feed import Feed
 from totora.session.clocks import Clocks
 

@@ -6,13 +6,13 @@ from typing import Final
 
 from tests.mutants.bug import Bug, Mistake
 from totora.machines.builtin.jobs_of_commands import put_in_transaction
-from totora.machines.containers.rows import Rows
-from totora.machines.drafts.draft import Draft
-from totora.machines.events import EventLog
+from totora.machines.classes.events import EventLog
+from totora.machines.classes.tables.store import Store
+from totora.machines.classes.timers import Timers
 from totora.machines.snapshots.tables import TableCapture
-from totora.machines.tables.store import Store
-from totora.machines.timers import Timers
-from totora.machines.transaction import Transaction
+from totora.machines.store.containers.rows import Rows
+from totora.machines.transactions.draft import Draft
+from totora.machines.transactions.transaction import Transaction
 
 __all__ = ["BUGS"]
 

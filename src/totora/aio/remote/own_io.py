@@ -14,7 +14,7 @@ from threading import get_ident
 from typing import Any, Final, Protocol, cast
 
 from ...errors import InvalidRequest, NodeStopped, RaftError
-from ...machines.own import NOT_SENT
+from ...machines.classes.metadata import NOT_SENT
 from ...session.requests import LINEARIZABLE, level_of, timeout_ns_of
 from ...types import FAR_NS
 from ..api.futures import own_copy, settle
@@ -41,7 +41,7 @@ class Codec(Protocol):
 
 
 class OwnIo:
-    """`machines.own.OwnIo` for a client with a thread of its own. It is created on the event loop of that thread.
+    """`machines.classes.metadata.OwnIo` for a client with a thread of its own. It is created on the event loop of that thread.
 
     timeout_ns: the default of calls.
     """

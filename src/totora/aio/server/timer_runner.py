@@ -10,7 +10,7 @@ import msgspec
 from ...core.roles import Leader
 from ...core.rules import Rule
 from ...errors import RaftError
-from ...machines.timers import TIMERS, Timers
+from ...machines.classes.timers import TIMERS, Timers
 from ...ports import Timer
 from ...session.groups import LENGTH_BYTES, Appended
 from ...types import LogIndex

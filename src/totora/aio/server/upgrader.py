@@ -26,7 +26,7 @@ from ...core.versions import (
     needs_trial,
 )
 from ...errors import ConfigurationError, RaftError, Unavailable
-from ...machines.migrations import MigrationFailed
+from ...machines.classes.migrations import MigrationFailed
 from ...ports import Timer
 from ...session.engine import Engine
 from ...types import SOURCE_CODE, LogIndex, Term, UpgradeStatus

@@ -11,7 +11,7 @@ from itertools import dropwhile, takewhile
 from types import FrameType
 from typing import Final, Literal, TypeAlias
 
-from ...machines.bytecode import instructions
+from ...machines.transactions.bytecode import instructions
 from ...ports import CallInterrupted
 from ...wire.exceptions import is_standard
 

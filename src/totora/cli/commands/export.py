@@ -13,7 +13,7 @@ from typing import IO
 import click
 
 from ...machines.objects import Objects
-from ...machines.records.sources import Record, Source, sources_of
+from ...machines.program.records.sources import Record, Source, sources_of
 from ..records.cluster import connected
 from ..records.export_limits import LargeRecords, omitted
 from ..records.importing import entry_limit

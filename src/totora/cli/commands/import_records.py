@@ -13,7 +13,7 @@ import click
 
 from ...errors import VersionTooNew
 from ...machines.objects import Objects
-from ...machines.records.sources import Source
+from ...machines.program.records.sources import Source
 from ..records.cluster import connected
 from ..records.differences import differences
 from ..records.importing import LINE_BYTES_MAX, Choices, Import, Outcome, entry_limit

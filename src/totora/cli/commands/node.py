@@ -13,8 +13,8 @@ from ...aio.node import Node
 from ...aio.system.descriptors import raise_limit
 from ...config import Settings
 from ...errors import ConfigurationError
+from ...machines.classes.replicated import Replicated
 from ...machines.objects import Handle, Objects, Since
-from ...machines.replicated import Replicated
 from ..support.children import first_of
 from ..support.exits import Failed
 from ..support.listeners import ListenerOptions

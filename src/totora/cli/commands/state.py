@@ -11,9 +11,9 @@ from typing import Any, get_args
 import click
 
 from ...aio.past import execute, execute_for_key
-from ...machines.encoding.state import Attribute, state_of
+from ...machines.classes.metadata import is_ready_made
 from ...machines.objects import Objects
-from ...machines.own import is_ready_made
+from ...machines.values.attributes import Attribute, state_of
 from ...types import LogIndex
 from ..inspection.attributes import AttributeReader, View
 from ..inspection.names import is_selected, require_known

@@ -12,15 +12,15 @@ from ...machines.builtin.dead_letters import DeadLetters
 from ...machines.builtin.dictionary import Dictionary
 from ...machines.builtin.plain import Members
 from ...machines.builtin.queues import Queue
-from ...machines.containers.buckets import Buckets
-from ...machines.encoding.state import Attribute
-from ...machines.encoding.unset_fields import completed
-from ...machines.events import event_logs_of
-from ...machines.idempotency import ID_BYTES, Keys
+from ...machines.classes.events import event_logs_of
+from ...machines.classes.idempotency import ID_BYTES, Keys
+from ...machines.classes.replicated import Replicated
+from ...machines.classes.tables.table import Table
+from ...machines.classes.timers import Timers
 from ...machines.objects import Objects
-from ...machines.replicated import Replicated
-from ...machines.tables.table import Table
-from ...machines.timers import Timers
+from ...machines.store.containers.buckets import Buckets
+from ...machines.values.attributes import Attribute
+from ...machines.values.unset_fields import completed
 from ...schema.models import is_model
 from ...schema.schema import Schema
 from ...schema.translation import FromStored

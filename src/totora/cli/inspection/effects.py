@@ -9,7 +9,10 @@ from typing import Any, Final, assert_never, cast, get_args
 import msgspec
 
 from ...aio.api.machine_api import ValueDecoder
-from ...machines.changes import (
+from ...machines.classes.events import EventLog
+from ...machines.classes.tables.attribute import RowAttribute
+from ...machines.objects import Objects
+from ...machines.store.changes import (
     Change,
     EventEmitted,
     JobAdded,
@@ -24,11 +27,8 @@ from ...machines.changes import (
     TimerSet,
     TypeAgreed,
 )
-from ...machines.effects.records import Effects
-from ...machines.encoding.state import Attribute, declarations_of, state_of
-from ...machines.events import EventLog
-from ...machines.objects import Objects
-from ...machines.tables.attribute import RowAttribute
+from ...machines.store.effects import Effects
+from ...machines.values.attributes import Attribute, declarations_of, state_of
 from ...wire.source_lines import without_marks
 from ..support.text import to_json
 from .calls import Call, CallReader

@@ -8,7 +8,7 @@ from ...aio.api.backend import Backend
 from ...core.batch import Batch, Kind
 from ...core.rules import Rule
 from ...errors import Compacted, OutOfRange
-from ...machines.effects.records import GROUP_MAX, Effects, EffectsReader, is_first_piece
+from ...machines.store.effects import GROUP_MAX, Effects, EffectsReader, is_first_piece
 from ...types import LogIndex
 
 

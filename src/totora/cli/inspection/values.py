@@ -11,7 +11,7 @@ import msgspec
 
 from ...machines.builtin.dead_letters import DeadLetters
 from ...machines.builtin.delays import Delays
-from ...machines.replicated import Replicated
+from ...machines.classes.replicated import Replicated
 from ...schema.json_scalars import dump, write_bytes
 from ...schema.json_values import JsonForm
 from ...wire.entries import EntryCodec

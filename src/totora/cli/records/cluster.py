@@ -14,10 +14,10 @@ from msgspec.structs import replace
 from ...aio.client import Client, only_this_node, stay_at_node
 from ...config import SECONDS_MAX
 from ...errors import ConfigurationError, InvalidRequest, RaftError
-from ...machines.changes import RecordChange
 from ...machines.objects import Objects
-from ...machines.records.records import Description
-from ...machines.records.sources import Record, Source, sources_of
+from ...machines.program.records.records import Description
+from ...machines.program.records.sources import Record, Source, sources_of
+from ...machines.store.changes import RecordChange
 from ...schema.fitting import Fitting, Unfit
 from ...schema.schema import Schema
 from ...session.requests import Stale

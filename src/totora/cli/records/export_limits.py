@@ -8,7 +8,7 @@ from typing import Final
 
 from ...machines.builtin.leases import Leases
 from ...machines.objects import Objects
-from ...machines.records.sources import Record, Source
+from ...machines.program.records.sources import Record, Source
 from ..support.exits import Failed
 from ..support.text import count
 from .cluster import Cluster

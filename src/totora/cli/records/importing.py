@@ -12,8 +12,8 @@ from typing import Final, TypeVar
 from ...aio.service import Service
 from ...config import Settings
 from ...errors import InvalidRequest, VersionTooNew
-from ...machines.records.records import CHANGES_MAX
-from ...machines.records.sources import Source
+from ...machines.program.records.records import CHANGES_MAX
+from ...machines.program.records.sources import Source
 from ..support.exits import Failed
 from .cluster import Cluster
 from .line_format import Formats, Line

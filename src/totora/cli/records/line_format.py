@@ -15,8 +15,8 @@ from hashlib import blake2b
 from typing import Any, Final, NamedTuple
 
 from ...errors import RaftError
-from ...machines.changes import TTL_NS_MAX
-from ...machines.records.sources import NO_KEY, DictSource, Record, SetSource, Source
+from ...machines.program.records.sources import NO_KEY, DictSource, Record, SetSource, Source
+from ...machines.store.changes import TTL_NS_MAX
 from ...schema.json_scalars import parse
 from ...schema.json_values import JsonForm
 from ...schema.models import encode

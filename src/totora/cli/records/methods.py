@@ -10,11 +10,11 @@ from typing import Any, Final, NamedTuple
 import msgspec
 
 from ...machines.builtin.plain import Counter
-from ...machines.call_types import CallType
+from ...machines.classes.call_types import CallType
+from ...machines.classes.metadata import is_ready_made
+from ...machines.classes.parameters import function_signature
+from ...machines.classes.replicated import Method, Replicated, methods_of
 from ...machines.objects import Handle, Objects
-from ...machines.own import is_ready_made
-from ...machines.parameters import function_signature
-from ...machines.replicated import Method, Replicated, methods_of
 from ...objects import Dict, Queue, Set
 from ...schema.json_scalars import parse
 from ...schema.json_values import JsonForm

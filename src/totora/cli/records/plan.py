@@ -7,7 +7,7 @@ from collections.abc import Generator, Iterable, Iterator, Sequence
 from contextlib import closing, contextmanager
 from typing import NamedTuple
 
-from ...machines.records.sources import Record, Source
+from ...machines.program.records.sources import Record, Source
 from ..support.exits import Failed
 
 

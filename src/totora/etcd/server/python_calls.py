@@ -10,7 +10,7 @@ from ...aio.api.eager import eager
 from ...aio.api.futures import new_future, settle
 from ...aio.client import Client
 from ...errors import EntryTooLarge, RaftError
-from ...machines.wrapper import Options
+from ...machines.classes.wrapper import Options
 from ..store import Answer, Store
 from ..store.rights import ROOT
 from ..store.store import QUERIES

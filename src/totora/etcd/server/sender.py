@@ -17,7 +17,7 @@ from typing import Any, Final, NamedTuple, TypeAlias, TypeVar
 from ...aio.api.futures import new_future, settle
 from ...errors import NodeStopped, Overloaded
 from ...http.buffers import LARGE_BYTES, Account
-from ...machines.replicated import Call
+from ...machines.classes.replicated import Call
 from ...session.requests import Leased, Stale
 from ..store import Answer, Store
 from ..store.answers import requests_too_many

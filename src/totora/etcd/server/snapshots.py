@@ -11,10 +11,10 @@ from typing import Any, Final, TypeVar
 from ...aio.node import Node
 from ...aio.settled_state import between_commands
 from ...aio.system.log_messages import log_event
-from ...machines.encoding.state import state_of
+from ...machines.classes.replicated import Replicated
 from ...machines.objects import Objects
-from ...machines.replicated import Replicated
-from ...machines.steps import Steps, Unfinished, advance
+from ...machines.store.steps import Steps, Unfinished, advance
+from ...machines.values.attributes import state_of
 from ..snapshots.exporting import Export
 from ..snapshots.writer import count_pages, file_parts, size_of
 from ..store import Store

@@ -10,7 +10,7 @@ from struct import Struct
 from typing import Final
 
 from ...core.rules import Rule
-from ...machines.running import running_here
+from ...machines.transactions.running import running_here
 from ..wire.status import Code, EtcdError
 from .answers import error
 from .state import Component

@@ -7,7 +7,7 @@ from typing import Protocol
 import msgspec
 
 from ...machines import Buckets
-from ...machines.own import Metadata
+from ...machines.classes.metadata import Metadata
 from .rights import Access, Rights
 from .versions import Version
 

@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from ..containers.backlog import Backlog
-from ..replicated import Replicated, command
+from ..classes.replicated import Replicated, command
+from ..store.containers.backlog import Backlog
 from .dead_letters import DeadLetters
 from .queues import Job
 

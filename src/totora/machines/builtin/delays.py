@@ -5,8 +5,8 @@ Delays are a separate object because earlier releases do not know them (`core.ve
 
 from __future__ import annotations
 
-from ..context import Context
-from ..replicated import Replicated, command
+from ..classes.context import Context
+from ..classes.replicated import Replicated, command
 from .dead_letters import DeadLetters
 from .queues import Job
 

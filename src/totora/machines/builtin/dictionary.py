@@ -11,13 +11,13 @@ import msgspec
 from ...core.skipping import unknown_position
 from ...errors import Compacted, NotYet
 from ...schema.value_forms import Form
-from ..containers.buckets import Buckets
-from ..containers.deadlines import Deadlines
-from ..containers.pages import page_of
-from ..containers.sorted_keys import SortedKeys
-from ..idle_prefixes import IdlePrefixes
-from ..replicated import Replicated, command, query
-from ..steps import Steps, in_steps
+from ..classes.replicated import Replicated, command, query
+from ..store.containers.buckets import Buckets
+from ..store.containers.deadlines import Deadlines
+from ..store.containers.pages import page_of
+from ..store.containers.sorted_keys import SortedKeys
+from ..store.steps import Steps, in_steps
+from .idle_prefixes import IdlePrefixes
 
 CHANGES_MAX: Final = 16_384
 CHANGES_BYTES_MAX: Final = 4 << 20

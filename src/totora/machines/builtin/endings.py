@@ -8,9 +8,9 @@ from __future__ import annotations
 from typing import Final
 
 from ...core.rules import Rule
-from ..containers.backlog import Backlog
-from ..replicated import Replicated, command
-from ..running import running_here
+from ..classes.replicated import Replicated, command
+from ..store.containers.backlog import Backlog
+from ..transactions.running import running_here
 from .queues import Queue
 
 RETURNS_MAX: Final = 5

@@ -6,10 +6,10 @@ from collections.abc import Callable
 from typing import Final
 
 from ...errors import ConfigurationError, EntryTooLarge
-from ..changes import JobAdded
-from ..context import Context
-from ..own import Group
-from ..transaction import at_commit, staged, writing
+from ..classes.context import Context
+from ..classes.metadata import Group
+from ..store.changes import JobAdded
+from ..transactions.transaction import at_commit, staged, writing
 from .delays import Delays
 from .queues import Job
 

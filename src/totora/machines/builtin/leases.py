@@ -12,11 +12,11 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from ..containers.backlog import Backlog
-from ..containers.deadlines import Deadlines
-from ..replicated import Replicated, command
-from ..running import count_renewal
-from ..steps import Steps, in_steps
+from ..classes.replicated import Replicated, command
+from ..store.containers.backlog import Backlog
+from ..store.containers.deadlines import Deadlines
+from ..store.steps import Steps, in_steps
+from ..transactions.running import count_renewal
 
 LEASES = "leases"
 """The name of the object that contains all leases of a state machine."""

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from ...schema.value_forms import Form
-from ..containers.pages import page_of
-from ..containers.sorted_keys import SortedKeys
-from ..replicated import Replicated, command, query
-from ..steps import Steps, collect, in_steps
+from ..classes.replicated import Replicated, command, query
+from ..store.containers.pages import page_of
+from ..store.containers.sorted_keys import SortedKeys
+from ..store.steps import Steps, collect, in_steps
 
 
 class Counter(Replicated):

@@ -9,11 +9,11 @@ from typing import Protocol
 import msgspec
 
 from ...schema.value_forms import Form
-from ..containers.backlog import Backlog
-from ..containers.pages import page_of
-from ..containers.sorted_keys import SortedKeys
-from ..replicated import command, query
-from ..waiting import not_yet, wake
+from ..classes.replicated import command, query
+from ..classes.waiting import not_yet, wake
+from ..store.containers.backlog import Backlog
+from ..store.containers.pages import page_of
+from ..store.containers.sorted_keys import SortedKeys
 from .leases import LeaseHolder
 
 

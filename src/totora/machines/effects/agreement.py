@@ -13,12 +13,12 @@ from ...schema.compatibility import SchemaComparison, Use
 from ...schema.fitting import Fitting, Unfit
 from ...schema.reading import LEFT_OUT, Reading, with_first_defaults
 from ...schema.schema import Schema
-from ..changes import Agreed, Change, EventEmitted, JobAdded, TypeAgreed
-from ..containers.rows import Rows
-from ..drafts.draft import Draft, Encoded
-from ..events import event_schema
+from ..classes.events import event_schema
 from ..objects import Objects
 from ..snapshots.agreed_types import JOBS, Place, reads_all_of
+from ..store.changes import Agreed, Change, EventEmitted, JobAdded, TypeAgreed
+from ..store.containers.rows import Rows
+from ..transactions.draft import Draft, Encoded
 from .tables import tables_of
 
 EARLIER_MAX: Final = 16

@@ -16,7 +16,10 @@ from ...schema.schema import Schema
 from ...schema.translation import keys_and_values
 from ...wire.results import RecordedFailure, Results, TypedResult, listed
 from ..builtin.queues import Job, Queue
-from ..changes import (
+from ..classes.events import event_log_at, event_schema
+from ..classes.tables.store import ONLY_KEY, Store
+from ..objects import Objects
+from ..store.changes import (
     Change,
     EventEmitted,
     JobAdded,
@@ -31,17 +34,14 @@ from ..changes import (
     TimerSet,
     TypeAgreed,
 )
-from ..encoding.pieces import collection_head
-from ..encoding.state import state_of
-from ..equal_rows import ALL
-from ..events import event_log_at, event_schema
-from ..local_failures import is_local
-from ..objects import Objects
-from ..steps import Steps, advance, drain, finish
-from ..tables.store import ONLY_KEY, Store
+from ..store.effects import Effects, decode_items
+from ..store.equal_rows import ALL
+from ..store.pieces import collection_head
+from ..store.steps import Steps, advance, drain, finish
+from ..transactions.local_failures import is_local
+from ..values.attributes import state_of
 from .agreement import without_removed
 from .imports import apply_import
-from .records import Effects, decode_items
 from .tables import tables_of
 
 _DECODE_ROWS: Final = msgspec.msgpack.Decoder(list[bytes | None]).decode

@@ -10,14 +10,14 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 from ...errors import CommandFailed
-from ..changes import Change, QueriesWoken, RecordChange, RecordsImported
-from ..drafts.draft import Draft
-from ..local_failures import is_local
 from ..objects import Objects
-from ..records.records import Name, compare
-from ..records.sources import RowSource
-from ..running import require_moment
-from ..steps import Steps, finish
+from ..program.records.records import Name, compare
+from ..program.records.sources import RowSource
+from ..store.changes import Change, QueriesWoken, RecordChange, RecordsImported
+from ..store.steps import Steps, finish
+from ..transactions.draft import Draft
+from ..transactions.local_failures import is_local
+from ..transactions.running import require_moment
 from .leader_state import LeaderState
 
 

@@ -14,18 +14,18 @@ import msgspec
 
 from ...errors import EntryTooLarge
 from ..builtin.queues import Queue
-from ..changes import Change, RowsWritten, TableCleared, TimerCancelled, TimerSet, TypeAgreed
-from ..containers.rows import CHUNK_MAX, Rows
-from ..drafts.draft import Draft, Encoded, RowStore
-from ..events import COUNTERS as EVENT_COUNTERS
-from ..events import event_logs_of
-from ..indexes.unique import require_unique
+from ..classes.events import COUNTERS as EVENT_COUNTERS
+from ..classes.events import event_logs_of
+from ..classes.metadata import Metadata
+from ..classes.timers import COUNTERS as TIMER_COUNTERS
 from ..objects import Objects
-from ..own import Metadata
-from ..timers import COUNTERS as TIMER_COUNTERS
-from ..transaction import Transaction
+from ..store.changes import Change, RowsWritten, TableCleared, TimerCancelled, TimerSet, TypeAgreed
+from ..store.containers.rows import CHUNK_MAX, Rows
+from ..store.effects import Effects, checked_item
+from ..transactions.draft import Draft, Encoded, RowStore
+from ..transactions.indexes.unique import require_unique
+from ..transactions.transaction import Transaction
 from .agreement import Agreement
-from .records import Effects, checked_item
 from .tables import tables_of
 
 EFFECTS_BYTES_MAX: Final = 1 << 30

@@ -11,19 +11,19 @@ from typing import Any, Final
 
 from ...core.version_numbers import joined, program_of
 from ...errors import EntryTooLarge, NotUnique, VersionTooNew
-from ..changes import Change, TimeRead
-from ..containers.rows import Rows
-from ..drafts.draft import Draft, Encoded, RowStore
-from ..encoding.state import state_of
-from ..indexes.unique import require_no_new_duplicates
-from ..migrations import MigrationFailed
+from ..classes.migrations import MigrationFailed
+from ..classes.tables.attribute import row_attributes
+from ..classes.tables.store import stores_of
 from ..objects import Objects, run_migration
-from ..running import HERE
-from ..steps import STEP_ITEMS, finish
-from ..tables.attribute import row_attributes
-from ..tables.store import stores_of
+from ..store.changes import Change, TimeRead
+from ..store.containers.rows import Rows
+from ..store.effects import Effects, encode_effects
+from ..store.steps import STEP_ITEMS, finish
+from ..transactions.draft import Draft, Encoded, RowStore
+from ..transactions.indexes.unique import require_no_new_duplicates
+from ..transactions.running import HERE
+from ..values.attributes import state_of
 from .leader_state import EFFECTS_BYTES_MAX, LeaderState
-from .records import Effects, encode_effects
 from .tables import tables_of
 
 _TOO_LARGE: Final = (

@@ -15,17 +15,17 @@ from ...wire.exceptions import Raised, encode_exception, encode_typed
 from ...wire.texts import escaped
 from ..builtin.delays import Delays
 from ..builtin.queues import Queue
-from ..call_types import CallType
-from ..changes import Change, KeyUsed, TimerFired
-from ..idempotency import KEYS, full_fingerprint
+from ..classes.call_types import CallType
+from ..classes.idempotency import KEYS, full_fingerprint
+from ..classes.metadata import name_of_call
+from ..classes.timers import POSTPONE_NS, TIMERS
 from ..objects import Objects
-from ..own import name_of_call
-from ..records.records import RECORDS
-from ..running import HERE, Moment
-from ..timers import POSTPONE_NS, TIMERS
+from ..program.records.records import RECORDS
+from ..store.changes import Change, KeyUsed, TimerFired
+from ..store.effects import EVERYWHERE, Effects, checked_item
+from ..transactions.running import HERE, Moment
 from .imports import record_import
 from .leader_state import LeaderState
-from .records import EVERYWHERE, Effects, checked_item
 
 INTERRUPTED_MAX: Final = 3
 """After so many interrupted calls, the remaining commands of their request fail without an execution."""

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from ..encoding.state import state_of
-from ..own import Group
-from ..tables.store import Store, stores_of
+from ..classes.metadata import Group
+from ..classes.tables.store import Store, stores_of
+from ..values.attributes import state_of
 
 
 def tables_of(group: Group) -> dict[tuple[str, str], Store]:

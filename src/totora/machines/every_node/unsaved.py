@@ -27,10 +27,10 @@ from zlib import crc32
 import msgspec
 
 from ...errors import SnapshotFailed
-from ..bytecode import instructions
-from ..encoding.state import state_of
-from ..replicated import Call, Method, Replicated, methods_of
-from ..running import running_here
+from ..classes.replicated import Call, Method, Replicated, methods_of
+from ..transactions.bytecode import instructions
+from ..transactions.running import running_here
+from ..values.attributes import state_of
 
 CALLS: Final = 16
 """The number of calls of each command that are checked."""

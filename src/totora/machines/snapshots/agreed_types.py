@@ -15,8 +15,8 @@ import msgspec
 from ...schema.catalog import CATALOG_BYTES_MAX, VALUES, ObjectTypes
 from ...schema.compatibility import SchemaComparison, Use
 from ...schema.schema import Schema
-from ..changes import Agreed
-from ..encoding.state import PART
+from ..store.changes import Agreed
+from ..values.attributes import PART
 
 JOBS: Final = VALUES
 """The name of the jobs of a queue, in place of an attribute."""

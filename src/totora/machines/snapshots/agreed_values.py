@@ -7,13 +7,13 @@ from collections.abc import Mapping
 from ...errors import ConfigurationError
 from ...schema.reading import Reading, lost_first_default
 from ...schema.schema import Schema
-from ..changes import Agreed
-from ..encoding.state import state_of
-from ..events import EncodedEvents, event_log_at, event_schema
-from ..replicated import Replicated
-from ..steps import Steps, collect
-from ..tables.attribute import RowAttribute
-from ..tables.store import stores_of
+from ..classes.events import EncodedEvents, event_log_at, event_schema
+from ..classes.replicated import Replicated
+from ..classes.tables.attribute import RowAttribute
+from ..classes.tables.store import stores_of
+from ..store.changes import Agreed
+from ..store.steps import Steps, collect
+from ..values.attributes import state_of
 from .agreed_types import Place
 
 

@@ -11,11 +11,11 @@ from zlib import crc32
 import msgspec
 
 from ...schema.models import encode
-from ..encoding.builder import has_wide
-from ..encoding.large_dicts import shortest_head
-from ..encoding.pieces import collection_head
-from ..encoding.state import Attribute
-from ..replicated import Replicated
+from ..classes.replicated import Replicated
+from ..store.pieces import collection_head
+from ..values.attributes import Attribute
+from ..values.builder import has_wide
+from ..values.large_dicts import shortest_head
 from .fragments import Fragment, groups
 
 

@@ -17,22 +17,22 @@ import msgspec
 
 from ...errors import SnapshotFailed
 from ...schema.models import encode, is_model
-from ..containers.buckets import Buckets
-from ..encoding.large_dicts import PIECE_ITEMS, dict_pieces, large_part
-from ..encoding.state import PART, Attribute, BacklogAttribute, state_of
-from ..equal_rows import ALL, Extents
-from ..events import EncodedEvents, EventLog, event_log_at
-from ..own import is_ready_made
-from ..replicated import Replicated
-from ..tables.attribute import RowAttribute
-from ..tables.store import ONLY_KEY, Store, stores_of
+from ..classes.events import EncodedEvents, EventLog, event_log_at
+from ..classes.metadata import is_ready_made
+from ..classes.replicated import Replicated
+from ..classes.tables.attribute import RowAttribute
+from ..classes.tables.store import ONLY_KEY, Store, stores_of
+from ..every_node.corrections import FACTORIES, Path, encode_corrections
+from ..every_node.cycles import MARKER, SpanningTree, has_cycle, tree_suffix
+from ..every_node.scan import Scan, are_unshared
+from ..store.containers.buckets import Buckets
+from ..store.equal_rows import ALL, Extents
+from ..values.attributes import PART, Attribute, BacklogAttribute, state_of
+from ..values.checksums import OF_ROW, STRICT, Checksums, add_checksums
+from ..values.large_dicts import PIECE_ITEMS, dict_pieces, large_part
 from .backlogs import BacklogCapture
-from .checksums import OF_ROW, STRICT, Checksums, add_checksums
-from .corrections import FACTORIES, Path, encode_corrections
-from .cycles import MARKER, SpanningTree, has_cycle, tree_suffix
 from .fragments import Fragment, whole_parts, without_data
 from .histories import HistoryCapture, Totals
-from .scan import Scan, are_unshared
 from .tables import EqualTableCapture, TableCapture
 
 

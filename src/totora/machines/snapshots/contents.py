@@ -15,25 +15,25 @@ import msgspec
 
 from ...core.version_numbers import program_of
 from ...errors import ConfigurationError, SnapshotFailed
-from ..changes import Agreed
-from ..containers.rows import Rows
-from ..encoding.builder import Builder
-from ..encoding.state import PART, read_part, state_of
-from ..encoding.unset_fields import set_added_fields
-from ..equal_rows import Extents
-from ..events import event_log_at
-from ..every_node.conversion import follow_conversion
+from ..classes.conversion import follow_conversion
+from ..classes.events import event_log_at
+from ..classes.replicated import Replicated
+from ..classes.tables.attribute import RowAttribute, row_attributes
+from ..classes.tables.store import Store, stores_of
+from ..every_node.corrections import PREFIX, Converted, Correction, Path, Shared, correct, decode_corrections
+from ..every_node.cycles import MARKER
+from ..every_node.preparing import UNCOMPARED, add_uncompared, decode_uncompared, prepare_restored
 from ..every_node.unsaved import require_saved
-from ..replicated import Replicated
-from ..steps import finish
-from ..tables.attribute import RowAttribute, row_attributes
-from ..tables.store import Store, stores_of
+from ..store.changes import Agreed
+from ..store.containers.rows import Rows
+from ..store.equal_rows import Extents
+from ..store.steps import finish
+from ..values.attributes import PART, read_part, state_of
+from ..values.builder import Builder
+from ..values.unset_fields import set_added_fields
 from .agreed_types import Place
 from .agreed_values import read_as
 from .capture import Capture
-from .corrections import PREFIX, Converted, Correction, Path, Shared, correct, decode_corrections
-from .cycles import MARKER
-from .preparing import UNCOMPARED, add_uncompared, decode_uncompared, prepare_restored
 
 _WRITER: Final = ""
 """The attribute name of the part with the program version of the writer. Only snapshots of a later program than the version in

@@ -7,11 +7,11 @@ from typing import Final, Literal, TypeAlias
 
 import msgspec
 
-from ..encoding.state import read_part, state_of
-from ..equal_rows import Extents, Name
-from ..events import event_log_at
-from ..replicated import Replicated
-from ..tables.attribute import RowAttribute
+from ..classes.events import event_log_at
+from ..classes.replicated import Replicated
+from ..classes.tables.attribute import RowAttribute
+from ..store.equal_rows import Extents, Name
+from ..values.attributes import read_part, state_of
 
 _PREFIX: Final = "&"
 """It is stored as the name of an attribute with this prefix and an empty value, which earlier releases ignore."""

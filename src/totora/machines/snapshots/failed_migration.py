@@ -7,7 +7,7 @@ from typing import Final
 
 import msgspec
 
-from ..encoding.state import PART
+from ..values.attributes import PART
 
 _PREFIX: Final = "?"
 """It is stored as the name of an attribute with this prefix and an empty value, which earlier releases ignore."""

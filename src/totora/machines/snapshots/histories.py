@@ -12,10 +12,10 @@ import msgspec
 from msgspec.structs import replace
 
 from ...schema.models import encode
-from ..encoding.large_dicts import shortest_head
-from ..encoding.state import Attribute, read_part
-from ..events import EventLog, History
-from .checksums import OF_ROWS, add_checksums, subtract_checksums
+from ..classes.events import EventLog, History
+from ..values.attributes import Attribute, read_part
+from ..values.checksums import OF_ROWS, add_checksums, subtract_checksums
+from ..values.large_dicts import shortest_head
 from .fragments import Fragment, groups
 
 _SPLIT: Final = msgspec.msgpack.Decoder(tuple[list[msgspec.Raw], msgspec.Raw]).decode

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
 
-from ..encoding.pieces import split_stream
-from ..encoding.state import BacklogAttribute, state_of
-from ..replicated import Replicated
+from ..classes.replicated import Replicated
+from ..store.pieces import split_stream
+from ..values.attributes import BacklogAttribute, state_of
 from .fragments import Fragment
 from .tables import head_of
 

@@ -12,8 +12,8 @@ from typing import Final
 import msgspec
 
 from ...core.version_numbers import program_of
-from ..encoding.state import PART
-from ..replicated import Replicated
+from ..classes.replicated import Replicated
+from ..values.attributes import PART
 from .contents import used_attributes
 
 _PREFIX: Final = ">"

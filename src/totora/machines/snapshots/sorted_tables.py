@@ -6,9 +6,9 @@ from collections.abc import Mapping
 from typing import Final
 
 from ...schema.schema import Compound, Kind, Schema
-from ..equal_rows import ALL, Name
-from ..replicated import Replicated
-from ..tables.attribute import RowAttribute
+from ..classes.replicated import Replicated
+from ..classes.tables.attribute import RowAttribute
+from ..store.equal_rows import ALL, Name
 from .equal_part import without_equal_part
 from .stored_types import catalog_of
 from .table_sums import tables_in

@@ -18,13 +18,13 @@ from ...schema.schema import Compound, Record, Schema
 from ...schema.translation import Rewriter, ToStored, is_default
 from ...schema.upgrade import Upgrade
 from ...schema.wide_values import exceeds_floats
-from ..encoding.state import PART, Attribute, read_part, state_of
-from ..encoding.unset_fields import has_added_fields
-from ..migrations import migrations_of
-from ..own import is_ready_made
-from ..replicated import Replicated
+from ..classes.metadata import is_ready_made
+from ..classes.migrations import migrations_of
+from ..classes.replicated import Replicated
+from ..every_node.cycles import MARKER
+from ..values.attributes import PART, Attribute, read_part, state_of
+from ..values.unset_fields import has_added_fields
 from .contents import Edits, attribute_gone, has_data
-from .cycles import MARKER
 
 _PREFIX: Final = "$"
 """The catalog is stored as the name of an attribute with this prefix and an empty value, which earlier releases ignore."""

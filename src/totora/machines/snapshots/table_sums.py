@@ -10,15 +10,15 @@ from collections.abc import Iterator, Mapping
 from contextlib import suppress
 
 from ...errors import SnapshotFailed
-from ..containers.rows import Rows
-from ..encoding.state import state_of
-from ..equal_rows import ALL
-from ..replicated import Replicated
-from ..tables.attribute import RowAttribute, row_attributes
-from ..tables.store import Store, stores_of
-from .checksums import are_of_layout, checksums_of
+from ..classes.replicated import Replicated
+from ..classes.tables.attribute import RowAttribute, row_attributes
+from ..classes.tables.store import Store, stores_of
+from ..store.containers.rows import Rows
+from ..store.equal_rows import ALL
+from ..values.attributes import state_of
+from ..values.checksums import are_of_layout, checksums_of
+from ..values.hashed_keys import hashes_records
 from .equal_part import extents_of
-from .keys import hashes_records
 from .tables import TableCapture
 
 

@@ -11,14 +11,14 @@ from zlib import crc32
 
 from ...errors import SnapshotFailed
 from ...schema.models import encode
-from ..containers.rows import CHUNK_MAX, Rows, Span
-from ..encoding.layout import Layout
-from ..encoding.pieces import collection_head
-from ..every_node.conversion import order_of
-from ..tables.attribute import RowAttribute
-from ..tables.codec import RowCodec
-from ..tables.store import Store
-from .checksums import OF_ROWS, add_checksums, subtract_checksums
+from ..classes.conversion import order_of
+from ..classes.tables.attribute import RowAttribute
+from ..classes.tables.store import Store
+from ..store.containers.rows import CHUNK_MAX, Rows, Span
+from ..store.pieces import collection_head
+from ..values.checksums import OF_ROWS, add_checksums, subtract_checksums
+from ..values.layout import Layout
+from ..values.row_codec import RowCodec
 
 PART_BYTES: Final = 128 << 10
 """A part ends with the row that reaches this size."""

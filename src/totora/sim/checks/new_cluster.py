@@ -15,12 +15,12 @@ from ...core.batch import Batch, Kind
 from ...core.skipping import skips_to
 from ...errors import RaftError
 from ...machines.effects.applying import EffectsApplier
-from ...machines.effects.pages import apply_pages
-from ...machines.effects.records import Effects, EffectsReader
+from ...machines.effects.row_ranges import apply_pages
 from ...machines.objects import Objects
-from ...machines.running import Moment
-from ...machines.signature import signature_of
-from ...machines.steps import complete, finish
+from ...machines.program.signature import signature_of
+from ...machines.store.effects import Effects, EffectsReader
+from ...machines.store.steps import complete, finish
+from ...machines.transactions.running import Moment
 from ...ports import SnapshotMachine
 from ...trace.spec.rules import Violation, require
 from ...types import LogIndex, NodeId, Term

@@ -20,15 +20,15 @@ import msgspec
 
 from ...core.version_numbers import program_of
 from ...errors import SnapshotFailed
-from ...machines.effects.records import Effects, encode_effects
-from ...machines.events import EncodedEvents
+from ...machines.classes.events import EncodedEvents
+from ...machines.classes.metadata import is_ready_made
+from ...machines.classes.replicated import Call, Replicated
+from ...machines.classes.transactional import Transactional
 from ...machines.objects import Handle, Objects
-from ...machines.own import is_ready_made
-from ...machines.replicated import Call, Replicated
-from ...machines.signature import signature_of
+from ...machines.program.signature import signature_of
 from ...machines.snapshots.capture import Capture
-from ...machines.steps import Steps, complete
-from ...machines.transactional import Transactional
+from ...machines.store.effects import Effects, encode_effects
+from ...machines.store.steps import Steps, complete
 from ...ports import NumberingMachine, SnapshotMachine, TimedMachine, VersionedMachine
 from ...schema.catalog import Catalog
 from ...types import NodeId

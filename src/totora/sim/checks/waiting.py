@@ -7,7 +7,7 @@ from ...aio.server.apply.query_runner import QueryRunner
 from ...aio.server.apply.threaded_queries import ThreadedQuery
 from ...aio.server.runtime import Runtime
 from ...errors import NotYet
-from ...machines.waiters import topic_of
+from ...machines.classes.waiters import topic_of
 
 WOKEN = "a query that has an answer is woken"
 

@@ -22,7 +22,7 @@ from typing import Final, NoReturn
 
 from ...aio.host.user_code.every_node.interception import Replacement, Report, Source, caller_of, intercepted
 from ...aio.system import running_loop
-from ...machines.running import HERE
+from ...machines.transactions.running import HERE
 from ..env.clock import VirtualLoop
 from ..env.gate import Gate
 

@@ -15,13 +15,13 @@ from typing import Any, Final, Literal, NamedTuple, TypeAlias, cast
 import msgspec
 
 from ...errors import ConfigurationError, InvalidRequest
-from ...machines.context import Context
+from ...machines.classes.context import Context
+from ...machines.classes.metadata import name_of_call
+from ...machines.classes.replicated import Replicated, command, query
+from ...machines.classes.tables.table import Table
+from ...machines.classes.transactional import Transactional
 from ...machines.objects import Objects
-from ...machines.own import name_of_call
-from ...machines.replicated import Replicated, command, query
-from ...machines.tables.table import Table
-from ...machines.transaction import Transaction
-from ...machines.transactional import Transactional
+from ...machines.transactions.transaction import Transaction
 from ...objects.events import Events
 from ...objects.queues import Queue
 from ...types import Entry, NodeId

@@ -12,7 +12,7 @@ from typing import Final, TypeAlias
 
 import msgspec
 
-from ...machines.containers.buckets import Buckets
+from ...machines.store.containers.buckets import Buckets
 
 Value: TypeAlias = int | str
 

@@ -14,12 +14,12 @@ from typing import Any, Final, Literal, TypeAlias, cast
 import msgspec
 
 from ...errors import NotUnique
-from ...machines.indexes.index import Index
+from ...machines.classes.replicated import command, query
+from ...machines.classes.tables.table import Table
+from ...machines.classes.transactional import Transactional
 from ...machines.objects import Objects
-from ...machines.replicated import command, query
-from ...machines.tables.table import Table
-from ...machines.transaction import Transaction
-from ...machines.transactional import Transactional
+from ...machines.transactions.indexes.index import Index
+from ...machines.transactions.transaction import Transaction
 from ...session.requests import Stale
 from ...types import Entry, NodeId
 from ..env.clock import MS, S

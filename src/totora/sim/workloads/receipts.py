@@ -19,15 +19,15 @@ from uuid import UUID, uuid4
 import msgspec
 
 from ...errors import CommandInterrupted, NotAppended, RaftError
-from ...machines.context import Context
-from ...machines.effects.records import Effects
+from ...machines.classes.context import Context
+from ...machines.classes.replicated import command, query
+from ...machines.classes.tables.table import Table
+from ...machines.classes.transactional import Transactional
 from ...machines.objects import Objects
-from ...machines.replicated import command, query
-from ...machines.running import require_moment
-from ...machines.steps import STEP_ITEMS, Steps, Unfinished, advance
-from ...machines.tables.table import Table
-from ...machines.transaction import Transaction
-from ...machines.transactional import Transactional
+from ...machines.store.effects import Effects
+from ...machines.store.steps import STEP_ITEMS, Steps, Unfinished, advance
+from ...machines.transactions.running import require_moment
+from ...machines.transactions.transaction import Transaction
 from ...objects.events import Events
 from ...objects.queues import Queue
 from ...session.requests import Stale

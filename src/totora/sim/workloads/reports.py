@@ -14,11 +14,11 @@ from functools import partial
 from typing import Any, Final, cast
 
 from ...errors import NodeStopped, NotAppended, NotYet, OutcomeUnknown, Unavailable
+from ...machines.classes.replicated import Replicated, command, query
+from ...machines.classes.tables.table import Table
+from ...machines.classes.transactional import Transactional
+from ...machines.classes.waiting import not_yet, wake
 from ...machines.objects import Objects
-from ...machines.replicated import Replicated, command, query
-from ...machines.tables.table import Table
-from ...machines.transactional import Transactional
-from ...machines.waiting import not_yet, wake
 from ...objects.events import Events
 from ...types import Entry, NodeId
 from ..env.clock import MS, S

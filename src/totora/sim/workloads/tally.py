@@ -19,8 +19,8 @@ from ...aio.remote.backup import back_up
 from ...aio.server.apply.local_machine import LocalObjects
 from ...core.quorum import has_quorum
 from ...errors import Compacted, NotYet, RaftError
+from ...machines.classes.replicated import Replicated, command, query
 from ...machines.objects import Objects
-from ...machines.replicated import Replicated, command, query
 from ...objects.events import Events
 from ...storage.backup import BackupWriter, open_backup
 from ...storage.checkpoints import state_of

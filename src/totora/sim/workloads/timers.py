@@ -22,9 +22,9 @@ from msgspec.structs import replace
 
 from ...aio.client import Client
 from ...errors import Compacted, KeyReused, NodeStopped, NotAppended, OutcomeUnknown, Overloaded
-from ...machines.context import Context
+from ...machines.classes.context import Context
+from ...machines.classes.replicated import Replicated, command, query
 from ...machines.objects import Objects
-from ...machines.replicated import Replicated, command, query
 from ...objects.events import Events
 from ...trace.history.operations import Operation
 from ...types import Entry, NodeId

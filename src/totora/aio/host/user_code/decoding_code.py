@@ -13,7 +13,7 @@ from traceback import walk_tb
 from types import BuiltinFunctionType, CodeType, FunctionType, ModuleType
 from typing import Any, Final
 
-from ....machines.bytecode import instructions
+from ....machines.transactions.bytecode import instructions
 from ....schema.models import is_model
 from ....schema.type_info import classes_in, fields_of
 from .program import describe, fingerprint_of, globals_in, is_of_user, names_in, wrapped_by

@@ -23,16 +23,16 @@ from types import FrameType
 from typing import Any, Final, NamedTuple
 
 from ....errors import LocalFailure, describe_error
-from ....machines.call_types import CallType
-from ....machines.containers.buckets import Buckets
-from ....machines.encoding.state import Attribute, state_of
+from ....machines.classes.call_types import CallType
+from ....machines.classes.metadata import is_ready_made
+from ....machines.classes.replicated import Call, Replicated
+from ....machines.every_node.cycles import SpanningTree, has_cycle
 from ....machines.every_node.unsaved import observe
 from ....machines.objects import Handle, Objects
-from ....machines.own import is_ready_made
-from ....machines.replicated import Call, Replicated
-from ....machines.running import HERE
-from ....machines.snapshots.cycles import SpanningTree, has_cycle
-from ....machines.steps import finish
+from ....machines.store.containers.buckets import Buckets
+from ....machines.store.steps import finish
+from ....machines.transactions.running import HERE
+from ....machines.values.attributes import Attribute, state_of
 from ....schema.decoding import decoder_of
 from ....schema.models import encode
 from ....types import NodeId

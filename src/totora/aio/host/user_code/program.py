@@ -22,8 +22,8 @@ from types import CodeType, FunctionType, MemberDescriptorType, ModuleType, None
 from typing import Any, Final, NamedTuple
 from zipimport import zipimporter
 
-from ....machines.bytecode import instructions
-from ....machines.columns import declared_members
+from ....machines.classes.columns import declared_members
+from ....machines.transactions.bytecode import instructions
 from ....schema.models import is_model
 
 LIBRARY_ONLY: Final = 1

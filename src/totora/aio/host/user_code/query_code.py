@@ -14,9 +14,9 @@ from types import (
 )
 from typing import Any, Final
 
-from ....machines.bytecode import instructions
-from ....machines.call_types import CallType
-from ....machines.replicated import Call, Replicated
+from ....machines.classes.call_types import CallType
+from ....machines.classes.replicated import Call, Replicated
+from ....machines.transactions.bytecode import instructions
 from .program import is_of_user, is_reserved, names_in, wrapped_by
 from .short_code import CONSTANTS, variables_of
 

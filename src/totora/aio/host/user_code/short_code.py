@@ -27,13 +27,13 @@ from typing import Any, Final, get_args
 from msgspec import inspect as mi
 
 from ....errors import NotYet
-from ....machines.call_types import CallType
-from ....machines.context import Context
-from ....machines.encoding.state import declarations_of, state_of
-from ....machines.indexes.declaration import declarations_in, table_of
-from ....machines.replicated import Replicated
-from ....machines.tables.store import stores_of
-from ....machines.waiting import not_yet
+from ....machines.classes.call_types import CallType
+from ....machines.classes.context import Context
+from ....machines.classes.replicated import Replicated
+from ....machines.classes.tables.store import stores_of
+from ....machines.classes.waiting import not_yet
+from ....machines.transactions.indexes.declaration import declarations_in, table_of
+from ....machines.values.attributes import declarations_of, state_of
 from ....schema.models import is_model
 from ....schema.type_info import RecordInfo, children, classes_in, fields_of, type_info
 from .program import Walk, default_factories, is_library, is_reserved, names_in, wrapped_by

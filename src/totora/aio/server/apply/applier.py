@@ -3,7 +3,7 @@
     committed -> entries (from memory or storage) -> `batches` -> results -> `calls`: their callers
 
 A batch is executed as a whole before its results are returned, and so is a group of batches with effects. An entry or a
-query of totora's own objects may continue over several slices (`machines.steps`). Nothing else uses the state machine
+query of totora's own objects may continue over several slices (`machines.store.steps`). Nothing else uses the state machine
 meanwhile, apart from slow queries on an earlier version of its rows (`threaded_queries`).
 """
 
@@ -24,8 +24,8 @@ from ....errors import (
     ProtocolError,
     RaftError,
 )
-from ....machines.reuse import require_former_set_up
-from ....machines.steps import Steps
+from ....machines.saving.reuse import require_former_set_up
+from ....machines.store.steps import Steps
 from ....ports import Timer
 from ....types import LogIndex
 from ...api.execution import Execution

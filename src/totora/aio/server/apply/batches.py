@@ -28,11 +28,11 @@ from ....errors import (
     LocalFailure,
     RaftError,
 )
-from ....machines import nesting
-from ....machines.effects.records import Effects, EffectsReader
-from ....machines.local_failures import is_local
-from ....machines.running import RUNNING, Moment, marked_steps
-from ....machines.steps import Steps, Unfinished
+from ....machines.store.effects import Effects, EffectsReader
+from ....machines.store.steps import Steps, Unfinished
+from ....machines.transactions import nesting
+from ....machines.transactions.local_failures import is_local
+from ....machines.transactions.running import RUNNING, Moment, marked_steps
 from ....schema.depth import CALL_DEPTH_MAX, is_too_deep
 from ....types import FAR_NS, LogIndex
 from ....wire.results import encode_with_digests, encode_without_digests

@@ -17,20 +17,20 @@ from ....core.version_numbers import program_of
 from ....errors import (
     ConfigurationError,
 )
-from ....machines.declarations import declarations_of
+from ....machines.classes.metadata import is_ready_made
+from ....machines.classes.replicated import Replicated
+from ....machines.classes.stored_calls import name_of_command
+from ....machines.classes.timers import skip_timer
 from ....machines.effects.applying import EffectsApplier
-from ....machines.effects.pages import apply_pages
 from ....machines.effects.recorder import may_run_commands
-from ....machines.effects.records import Effects, EffectsReader
+from ....machines.effects.row_ranges import apply_pages
 from ....machines.objects import Objects
-from ....machines.own import is_ready_made
-from ....machines.replicated import Replicated
-from ....machines.running import RUNNING, Running
-from ....machines.signature import Signature
+from ....machines.program.declarations import declarations_of
+from ....machines.program.signature import Signature
 from ....machines.snapshots.agreed_values import require_first_defaults
-from ....machines.steps import Steps
-from ....machines.stored_calls import name_of_command
-from ....machines.timers import skip_timer
+from ....machines.store.effects import Effects, EffectsReader
+from ....machines.store.steps import Steps
+from ....machines.transactions.running import RUNNING, Running
 from ....ports import (
     SnapshotMachine,
 )

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final, Literal, NamedTuple, Protocol
 
-from ....machines.stored_calls import name_of_command
+from ....machines.classes.stored_calls import name_of_command
 from ....ports import CallThreads, Clock, Watch
 from ....types import LogIndex
 from .local_machine import LocalMachine

@@ -19,10 +19,10 @@ from ....core.version_numbers import program_of
 from ....core.versions import known_here, require_known
 from ....errors import ConfigurationError
 from ....machines.objects import Objects
-from ....machines.signature import Signature
+from ....machines.program.signature import Signature
+from ....machines.saving.comparison import are_same, recorded_checksums
+from ....machines.saving.footer import changed_since, check_restored, heading_of, read_footer
 from ....machines.snapshots.capture import Capture
-from ....machines.snapshots.comparison import are_same, recorded_checksums
-from ....machines.snapshots.footer import changed_since, check_restored, heading_of, read_footer
 from ....machines.snapshots.reading import short_parts
 from ....machines.snapshots.table_sums import adopt_checksums, complete_checksums, tables_in
 from ....ports import SnapshotMachine

@@ -7,9 +7,9 @@ from typing import Final
 
 from ....core.batch import Batch
 from ....core.version_numbers import is_undecided, joined, library_version, program_of
-from ....machines.effects.records import Effects
-from ....machines.running import Moment, marked_steps
-from ....machines.steps import Steps
+from ....machines.store.effects import Effects
+from ....machines.store.steps import Steps
+from ....machines.transactions.running import Moment, marked_steps
 from ...api.execution import Execution
 from .local_machine import LocalMachine
 from .notes import note_in

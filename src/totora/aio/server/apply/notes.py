@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 import msgspec
 
 from ....core.batch import Batch, Kind
-from ....machines.snapshots.checksums import differing
+from ....machines.values.checksums import differing
 from ....types import LogIndex
 
 NOTED_MAX: Final = 16_384

@@ -9,8 +9,8 @@ from inspect import isgeneratorfunction
 from itertools import chain
 from typing import Any, Final, NamedTuple
 
+from ....machines.saving.footer import footer_of
 from ....machines.snapshots.capture import Capture
-from ....machines.snapshots.footer import footer_of
 from ....machines.snapshots.fragments import Fragment
 from ....ports import SnapshotMachine
 

@@ -8,7 +8,7 @@ from typing import Final
 
 from ....core.batch import Batch
 from ....core.version_numbers import PROGRAM_VERSION_MAX
-from ....machines.steps import Steps
+from ....machines.store.steps import Steps
 from ....ports import Clock
 from ....types import LogIndex
 from .calls import Calls

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-from ....machines.steps import Steps, Unfinished, advance
+from ....machines.store.steps import Steps, Unfinished, advance
 from ....ports import Clock
 from ...api.execution import Execution
 from .local_machine import LocalMachine

@@ -19,17 +19,17 @@ from ....machines.builtin.dead_letters import DeadLetters
 from ....machines.builtin.dictionary import Dictionary
 from ....machines.builtin.plain import Members
 from ....machines.builtin.queues import Queue
-from ....machines.encoding.layout import layout_of
-from ....machines.encoding.state import state_of
-from ....machines.encoding.stored_fields import is_changed
-from ....machines.equal_rows import ALL, Name
-from ....machines.events import EncodedEvents, EventLog, event_logs_of
+from ....machines.classes.events import EncodedEvents, EventLog, event_logs_of
+from ....machines.classes.metadata import name_of_call
+from ....machines.classes.replicated import Replicated
+from ....machines.classes.tables.attribute import row_attributes
+from ....machines.classes.tables.store import Store, stores_of
+from ....machines.classes.timers import TIMERS, Timers
 from ....machines.objects import Objects
-from ....machines.own import name_of_call
-from ....machines.replicated import Replicated
-from ....machines.tables.attribute import row_attributes
-from ....machines.tables.store import Store, stores_of
-from ....machines.timers import TIMERS, Timers
+from ....machines.store.equal_rows import ALL, Name
+from ....machines.values.attributes import state_of
+from ....machines.values.layout import layout_of
+from ....machines.values.stored_fields import is_changed
 from ....schema.catalog import Catalog, Release
 from ....schema.decoding import decoder_of
 from ....schema.models import encode

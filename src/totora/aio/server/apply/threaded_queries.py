@@ -16,10 +16,10 @@ from functools import partial
 from typing import TYPE_CHECKING, Final, cast
 
 from ....errors import NodeStopped, NotYet, RaftError, Unavailable
-from ....machines.query_view import QueryView
-from ....machines.running import HERE, RUNNING, CurrentCall
-from ....machines.state_version import StateVersion, reading
-from ....machines.waiters import Wakes, topic_of
+from ....machines.classes.state_version import StateVersion, reading
+from ....machines.classes.waiters import Wakes, topic_of
+from ....machines.transactions.query_view import QueryView
+from ....machines.transactions.running import HERE, RUNNING, CurrentCall
 from ....ports import CallInterrupted, CallThread, CallThreads, Clock, Timer
 from ....types import LogIndex
 from ....wire.results import EncodedAnswer, encode_answer

@@ -17,9 +17,9 @@ from ....core.batch import Batch, LogClock
 from ....core.roles import Leader
 from ....core.rules import Rule
 from ....core.version_numbers import program_of
-from ....machines.local_failures import is_local
-from ....machines.running import RUNNING, Running, marked_steps
-from ....machines.steps import Steps, finish
+from ....machines.store.steps import Steps, finish
+from ....machines.transactions.local_failures import is_local
+from ....machines.transactions.running import RUNNING, Running, marked_steps
 from ....ports import Clock, NumberingMachine, TimedMachine, Timer, VersionedMachine
 from ....session.engine import Engine
 from ....types import LogIndex

@@ -10,8 +10,8 @@ from ....config import Settings
 from ....core.batch import HEADER_BYTES
 from ....core.events import EffectsProposed
 from ....core.roles import Leader
-from ....machines.changes import TypeAgreed
-from ....machines.effects.records import Page, encode_effects, is_last_piece, pieces_of
+from ....machines.store.changes import TypeAgreed
+from ....machines.store.effects import Page, encode_effects, is_last_piece, pieces_of
 from ....session.engine import Engine
 from ....session.groups import LENGTH_BYTES
 from ....types import LogIndex, Term

@@ -21,9 +21,9 @@ from ....core.rules import Rule
 from ....core.version_numbers import library_of
 from ....machines.effects.leader_state import LeaderState
 from ....machines.effects.recorder import Recorder, Role, roles_of
-from ....machines.effects.records import GROUP_MAX
 from ....machines.objects import Objects
-from ....machines.running import Moment
+from ....machines.store.effects import GROUP_MAX
+from ....machines.transactions.running import Moment
 from ....ports import CallThreads, Timer
 from ....types import LogIndex, Term
 from ..apply.progress import SLOW_NS

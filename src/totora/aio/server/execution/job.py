@@ -8,10 +8,10 @@ from typing import Final, NamedTuple
 
 from ....core.batch import split_payloads
 from ....core.events import Proposed
+from ....machines.classes.metadata import name_of_call
 from ....machines.effects.leader_state import EFFECTS_BYTES_MAX
 from ....machines.effects.recorder import Recorder
-from ....machines.own import name_of_call
-from ....machines.running import RUNNING, CurrentCall, Moment
+from ....machines.transactions.running import RUNNING, CurrentCall, Moment
 from ....ports import Clock
 from ...api.execution import Execution
 from .attempts import Attempts, Call

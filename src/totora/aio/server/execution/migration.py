@@ -15,11 +15,11 @@ from ....core.batch import Batch
 from ....core.events import MigrationProposed
 from ....core.roles import Leader
 from ....core.version_numbers import program_of
+from ....machines.classes.migrations import MigrationFailed, timed_out
 from ....machines.effects.migrating import MigrationRecorder
-from ....machines.effects.records import pieces_of
-from ....machines.migrations import MigrationFailed, timed_out
 from ....machines.objects import Objects
-from ....machines.running import RUNNING, CurrentCall, Moment
+from ....machines.store.effects import pieces_of
+from ....machines.transactions.running import RUNNING, CurrentCall, Moment
 from ....ports import CallThread, Timer
 from ....types import LogIndex
 from ...api.execution import Execution

@@ -6,12 +6,12 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final
 
+from ....machines.classes.tables.store import Store
 from ....machines.effects.agreement import DueTypes
 from ....machines.effects.leader_state import LeaderState
-from ....machines.effects.pages import next_pages, unequal_tables
-from ....machines.equal_rows import Name
+from ....machines.effects.row_ranges import next_pages, unequal_tables
 from ....machines.objects import Objects
-from ....machines.tables.store import Store
+from ....machines.store.equal_rows import Name
 from ....ports import Timer
 from ..replica.confirmation import Confirmation
 from ..replica.context import Context

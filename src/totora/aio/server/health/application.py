@@ -12,9 +12,9 @@ from typing import Any, Final
 from ....errors import NotYet
 from ....machines.builtin.dead_letters import DeadLetters
 from ....machines.builtin.queues import Queue
-from ....machines.call_types import CallType
+from ....machines.classes.call_types import CallType
+from ....machines.classes.tables.store import stores_of
 from ....machines.objects import Objects
-from ....machines.tables.store import stores_of
 from ....ports import Clock
 from ....types import LogIndex
 from ..apply.progress import Progress

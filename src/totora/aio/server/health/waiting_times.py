@@ -6,7 +6,7 @@ from bisect import bisect_right
 from operator import itemgetter
 from typing import Final
 
-from ....machines.containers.backlog import Backlog
+from ....machines.store.containers.backlog import Backlog
 from ....ports import Clock
 
 MARKS_MAX: Final = 1_024

@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 
 from ....core.batch import Kind
 from ....core.messages import StateView
-from ....machines.snapshots.checksums import STRICT, shown
+from ....machines.values.checksums import STRICT, shown
 from ....types import LogIndex
 from ..apply.notes import Note, differing_names, has_name, note_in, pack
 from .checkpoints import Checkpoints

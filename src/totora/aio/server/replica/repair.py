@@ -12,7 +12,7 @@ from typing import Final
 
 from ....core.summary import Snapshot
 from ....errors import ConfigurationError, RaftError, RepairFailed
-from ....machines.snapshots.footer import changed_by_prepare
+from ....machines.saving.footer import changed_by_prepare
 from ....storage.audit import Download
 from ....storage.checkpoints import CheckpointFiles, Label, state_of
 from ....storage.snapshots import SnapshotWriter

@@ -27,11 +27,11 @@ from uuid import UUID
 
 from msgspec import Struct
 
-from .....machines.bytecode import instructions
-from .....machines.encoding.state import Declaration, state_of
-from .....machines.own import is_ready_made
-from .....machines.replicated import Call, Method, Replicated
-from .....machines.state_guard import is_check
+from .....machines.classes.metadata import is_ready_made
+from .....machines.classes.replicated import Call, Method, Replicated
+from .....machines.classes.state_guard import is_check
+from .....machines.transactions.bytecode import instructions
+from .....machines.values.attributes import Declaration, state_of
 from .....schema.models import is_model
 from .....schema.type_info import fields_of
 from ..program import Walk, is_library, is_reserved, wrapped_by

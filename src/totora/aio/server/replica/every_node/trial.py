@@ -18,7 +18,7 @@ from typing import Final
 from .....core.batch import Batch
 from .....core.summary import Snapshot
 from .....errors import SnapshotFailed
-from .....machines.migrations import MigrationFailed
+from .....machines.classes.migrations import MigrationFailed
 from .....storage.memory import MemoryDisk
 from .....storage.snapshots import SnapshotFiles
 from ....api.execution import marked

@@ -9,9 +9,9 @@ from typing import Final
 
 from .....core.batch import Batch
 from .....errors import LocalFailure
-from .....machines.migrations import MigrationFailed, timed_out
-from .....machines.running import RUNNING
-from .....machines.steps import Steps
+from .....machines.classes.migrations import MigrationFailed, timed_out
+from .....machines.store.steps import Steps
+from .....machines.transactions.running import RUNNING
 from .....ports import Timer
 from ....api.execution import Execution
 from ...apply.long_calls import Activity, Naming

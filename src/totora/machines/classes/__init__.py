@@ -1,0 +1,1 @@
+"""The base classes of replicated objects, and what their methods use. Only this package reads `__totora__`."""

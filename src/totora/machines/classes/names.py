@@ -1,0 +1,64 @@
+"""Decides which object a transaction means when it uses one by a global name, as in `stock.take.direct(...)`.
+
+A module has one object with that name, but a process may run several nodes, or a unit test beside a service.
+"""
+
+from __future__ import annotations
+
+from typing import Any, TypeVar, cast
+
+from ...core.rules import Rule
+from ...errors import ConfigurationError
+from ..transactions.running import running_here
+from ..transactions.transaction import current
+from .metadata import Group, Metadata
+
+T = TypeVar("T")
+
+
+def object_here(replica: T) -> T:
+    """The object that the current transaction uses in place of this one, which may be the same.
+
+    On a node, that is the node's object with the same name and class. In a unit test, an object of a service is replaced with
+    a copy that belongs to the tested object, so that the test leaves nothing in the service.
+    """
+    transaction, found = current(), cast(Any, replica)
+    own: Metadata = found.__totora__
+    if transaction is None:  # A command of a plain class may call a transactional one.
+        running = running_here()
+        if running is None or running.rules < Rule.OWN_VIEWS or not found.__totora_transactional__:
+            return replica
+        return _in_group(running.group, replica)
+    if transaction.own is None or transaction.rules < Rule.OWN_VIEWS:
+        return replica
+    if transaction.group is not None:
+        return _in_group(transaction.group, replica)
+    if transaction.own.is_adopted or not own.is_adopted:
+        return replica
+    copies = transaction.own.test_copies
+    if own.name not in copies:
+        copies[own.name] = found.__totora_test_copy__()
+    return cast(T, copies[own.name])
+
+
+def _in_group(group: Group | None, replica: T) -> T:
+    own: Metadata = cast(Any, replica).__totora__
+    if group is None or own.group is group or own.is_scratch:
+        return replica
+    here = group.objects.get(own.name)
+    return here if isinstance(here, type(replica)) else replica
+
+
+def object_to_change(replica: T, what: str) -> T:
+    """Like `object_here`. Raises ConfigurationError if the node does not have the object, so that the change would be lost."""
+    here, transaction = object_here(replica), current()
+    own: Metadata = cast(Any, here).__totora__
+    if (
+        transaction is not None
+        and transaction.rules >= Rule.OWN_VIEWS
+        and transaction.group not in (None, own.group)
+    ):
+        raise ConfigurationError(
+            f"{what} uses {own.name}, an object that this node does not have: add that object to objects="
+        )
+    return here

@@ -1,0 +1,78 @@
+"""Reports uses of an object's state in a process that does not have the state.
+
+A class has the check only while one of its objects is guarded, so it costs nothing on a node.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable
+from typing import Any, Final
+
+from ..transactions.indexes.declaration import declarations_in
+from ..transactions.running import RUNNING, running_here
+from ..transactions.transaction import refuse_helper
+from ..values.attributes import state_of
+from .columns import dict_of
+from .metadata import is_ready_made
+from .names import object_here
+from .replicated import Replicated
+
+_ADVICE: Final = {
+    "__getattribute__": "read it in a method with @query",
+    "__setattr__": "set it in a method with @command",
+}
+
+_guarded: Final = Counter[type]()
+"""The number of guarded objects of each class."""
+
+
+def guard(replica: Replicated, report: Callable[[str], None]) -> None:
+    """Call `report` with a message at each read or assignment of the state outside of commands and queries."""
+    kind, own = type(replica), replica.__totora__
+    if is_ready_made(kind):
+        return
+    if not own.guards:
+        _guarded[kind] += 1
+    own.guards = dict.fromkeys((*state_of(kind).attributes, *declarations_in(kind), *own.derived), report)
+    for method in _ADVICE:
+        if method not in vars(kind):
+            setattr(kind, method, _checked(kind, method))
+
+
+def unguard(replica: Replicated) -> None:
+    kind, own = type(replica), replica.__totora__
+    if not own.guards:
+        return
+    own.guards = {}
+    _guarded[kind] -= 1
+    if not _guarded[kind]:
+        del _guarded[kind]
+        for method in _ADVICE:
+            if is_check(vars(kind).get(method)):
+                delattr(kind, method)
+
+
+def is_check(member: object) -> bool:
+    """Whether `guard` has added this member to its class."""
+    return getattr(member, "__module__", None) == __name__
+
+
+def _checked(kind: Any, method: str) -> Callable[..., Any]:
+    """Subclasses inherit the result, so it must call the method of their next base class."""
+
+    def check(replica: Any, name: str, *value: object) -> Any:
+        own = dict_of(replica).get("__totora__")
+        if (
+            own is not None
+            and (report := own.guards.get(name))
+            and type(replica) is kind
+            and running_here() is None
+            and object_here(replica) is replica
+        ):
+            if any(each.group is own.group for each in tuple(RUNNING)):
+                refuse_helper(own, f"{own.name}.{name}")
+            report(f"{own.name}.{name} is on the nodes, not in this process: {_ADVICE[method]}")
+        return getattr(super(kind, replica), method)(name, *value)
+
+    return check

@@ -1,0 +1,52 @@
+"""Runs a migration of a transactional object as one transaction, in steps if it is called for each row of a table."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+from ...store.steps import Steps
+from ...transactions.running import HERE
+from ...transactions.transaction import Transaction
+from .store import Store
+
+
+def migrate_rows(
+    transaction: Transaction, table: Store, migrate: Callable[[Any, Any], object]
+) -> Steps[None]:
+    """Call `migrate` with the key and the value of each row that the table has now, unless an earlier call has deleted it.
+
+    After each call, the changed rows are encoded into the transaction's own copies of the tables. So memory does not grow with
+    decoded values, and no result depends on where a step ends. The copies replace the stored rows after the last call.
+    """
+
+    def migrate_row(key: Any) -> None:
+        if not table.draft().has(key):
+            return
+        try:
+            result = migrate(key, value := table.get(key))
+            if result is not None and result is not value:
+                raise TypeError(
+                    "it returned a value, which would be lost: change the record in place, or assign the row of the table"
+                )
+        except Exception as error:
+            error.add_note(f"in the row {table.name_of(key)}")
+            raise
+
+    try:
+        tables = HERE.call.rows
+        for keys, _ in (table.settled() if tables is None else tables[table]).copy().spans():
+            for key in keys:
+                transaction.execute(migrate_row, (key,))
+                for draft, rows in transaction.encoded():
+                    draft.write(rows)
+                yield 1
+    except BaseException:
+        transaction.drop()
+        raise
+    # Each row may have added a job or a timer. Even freeing so many functions would take too long for one step.
+    effects, transaction.effects = transaction.effects[::-1], []
+    transaction.commit(transaction.encoded())
+    while effects:
+        effects.pop()()
+        yield 1

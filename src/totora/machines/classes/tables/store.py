@@ -1,0 +1,299 @@
+"""`Store`: the stored rows of one attribute of one transactional object, and the way to the draft of the current transaction."""
+
+from __future__ import annotations
+
+import reprlib
+from collections.abc import Callable, Iterator, Mapping
+from typing import Any, Final, NamedTuple
+
+import msgspec
+
+from ....core.rules import Rule
+from ....errors import ConfigurationError, InvalidRequest
+from ...store.containers.rows import Rows
+from ...transactions.draft import Draft
+from ...transactions.indexes.unique import require_unique
+from ...transactions.running import HERE, RUNNING, running_here
+from ...transactions.transaction import Transaction, current, refuse_helper, within_call, writing
+from ...values.key_type import KeyType
+from ...values.row_codec import RowCodec
+from ...values.written.check import IS_CONVERTING, Checks, Unstorable
+from ..metadata import Metadata
+from ..names import object_here
+from .outside import Attached, OutsideDraft
+
+ONLY_KEY: Final = 0
+"""The key of the one row of an attribute that is no table."""
+
+LARGE_ATTRIBUTE_BYTES: Final = 64 << 10
+"""An attribute that is no table gets a warning from this size on, because each command that uses it encodes all of it."""
+
+STORES: Final = "__totora_stores__"
+"""The attribute in which a transactional object keeps its stores."""
+
+
+class Summed(NamedTuple):
+    """A copy of the rows, and the checksums of the values that this codec has decoded from them (`snapshots.tables`)."""
+
+    rows: Rows
+    checksums: Mapping[str, int]
+    codec: RowCodec | None = None
+
+
+class Store:
+    """The rows of one attribute. Each decodes to the value that a command has written, because only a commit changes them.
+
+    keys: their type; None: the attribute is no table.
+    plain: keys of exactly this class need no check for a read.
+    records_in: see `sharing.record_finder`.
+    first_rows: the rows with which the object was first used; None: it is not in use yet.
+    before_use: called before code of the user can read a row; None: it may. Only a table that lacks rows has it.
+    new_draft: the class of its drafts, which a conversion replaces.
+    """
+
+    __slots__ = (
+        "_attached",
+        "_own",
+        "_summed",
+        "before_use",
+        "codec",
+        "decode_keys",
+        "first_rows",
+        "keys",
+        "label",
+        "name",
+        "new_draft",
+        "plain",
+        "records_in",
+        "replica",
+        "rows",
+    )
+
+    def __init__(
+        self,
+        replica: Any,
+        name: str,
+        label: str,
+        codec: RowCodec,
+        keys: KeyType | None,
+        records_in: Callable[[Any], list[Any]] | None,
+        rows: Rows,
+    ) -> None:
+        self.replica, self.name, self.label = replica, name, label
+        self._own: Final[Metadata] = replica.__totora__
+        self.codec, self.keys, self.records_in = codec, keys, records_in
+        self.plain: Final = int if keys is None else keys.plain
+        self.decode_keys: Final[Callable[[Any], list[Any]]] = (
+            msgspec.msgpack.decode if keys is None else keys.decode_list
+        )
+        self.rows = rows
+        self.first_rows: Rows | None = None
+        self._summed = Summed(Rows(), {})
+        self._attached: Attached | None = None
+        self.new_draft: type[Draft] = Draft
+        self.before_use: Callable[[], None] | None = None
+
+    def name_of(self, key: Any) -> str:
+        return self.label if self.keys is None else f"{self.label}[{reprlib.repr(key)}]"
+
+    def encode(self, key: Any, value: Any, checks: Checks) -> bytes:
+        """The row for a value. Raises InvalidRequest."""
+        try:
+            row = self.codec.encode(value, checks)
+        except Unstorable as refused:
+            stored = self.rows.get(key) if checks is Checks.AS_WRITTEN else None
+            if stored and self.codec.is_same(value, stored):
+                return stored
+            path, why = refused.difference
+            raise InvalidRequest(f"{self.name_of(key)}{path} cannot be stored: {why}") from refused.__cause__
+        if self.keys is None and len(row) > LARGE_ATTRIBUTE_BYTES and (running := running_here()) is not None:
+            running.large_attribute(self.label)
+        return row
+
+    def checked(self, key: Any) -> Any:
+        """The key as the table has it. Raises TypeError, although a dictionary would take it."""
+        return key if self.keys is None else _accepted(self.keys.checked, key)
+
+    def reset(self, rows: Rows) -> None:
+        """Begin again with these rows, and free the former ones."""
+        self.rows, self.new_draft = rows, Draft
+        self.forget_checksums()
+        self._attached = None
+
+    @property
+    def has_checksums(self) -> bool:
+        """Whether earlier checksums are known. Those of another codec do not count, because it gives rows other values."""
+        return self._summed.codec is self.codec
+
+    @property
+    def summed(self) -> Summed:
+        """The base from which the next snapshot updates the checksums."""
+        return self._summed if self.has_checksums else Summed(Rows(), {})
+
+    def remember_checksums(self, rows: Rows, checksums: Mapping[str, int], codec: RowCodec) -> None:
+        """rows: a copy that nothing changes."""
+        self._summed = Summed(rows, dict(checksums), codec)
+
+    def forget_checksums(self) -> None:
+        """Free the copy, which keeps replaced rows in memory."""
+        self._summed = Summed(Rows(), {})
+
+    def settled(self) -> Rows:
+        """The rows, with the changes in place before the object is in use. Raises InvalidRequest if one cannot be stored."""
+        if self._attached is not None:
+            self._attached.store_changes()
+        return self.rows
+
+    def _changed_in_place(self, name: str) -> None:
+        self._own.set_up_in_place = name
+
+    def end_set_up(self) -> None:
+        """The object is in use from now on."""
+        self.settled()
+        self._attached = None
+        if self.first_rows is None:
+            self.first_rows = self.rows.copy()
+
+    # -- the current transaction
+
+    def draft(self) -> Draft:
+        """This attribute as the current call sees it. Raises ConfigurationError where a change of a value would be lost."""
+        call = HERE.call
+        transaction: Transaction | None = call.transaction
+        if (transaction is None or call.is_expired) and (transaction := current()) is None:
+            return self._outside()
+        return transaction.drafts.get(self) or self._first_draft(transaction)
+
+    def within_call(self, items: Iterator[Any]) -> Iterator[Any]:
+        return within_call(items)
+
+    def settled_draft(self) -> Draft:
+        """Like `draft`. Outside of a call, its rows have the changes in place too."""
+        if self._attached is not None and current() is None:
+            self.settled()
+        return self.draft()
+
+    def _first_draft(self, transaction: Transaction) -> Draft:
+        is_foreign = transaction.group is not self._own.group
+        if is_foreign or transaction.group is None:
+            if (here := object_here(self.replica)) is not self.replica:
+                return stores_of(here)[self.name].draft()
+            if is_foreign:
+                raise ConfigurationError(
+                    f"{self.label} belongs to an object that this node does not have: add that object to objects="
+                )
+        if self.before_use is not None:
+            self.before_use()
+        if self.first_rows is None:
+            self.settled()
+            if running_here() is not None:
+                self.end_set_up()
+        version = HERE.call.rows
+        rows = self.rows if version is None else version.get(self, self.rows)  # A copy is in no version.
+        # At the leader, a migration has converted rows before the stored ones are.
+        draft = transaction.drafts[self] = (Draft if type(rows) is Rows else self.new_draft)(
+            self,
+            rows,
+            transaction.rules >= Rule.OWN_VIEWS,
+            transaction.lent,
+        )
+        return draft
+
+    def _outside(self) -> Draft:
+        if IS_CONVERTING.get():  # The transaction has ended, so the table would lack its changes.
+            raise TypeError("a table cannot be inside a value: store its copy()")
+        refuse_helper(self._own, self.label)
+        if self.before_use is not None:
+            self.before_use()
+        attached = None
+        if RUNNING and (running := running_here()) is not None:
+            if running.moment is not None:
+                raise ConfigurationError(
+                    f"{self.label} belongs to a transactional object, and is used by a command of a plain one: "
+                    "call a method of that object with .direct(...)"
+                )
+            if (here := object_here(self.replica)) is not self.replica:
+                return stores_of(here)[self.name].draft()
+        elif self.first_rows is None and self.codec.may_change and not is_in_use(self._own):
+            attached = self._attached = self._attached or Attached(self, self._changed_in_place)
+        if self.new_draft is Draft:
+            return OutsideDraft(self, self.rows, attached)
+        return self.new_draft(self, self.rows, False, None)
+
+    @property
+    def is_only_read(self) -> bool:
+        """Whether the current call is a query of its own, so that no row changes meanwhile."""
+        transaction = current()
+        return transaction is not None and not transaction.writes and not transaction.lent
+
+    def get(self, key: Any) -> Any:
+        """The value of a row. Raises KeyError, and TypeError for a key of another type."""
+        draft = self.draft()
+        return draft.get(key if type(key) is self.plain else draft.checked(key))
+
+    def _for_change(self) -> Draft:
+        transaction = current()
+        if transaction is not None and transaction.writes:
+            return transaction.drafts.get(self) or self._first_draft(transaction)
+        writing(f"an assignment to {self.label}")
+        draft = self._outside()
+        if running_here() is not None or is_in_use(self._own):
+            raise ConfigurationError(f"only a command can change {self.label}: call a method with @command")
+        return draft
+
+    def _changed(self, draft: Draft) -> None:
+        """Outside of a call, each change is stored at once."""
+        if current() is None:
+            try:
+                require_unique(draft.store.rows, draft, encoded := draft.encoded(Checks.EITHER))
+                draft.commit(encoded)
+            finally:
+                draft.drop()
+
+    def put(self, key: Any, value: Any) -> None:
+        """Assign a row. Raises TypeError for a key of another type."""
+        draft = self._for_change()
+        if type(key) is not self.plain:
+            key = self.checked(key)
+        if self.keys is None or draft.has(key):
+            draft.put(key, value)
+        else:
+            draft.add(_accepted(self.keys.new, key), value)
+        self._changed(draft)
+        if self._attached is not None:
+            self._attached.assigned(key, value)
+
+    def remove(self, key: Any) -> None:
+        """Delete a row. Raises KeyError, and TypeError for a key of another type."""
+        draft = self._for_change()
+        if not draft.has(key := draft.checked(key)):
+            raise KeyError(key)
+        draft.remove(key)
+        self._changed(draft)
+
+    def clear(self) -> None:
+        """Delete all rows, without reading them."""
+        (draft := self._for_change()).clear()
+        self._changed(draft)
+
+
+def _accepted(check: Callable[[Any], Any], key: Any) -> Any:
+    try:
+        return check(key)
+    except TypeError as error:
+        if (transaction := current()) is not None:
+            transaction.refused(error)
+        raise
+
+
+_NO_STORES: Final[Mapping[str, Store]] = {}
+
+
+def stores_of(replica: object) -> Mapping[str, Store]:
+    """The stores of an object by the names of their attributes. Empty: it is not transactional, or not initialized yet."""
+    return getattr(replica, STORES, _NO_STORES)
+
+
+def is_in_use(own: Metadata) -> bool:
+    """Whether a running node or client has this object, so that only the log may change it."""
+    return own.caller is not None and own.in_use()

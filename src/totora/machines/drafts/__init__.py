@@ -1,1 +1,0 @@
-"""What a transaction has read and written of each attribute, before it commits."""

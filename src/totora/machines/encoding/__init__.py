@@ -1,1 +1,0 @@
-"""The attributes of replicated objects: their types, initial values and encoding."""

@@ -1,0 +1,1 @@
+"""Saves and restores a whole program. It alone combines `snapshots` with `every_node`."""

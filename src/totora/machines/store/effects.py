@@ -1,0 +1,178 @@
+"""`Effects`: what one call did at the leader, and how the log carries that (docs/design/execution.md#the-log).
+
+The calls stay in their batches, as their callers have encoded them. Batches of the kind `EFFECTS` come directly before them.
+Together they hold one encoded list with an item for each of the following calls. Each has one piece of it, after a byte of flags.
+If an empty entry of the leader follows the complete list instead, it raises the version, and the items are those of migrations.
+Such batches can also hold a list of pages and agreed types, which belongs to no call.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Iterator, Sequence
+from functools import partial
+from itertools import takewhile
+from operator import is_not
+from typing import Final, cast
+
+import msgspec
+
+from ...core.batch import Batch, Kind
+from ...errors import InvalidRequest
+from ...wire.exceptions import Raised
+from ...wire.results import listed
+from .changes import Change, TypeAgreed
+
+GROUP_MAX: Final = 256
+"""One list of effects is for at most so many proposals, and so for at most so many batches."""
+
+_FIRST: Final = 1
+_LAST: Final = 2
+_PAGES: Final = 4
+
+
+class Effects(msgspec.Struct, array_like=True, gc=False):
+    """result: bytes are its encoding. raised: the error in its place. typed: see `TypedResult`."""
+
+    changes: list[Change]
+    result: int | bytes | None = None
+    raised: Raised | None = None
+    typed: bytes | None = None
+
+
+class Page(msgspec.Struct, array_like=True, gc=False, tag=0):
+    """All rows of an attribute between two keys (`pages`).
+
+    start, stop: each an encoded list with one key; empty: there is no limit. keys, rows: encoded lists.
+    """
+
+    owner: str
+    attribute: str
+    is_table: bool
+    start: bytes
+    stop: bytes
+    keys: bytes
+    rows: bytes
+
+
+encode_effects: Final = msgspec.msgpack.Encoder().encode
+
+EVERYWHERE: Final = encode_effects(None)
+"""The item for a call of totora's own objects, which every node executes itself."""
+
+decode_items: Final = msgspec.msgpack.Decoder(list[Effects | None]).decode
+_DECODE_PAGES: Final = msgspec.msgpack.Decoder(list[Page | TypeAgreed]).decode
+_DECODE_ITEM: Final = msgspec.msgpack.Decoder(Effects).decode
+_IS_RECORDED: Final = partial(is_not, None)
+
+
+def checked_item(effects: Effects) -> bytes:
+    """Encode effects. Raises InvalidRequest unless they decode, because such an entry would stop every node."""
+    try:
+        _DECODE_ITEM(item := encode_effects(effects))
+    except (msgspec.MsgspecError, TypeError, ValueError, OverflowError) as error:
+        raise InvalidRequest(f"the log cannot hold a value that the command has used: {error}") from None
+    return item
+
+
+def pieces_of(items: Sequence[bytes], piece_bytes: int, *, are_pages: bool = False) -> Iterator[bytes]:
+    """The entries of the `EFFECTS` batches for these encoded items. Each has at most `piece_bytes`."""
+    whole, step = memoryview(listed(items)), piece_bytes - 1
+    for start in range(0, len(whole), step):
+        flags = (0 if start else _FIRST) | (0 if start + step < len(whole) else _LAST)
+        yield bytes((flags | (_PAGES if are_pages else 0),)) + whole[start : start + step]
+
+
+def is_first_piece(piece: bytes) -> bool:
+    """An empty piece counts too, because nothing before it matters."""
+    return not piece or bool(piece[0] & _FIRST)
+
+
+def is_last_piece(piece: bytes) -> bool:
+    return bool(piece[0] & _LAST)
+
+
+class EffectsReader:
+    """Pairs the calls of a log with their effects. Pass it each batch, in their order.
+
+    The effects are void from the first batch on that is not the next piece or call of the same term: their leader was
+    interrupted, and the remaining calls are not in the log.
+
+    is_waiting: it has effects whose calls have not come yet. They are no part of the state, so no snapshot may begin here.
+    pages: those that the last batch has completed.
+    """
+
+    def __init__(self) -> None:
+        self._pieces: bytearray | None = None
+        self._items: deque[Effects | None] = deque()
+        self._term = 0
+        self.is_waiting = False
+        self.pages: Sequence[Page | TypeAgreed] = ()
+
+    def read(self, batch: Batch) -> list[Effects | None] | None:
+        """The effects of the calls in this batch; None: every node executes all of them. Raises ValueError."""
+        self.pages = ()
+        if batch.term != self._term or batch.kind not in (Kind.ENTRIES, Kind.EFFECTS):
+            self.clear()
+        if batch.kind == Kind.EFFECTS:
+            self._add(batch.only_payload())
+            self._term = batch.term
+            return None
+        items = self._items
+        if not items:
+            self.clear()
+            return None
+        if len(items) < batch.count:
+            raise ValueError(f"there are effects for {len(items)} of {batch.count} calls")
+        found = [items.popleft() for _ in range(batch.count)]
+        self.is_waiting = bool(items)
+        return found
+
+    def read_group(self, upcoming: deque[Batch]) -> tuple[list[Batch], list[Effects]]:
+        """Take the next batches out of `upcoming`, as far as all their calls have effects here. Returns them, and those effects.
+
+        The leader has appended them in one step with the batch that was read last. So they have its time, version and rules.
+        """
+        items, batches, count = self._items, list[Batch](), 0
+        effects = cast("list[Effects]", list(takewhile(_IS_RECORDED, items)))
+        while upcoming and (batch := upcoming[0]).kind == Kind.ENTRIES and batch.term == self._term:
+            if count + batch.count > len(effects):
+                break
+            batches.append(upcoming.popleft())
+            count += batch.count
+        for _ in range(count):
+            items.popleft()
+        self.is_waiting = bool(items)
+        return batches, effects[:count]
+
+    def of_migrations(self, batch: Batch) -> list[Effects] | None:
+        """Call this before `read`. The effects of the migrations, if this batch is the entry with their version."""
+        if batch.kind != Kind.NOOP or batch.term != self._term:
+            return None
+        return [each for each in self._items if each is not None] or None
+
+    def _add(self, piece: bytes) -> None:
+        """An empty piece only says that the earlier effects are void."""
+        if is_first_piece(piece):
+            self.clear()
+        if not piece:
+            return
+        data: bytes | bytearray = piece[1:]
+        if piece[0] & ~_PAGES != _FIRST | _LAST:
+            if piece[0] & _FIRST:
+                self._pieces = bytearray()
+            if self._pieces is None:
+                raise ValueError("the first piece of these effects is missing")
+            self._pieces += data
+            data = self._pieces
+        if piece[0] & _LAST and piece[0] & _PAGES:
+            self.pages = _DECODE_PAGES(data)
+            self.clear()
+            return
+        if piece[0] & _LAST:
+            self._items, self._pieces = deque(decode_items(data)), None
+        self.is_waiting = True
+
+    def clear(self) -> None:
+        self._pieces, self.is_waiting = None, False
+        self._items.clear()

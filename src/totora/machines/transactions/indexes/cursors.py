@@ -1,0 +1,24 @@
+"""Cursors: an entry of an index with a checksum, as text that can go into a URL."""
+
+from __future__ import annotations
+
+from base64 import urlsafe_b64decode, urlsafe_b64encode
+from contextlib import suppress
+from zlib import crc32
+
+from ....errors import InvalidRequest
+from .definitions import Definition
+
+
+def cursor_of(index: Definition, entry: bytes) -> str:
+    return urlsafe_b64encode(entry + crc32(entry, index.mark).to_bytes(4)).decode().rstrip("=")
+
+
+def entry_of(index: Definition, cursor: object) -> bytes:
+    """Raises InvalidRequest unless `cursor_of` gives exactly this text."""
+    if isinstance(cursor, str):
+        with suppress(ValueError):
+            entry = urlsafe_b64decode(cursor + "==")[:-4]
+            if entry and cursor_of(index, entry) == cursor:
+                return entry
+    raise InvalidRequest(f"this is no cursor of {index.label}: pass `next` or `previous` of one of its pages")

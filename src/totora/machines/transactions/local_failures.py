@@ -1,0 +1,35 @@
+"""Errors of a state machine that are caused by its host. Other replicas do not get them, so they are never a result."""
+
+from __future__ import annotations
+
+import errno
+from typing import Final
+
+from ...core.rules import Rule
+from ...errors import LocalFailure
+
+CAUSES_MAX: Final = 8
+
+_CODES: Final = (errno.ENOSPC, errno.EDQUOT, errno.EIO, errno.EROFS, errno.EMFILE, errno.ENFILE, errno.ENOMEM)
+_SQLITE: Final = ("SQLITE_FULL", "SQLITE_IOERR", "SQLITE_CORRUPT", "SQLITE_CANTOPEN")
+
+
+def is_local(error: BaseException, rules: int, outer: BaseException | None = None) -> bool:
+    """Whether this error, or one that led to it, must stop the node.
+
+    outer: the error that the thread was handling before the command began, which does not count.
+    """
+    if rules < Rule.LOCAL_FAILURES:
+        return isinstance(error, MemoryError | LocalFailure)
+    for _ in range(CAUSES_MAX):
+        if (
+            isinstance(error, MemoryError | LocalFailure)
+            or (isinstance(error, OSError) and error.errno in _CODES)
+            or str(vars(error).get("sqlite_errorname")).startswith(_SQLITE)
+        ):
+            return True
+        cause = error.__cause__ if error.__suppress_context__ else error.__context__
+        if cause is None or cause is outer:
+            break
+        error = cause
+    return False

@@ -1,0 +1,99 @@
+"""Refuses one record in two rows. Each row would get a copy, so a later change of the record would reach only one of them."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Sequence
+from functools import partial
+from operator import methodcaller
+from typing import Any, NamedTuple, TypeAlias
+
+from ...errors import InvalidRequest
+from ..values.layout import Access, Branch, Layout, Variant
+from ..values.written.comparison import decoded_class
+from .draft import Draft, Encoded
+
+
+def require_unshared(encoded: Sequence[tuple[Draft, Encoded]], *, looks_inside: bool) -> None:
+    """Raises InvalidRequest. The values must have passed their check, so that they have their types and no cycles.
+
+    looks_inside: False under earlier rules, which compare only whole rows.
+    """
+    places: dict[int, tuple[Draft, Any]] = {}
+    for draft, _ in encoded:
+        store = draft.store
+        mutable, records_in = store.codec.mutable, store.records_in if looks_inside else None
+        for key, value in draft.written.items() if mutable or records_in else ():
+            place = draft, key
+            if type(value) in mutable and (first := places.setdefault(id(value), place)) is not place:
+                raise _refusal(first, place)
+            for record in records_in(value) if records_in else ():
+                if (first := places.setdefault(id(record), place)) is not place:
+                    raise _refusal(first, place)
+
+
+def _refusal(*places: tuple[Draft, Any]) -> InvalidRequest:
+    first, second = (draft.store.name_of(key) for draft, key in places)
+    one, other = (draft.written[key] for draft, key in places)
+    return InvalidRequest(
+        f"{second} cannot be stored: it {'is the same object as' if one is other else 'shares a record with'} {first}, "
+        "and rows share no objects: store the key of that row, or a copy"
+    )
+
+
+class _Way(NamedTuple):
+    """What to do with a value of one class. steps: each takes some values from it, and has their plan."""
+
+    is_record: bool
+    steps: list[tuple[Callable[[Any], Iterable[Any]], _Plan]]
+
+
+_Plan: TypeAlias = dict[type, _Way]
+
+
+def record_finder(layout: Layout) -> Callable[[Any], list[Any]] | None:
+    """The function that lists the mutable records in a value of this layout; None: there cannot be any inside it."""
+    plan = _plan_of(layout, {})
+    return partial(_records_in, plan) if any(way.steps for way in plan.values()) else None
+
+
+def _records_in(plan: _Plan, value: Any) -> list[Any]:
+    """This needs no recursion, because the room on the stack differs between replicas."""
+    found: list[Any] = []
+    waiting: list[tuple[_Plan, Iterable[Any]]] = [(plan, (value,))]
+    for ways, values in waiting:
+        for each in values:
+            if (way := ways.get(type(each)) or ways.get(decoded_class(each))) is not None:
+                if way.is_record:
+                    found.append(each)
+                for take, inner in way.steps:
+                    waiting.append((inner, take(each)))
+    return found
+
+
+def _plan_of(layout: Layout, known: dict[int, _Plan]) -> _Plan:
+    if id(layout) not in known:
+        plan = known[id(layout)] = {}
+        for variant in layout.values():
+            branches = [each for each in variant.branches if any(map(_is_record, each.layout.within()))]
+            steps = [(_taker(each), _plan_of(each.layout, known)) for each in branches]
+            plan[variant.kind] = _Way(_is_record(variant), steps)
+    return known[id(layout)]
+
+
+def _is_record(variant: Variant) -> bool:
+    return variant.record is not None and variant.is_mutable
+
+
+def _taker(branch: Branch) -> Callable[[Any], Iterable[Any]]:
+    name = branch.name
+    match branch.access:
+        case Access.KEYS | Access.MEMBERS | Access.ITEMS:
+            return iter
+        case Access.VALUES:
+            return methodcaller("values")
+        case Access.ATTRIBUTE:
+            return lambda value: (getattr(value, name, None),)
+        case Access.INDEX:
+            return lambda value: (value[name],)
+        case Access.KEY:
+            return lambda value: (value.get(name),)

@@ -1,0 +1,1 @@
+"""Encodes and checks single values of the user's types."""

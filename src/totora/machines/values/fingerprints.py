@@ -1,0 +1,109 @@
+"""The digests by which a retry with an idempotency key is recognised. They are equal in every process and program version.
+
+A call has two. Its *fingerprint* is that of release 0.3.0, which never changes, because keys outlive an upgrade and clients of
+both releases may send the same call. It depends on the order of items in some places: in the values of ready-made objects, and
+in and around keys that are sets or records. Its *digest* depends on no order. A retry matches if either is known.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from enum import Enum
+from hashlib import blake2b
+from typing import Any, Final, Self
+
+import msgspec
+
+from ...errors import VersionTooNew
+from ...schema.copies import with_fields
+from ...schema.field_types import as_text
+from ...schema.models import UNSET_KEY, encode, encode_member
+from ...schema.schema import Schema
+from ...schema.translation import ToStored
+from ...wire.results import canonical_number
+from .hints import in_order
+
+FINGERPRINT_BYTES: Final = 16
+
+
+class KeyWithValues(str):
+    """An idempotency key for a command whose arguments of type `bytes` are encoded values, as in `Dict.put`.
+
+    values: the `Fingerprints.canonical` form of each. Only the caller has it, because a set is encoded like a list.
+    """
+
+    __slots__ = ("values",)
+
+    values: Sequence[bytes]
+
+    def __new__(cls, key: str, values: Sequence[bytes]) -> Self:
+        self = super().__new__(cls, str.__str__(key))
+        self.values = values
+        return self
+
+
+class Fingerprints:
+    """The digests and canonical forms for one type."""
+
+    def __init__(self, schema: Schema) -> None:
+        self._forms: Final = [ToStored(schema, each, is_strict=True) for each in sorted(schema.versions)]
+
+    def of_call(self, message: Any, key: str) -> tuple[bytes, bytes]:
+        """The fingerprint of a call, and its digest; that is empty if they are equal."""
+        fingerprint = _hashed(self._encoded(in_order(message)))
+        if isinstance(key, KeyWithValues):
+            values = iter(key.values)
+            message = with_fields(message, lambda field: next(values) if type(field) is bytes else field)
+        digest = _hashed(self.canonical(message))
+        return fingerprint, b"" if digest == fingerprint else digest
+
+    def canonical(self, value: Any) -> bytes:
+        """An encoding that does not depend on the order of any set or dictionary."""
+        return self._encoded(_sorted(value))
+
+    def _encoded(self, value: Any) -> bytes:
+        encoded = encode(value)
+        for to_stored in self._forms:  # The earliest version that can express it.
+            with suppress(VersionTooNew):
+                encoded = to_stored(encoded)
+                break
+        with suppress(TypeError, ValueError):  # For example, records are the keys of a dictionary.
+            encoded = encode(_canonical(msgspec.msgpack.decode(encoded)))
+        return encoded
+
+
+def _hashed(encoded: bytes) -> bytes:
+    return blake2b(encoded, digest_size=FINGERPRINT_BYTES).digest()
+
+
+def _rank(value: Any) -> bytes:
+    return encode_member(as_text(value))
+
+
+def _sorted(value: Any) -> Any:
+    """A copy with sorted dictionaries, and sorted sequences in place of sets. What was hashable still is."""
+    if isinstance(value, Enum):
+        return value
+    if isinstance(value, set | frozenset):
+        members = sorted(map(_sorted, value), key=_rank)
+        return tuple(members) if isinstance(value, frozenset) else members
+    if isinstance(value, dict):
+        items = zip(map(_sorted, value), map(_sorted, dict.values(value)), strict=True)
+        return dict(sorted(items, key=lambda item: _rank(item[0])))
+    if isinstance(value, list | tuple):
+        kind: Callable[[Any], Any] = list if isinstance(value, list) else tuple
+        return kind(map(_sorted, value))
+    return with_fields(value, _sorted)
+
+
+def _canonical(value: Any) -> Any:
+    """A decoded value with sorted dictionaries, without `model_fields_set`, and with 1 in place of 1.0."""
+    if type(value) is dict:
+        items = (
+            (encode(_canonical(key)), _canonical(inner)) for key, inner in value.items() if key != UNSET_KEY
+        )
+        return dict(sorted(items, key=lambda item: item[0]))
+    if type(value) in (list, tuple):
+        return list(map(_canonical, value))
+    return canonical_number(value) if type(value) is float else value

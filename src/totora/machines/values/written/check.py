@@ -1,0 +1,210 @@
+"""`Check`: encodes a value, decodes it again, and refuses it unless both are the same."""
+
+from __future__ import annotations
+
+import reprlib
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Set as AbstractSet
+from contextvars import ContextVar
+from enum import Enum, auto
+from functools import lru_cache
+from itertools import islice
+from typing import Any, Final, NamedTuple
+
+import msgspec
+
+from ....core.rules import Rule
+from ....errors import LocalFailure
+from ....schema.decoding import decoder_of
+from ....schema.depth import DEPTH_MAX, is_too_deep
+from ....schema.field_types import as_text
+from ....schema.models import is_model, model_data
+from ....schema.type_info import fields_of
+from .comparison import Difference
+
+PATH_STEPS_MAX: Final = 4
+"""An error names this many fields and items on the way to a value that cannot be encoded or decoded."""
+
+CONVERTED_ITEMS_MAX: Final = 1 << 20
+"""The limit for a collection that msgspec does not know, such as a `range`, which can be larger than the memory."""
+
+_LEVEL_FRAMES: Final = 4
+_OTHER_FRAMES: Final = 50
+"""The check needs at most so much of the stack for each level of a value, and so much besides."""
+
+_TOO_DEEP: Final = (
+    f"it has more than {DEPTH_MAX} levels, or contains itself: refer to other records by their keys"
+)
+
+_decoder_of: Final[Callable[[Any], Callable[[bytes], Any]]] = lru_cache(maxsize=1_024)(decoder_of)
+
+
+class Checks(Enum):
+    """Which check decides about a value."""
+
+    AS_WRITTEN = auto()
+    FORMER = auto()
+    """That of `before_rules_7`."""
+    EITHER = auto()
+    """For the rows with which an object begins. They are needed under all rules, so either check may accept them."""
+
+
+def checks_of(rules: int) -> Checks:
+    return Checks.AS_WRITTEN if rules >= Rule.STORED_AS_WRITTEN else Checks.FORMER
+
+
+class Unstorable(Exception):
+    """A value would not be read back as it is."""
+
+    def __init__(self, difference: Difference) -> None:
+        self.difference: Final = difference
+
+
+IS_CONVERTING: Final = ContextVar("is_converting", default=False)
+"""Whether a collection is being read for its encoding. It may be a view of a table, which then refuses."""
+
+
+def _plain(value: Any) -> Any:
+    """What msgspec encodes in place of a class that it does not know. `Comparison` decides whether the annotation allows it."""
+    is_collection = isinstance(value, Mapping | Sequence | AbstractSet) and not isinstance(value, str | bytes)
+    if not is_collection or is_model(type(value)):
+        return model_data(value)
+    token = IS_CONVERTING.set(True)
+    try:
+        if len(value) > CONVERTED_ITEMS_MAX:
+            raise ValueError(f"a {type(value).__name__} has at most {CONVERTED_ITEMS_MAX:,} items")
+        return dict(value) if isinstance(value, Mapping) else list(islice(value, CONVERTED_ITEMS_MAX))
+    finally:
+        IS_CONVERTING.reset(token)
+
+
+encode_written: Final = msgspec.msgpack.Encoder(enc_hook=_plain).encode
+
+
+class Check(NamedTuple):
+    """The check for one type. Whether a value is refused depends only on that value, so all replicas decide alike.
+
+    difference: compares the written value with the decoded one.
+    finish: makes the stored bytes from the encoded and the decoded value. None: they are the encoded value.
+    """
+
+    decode: Callable[[bytes], Any]
+    difference: Callable[[Any, Any], Difference | None]
+    finish: Callable[[bytes, Any], bytes] | None = None
+    encode: Callable[[Any], bytes] = encode_written
+    depth_max: int = DEPTH_MAX
+
+    def stored(self, value: Any) -> bytes:
+        """The bytes to store. Raises Unstorable, and RecursionError if the caller has left too little of the stack."""
+        decode, difference, finish, encode, depth_max = self
+        encoded = None
+        try:
+            encoded = encode(value)
+            if len(encoded) > depth_max and is_too_deep(encoded, depth_max):
+                found = self._without_encoding(value)
+            elif (differs := difference(value, read := decode(encoded))) is not None:
+                found = differs
+            else:
+                return encoded if finish is None else finish(encoded, read)
+        except BaseException as error:  # The code of a record may raise anything, even SystemExit.
+            if is_no_refusal(error) or (isinstance(error, RecursionError) and self._lacks_stack(encoded)):
+                raise
+            if encoded is None:
+                raise Unstorable(self._without_encoding(value)) from error
+            # msgspec names the place of its own errors.
+            path = (
+                None if isinstance(error, msgspec.ValidationError) else self._rejecting(value, type(error), 0)
+            )
+            raise Unstorable(Difference(path or "", _described(error))) from error
+        raise Unstorable(found)
+
+    def _lacks_stack(self, encoded: bytes | None) -> bool:
+        """Whether the levels of a value can explain a RecursionError. Otherwise its own code has caused it, on all replicas."""
+        frames = _free_frames(_LEVEL_FRAMES * self.depth_max + _OTHER_FRAMES) - _OTHER_FRAMES
+        if encoded is None:
+            return frames < self.depth_max
+        return frames < 0 or is_too_deep(encoded, frames // _LEVEL_FRAMES)
+
+    def _without_encoding(self, value: Any) -> Difference:
+        """The place in a value that cannot be encoded or is too deep, and the reason."""
+        path, why = "", self._problem(value, 0) or _TOO_DEEP
+        for level in range(1, PATH_STEPS_MAX + 1):
+            for step, inner in _steps(value):
+                if problem := self._problem(inner, level):
+                    path, why, value = path + step, problem, inner
+                    break
+            else:
+                break
+        return Difference(path, why)
+
+    def _problem(self, value: Any, level: int) -> str | None:
+        error = failure_of(lambda: _require_depth(self.encode(as_text(value)), self.depth_max - level))
+        return (
+            None if error is None else _TOO_DEEP if isinstance(error, RecursionError) else _described(error)
+        )
+
+    def _rejecting(self, value: Any, kind: type, level: int) -> str | None:
+        """The path of the innermost record whose decoding raises this kind of error; None: there is none."""
+        for step, inner in _steps(value) if level < PATH_STEPS_MAX else ():
+            if (path := self._rejecting(inner, kind, level + 1)) is not None:
+                return step + path
+        if not level or not fields_of(type(value)):
+            return None
+        return "" if type(failure_of(lambda: _decoder_of(type(value))(self.encode(value)))) is kind else None
+
+
+def is_no_refusal(error: BaseException) -> bool:
+    """Whether an error says nothing about the value: it is one of the host, or it interrupts the command from outside."""
+    is_interrupt = not isinstance(error, Exception) and type(error).__module__.startswith("totora.")
+    return is_interrupt or isinstance(error, MemoryError | LocalFailure | KeyboardInterrupt)
+
+
+def failure_of(function: Callable[[], object]) -> BaseException | None:
+    """The error of a function that runs code of the user; None: it has returned."""
+    try:
+        function()
+    except BaseException as error:
+        if is_no_refusal(error):
+            raise
+        return error
+    return None
+
+
+def _described(error: BaseException) -> str:
+    texts = [type(error).__name__]
+    failure_of(lambda: texts.append(str(error).encode(errors="backslashreplace").decode()))
+    return ": ".join(texts)
+
+
+def _require_depth(encoded: bytes, depth_max: int) -> None:
+    if is_too_deep(encoded, depth_max):
+        raise RecursionError
+
+
+def _free_frames(count_max: int) -> int:
+    """The number of nested calls that are possible from here, up to this one."""
+    try:
+        return count_max and 1 + _free_frames(count_max - 1)
+    except RecursionError:
+        return 0
+
+
+def _steps(value: Any) -> list[tuple[str, Any]]:
+    """The values directly inside a value, each with its part of a path, as far as they can be read."""
+    found: list[tuple[str, Any]] = []
+    failure_of(lambda: found.extend(islice(_inner_values(value), CONVERTED_ITEMS_MAX)))
+    return found
+
+
+def _inner_values(value: Any) -> Iterator[tuple[str, Any]]:
+    items: Iterable[tuple[Any, Any]] = ()
+    if names := fields_of(type(value)):
+        yield from ((f".{name}", getattr(value, name, None)) for name in names)
+    elif isinstance(value, set | frozenset):
+        yield from (("{...}", member) for member in value)
+    elif isinstance(value, dict):
+        yield from ((".keys()", key) for key in value)
+        items = value.items()
+    elif isinstance(value, list | tuple):
+        items = enumerate(value)
+    yield from ((f"[{reprlib.repr(key)}]", inner) for key, inner in items)
