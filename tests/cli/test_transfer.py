@@ -10,7 +10,7 @@ import pytest
 
 from support.ports import free_addresses
 from support.waiting import eventually_in_thread
-from tests.cli.shell import Cluster, running_cluster, totora
+from tests.cli.shell import Cluster, running_cluster, started, totora
 
 
 @pytest.fixture(scope="module")
@@ -39,6 +39,18 @@ def test_rejected_transfer_is_reported(cluster: Cluster) -> None:
     ended = cluster("transfer", "--to", "9")
     assert ended.failed() == "totora transfer: leadership was not transferred: node 9 is no voter"
     assert ended.out == ""
+
+
+@pytest.mark.ci
+def test_transfer_waits_for_a_starting_node(tmp_path: Path) -> None:
+    with running_cluster(tmp_path) as cluster:
+        target = cluster.leader()[0] % 3 + 1
+        cluster.kill(target)
+        words = "transfer", "--nodes", cluster.node_list, "--to", str(target)
+        with started(*words, "--timeout=60") as waiting:
+            assert totora(*words, "--timeout=1").code == 1
+            cluster.start(target)
+            assert waiting.communicate(timeout=90) == (f"node {target} leads\n".encode(), b"")
 
 
 def test_unreachable_cluster_is_reported() -> None:

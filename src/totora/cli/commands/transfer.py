@@ -2,13 +2,20 @@
 
 from __future__ import annotations
 
+import asyncio
+from typing import Any, Final
+
 import click
 
+from ...aio.client import Client
+from ...errors import TransferFailed
 from ...types import NodeId
 from ..support.cluster_options import ClusterOptions, cluster_options
 from ..support.options import INDEX
 from ..support.running import ask
 from ..support.text import to_json
+
+RETRY_S: Final = 0.25
 
 
 @click.command()
@@ -17,7 +24,7 @@ from ..support.text import to_json
     "target",
     type=INDEX,
     metavar="N",
-    help="ID of the new leader. Default: the node with the most entries.",
+    help="ID of the new leader. Default: the node with the most entries. The command waits for a voter that is still starting.",
 )
 @cluster_options(5.0, "Timeout for the transfer.")
 def transfer(options: ClusterOptions, target: NodeId | None) -> None:
@@ -28,5 +35,19 @@ def transfer(options: ClusterOptions, target: NodeId | None) -> None:
 
     --json: an object with leader, the ID of the new leader.
     """
-    leader_id = ask(options, lambda client: client.transfer(target))
+    leader_id = ask(options, lambda client: _transfer(client, target, options.timeout_s))
     print(to_json({"leader": leader_id}) if options.as_json else f"node {leader_id} leads")
+
+
+async def _transfer(client: Client[Any], target: NodeId | None, timeout_s: float) -> NodeId:
+    """Repeat the transfer until the timeout, because a leader refuses a voter that is not connected or lags."""
+    now = asyncio.get_running_loop().time
+    deadline_s = now() + timeout_s
+    while True:
+        try:
+            return await client.transfer(target, timeout_s=timeout_s)
+        except TransferFailed as error:
+            timeout_s = deadline_s - now() - RETRY_S
+            if target is None or timeout_s < RETRY_S or str(error).endswith("is no voter"):
+                raise
+        await asyncio.sleep(RETRY_S)
