@@ -56,7 +56,8 @@ def main(arguments: list[str] | None = None) -> None:
     if options.rounds < 1 or options.commands < 1 or options.commands % 1_000:
         parser.error("--rounds must be at least 1, and --commands a positive multiple of 1,000")
     with scratch(options.folder) as folder, tarfile.open(RELEASE) as archive:
-        archive.extractall(folder, filter="data")
+        archive.extraction_filter = getattr(tarfile, "data_filter", None)  # Since Python 3.11.4.
+        archive.extractall(folder)
         for kind in "Dict.put", "Shop.add":
             rounds = [
                 [

@@ -1,4 +1,4 @@
-"""A node or a client of a transactional program. It runs with release 0.4.0 and with the current package.
+"""A node or a client of a transactional program. It runs with releases since 0.4.0 and with the current package.
 
 python -m tests.released.orders node HOLD ID FOLDER PORT...
 python -m tests.released.orders client NAME PORT...     places and ships orders, and listens to their events
@@ -19,7 +19,7 @@ from uuid import UUID
 
 from support.settling import make_leader
 from support.waiting import HANG_S
-from totora import Client, Context, Events, Node, Settings, Table, Transactional, command, query
+from totora import Client, Context, Events, Node, Settings, Table, Transactional, command, query, wake
 from totora.objects import Queue
 
 
@@ -44,6 +44,7 @@ class Shop(Transactional):
         context.after(0.05, self.confirm, name)
         context.cancel(context.after(0.01, self.step, name, "cancelled"))
         parcels.put.direct(name, delay_s=0.02 * (len(self.orders) % 2))
+        wake(self, order.id)
         if not tags:
             raise LookupError(name)
         return order.id

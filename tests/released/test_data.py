@@ -49,7 +49,7 @@ async def read(node: Node[str]) -> list[tuple[int, int, str]]:
 def test_three_node_log_is_intact(release: str, tmp_path: Path) -> None:
     data(tmp_path, release, "log-1", "log-2", "log-3")
     expected = CONTENT["log"]
-    if release == "3341ce1":  # Its leader has appended one more entry of its own.
+    if release in RELEASES[3:]:  # Its leader has appended one more entry of its own.
         expected = expected | {"last": [20_003, 1, "last"]}
 
     async def scenario() -> None:
@@ -129,12 +129,16 @@ def test_backup_is_restored(release: str, tmp_path: Path) -> None:
 @pytest.mark.ci
 @pytest.mark.parametrize(
     ("name", "kind"),
-    [*((name, "program") for name in RELEASES[2:]), *((name, "tables") for name in RELEASES[3:])],
+    [
+        *((name, "program") for name in RELEASES[2:]),
+        *((name, "tables") for name in RELEASES[3:]),
+        *((name, "effects") for name in RELEASES[4:]),
+    ],
 )
 def test_timers_events_keys_and_models_are_intact(name: str, kind: str, tmp_path: Path) -> None:
     """The program that wrote them checks a stopped node, a killed one, and a restored backup.
 
-    kind: "program" has a plain class, and "tables" a transactional one.
+    kind: "program" has a plain class, and "tables" a transactional one. "effects" adds randomness and indexes.
     """
     for path in (f"{kind}.json", f"data/{kind}.tar.xz"):
         shutil.copy(HERE / name / path, tmp_path)

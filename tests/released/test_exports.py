@@ -1,4 +1,4 @@
-"""Tests the export file that release 0.4.0 has written of its directory with tables."""
+"""Tests the export file that each release since 0.4.0 has written of its directory with tables."""
 
 import ast
 import json
@@ -8,16 +8,16 @@ import pytest
 
 from support.ports import free_addresses
 from tests.cli.shell import started, totora
-from tests.released.release import data, programs
+from tests.released.release import RELEASES, data, programs
 
 pytestmark = pytest.mark.ci
 
 
-@pytest.fixture
-def lines(tmp_path):
+@pytest.fixture(params=RELEASES[3:])
+def lines(request, tmp_path):
     """The lines of export.jsonl. The folder also gets the data, and the module `state` that has written it."""
-    data(tmp_path, "3341ce1", "tables", "export")
-    writer = ast.parse((programs(tmp_path / "released", "3341ce1") / "write_program.py").read_text())
+    data(tmp_path, request.param, "tables", "export")
+    writer = ast.parse((programs(tmp_path / "released", request.param) / "write_program.py").read_text())
     (module,) = (each.value.value for each in writer.body if ast.unparse(each).startswith("TABLES ="))
     (tmp_path / "state.py").write_text(module)
     return [json.loads(line) for line in (tmp_path / "export.jsonl").read_text("utf-8").splitlines()]

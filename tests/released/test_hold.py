@@ -231,7 +231,7 @@ def test_previous_release_replays_the_commands_of_a_held_conversion(stock):
     assert stock("converted").endswith(f"{2**63 + 2}\n")
 
 
-@pytest.mark.parametrize("commit", ["3016b68", "3341ce1"])
+@pytest.mark.parametrize("commit", ["3016b68", "3341ce1", "677a92c"])
 def test_members_of_an_earlier_release_confirm_a_comparison(commit, tmp_path):
     with ExitStack() as stack:
         site = Site(stack, tmp_path, commit)

@@ -1,4 +1,4 @@
-"""Tests a rolling upgrade from 0.4.0 under load, with rows, jobs, timers, events and idempotency keys."""
+"""Tests a rolling upgrade from 0.4.0 and 0.5.0 under load, with rows, jobs, timers, events and idempotency keys."""
 
 import json
 from contextlib import ExitStack
@@ -26,9 +26,9 @@ class Process(Shelf):
 class Site:
     """Three nodes, and one client of each release. Only the current package gets a hold."""
 
-    def __init__(self, stack, folder):
+    def __init__(self, stack, folder, commit):
         self.stack, self.folder = stack, folder
-        self.old = programs(folder / "released", "3341ce1") / "src"
+        self.old = programs(folder / "released", commit) / "src"
         self.ports = [port for _, port in free_addresses(3).values()]
         self.nodes = {}
         for id in (1, 2, 3):
@@ -87,18 +87,19 @@ class Site:
 
 
 @pytest.mark.ci
-def test_transactional_program_is_upgraded_and_one_node_goes_back(tmp_path):
+@pytest.mark.parametrize(("commit", "rules"), [("3341ce1", 6), ("677a92c", 7)])
+def test_transactional_program_is_upgraded_and_one_node_goes_back(commit, rules, tmp_path):
     with ExitStack() as stack:
-        site = Site(stack, tmp_path)
+        site = Site(stack, tmp_path, commit)
         site.work()
         site.replace(1, None)
         site.replace(2, None, is_killed=True)
-        site.check(rules=6)
+        site.check(rules)
         site.replace(3, None)
         site.nodes[2].get("snapshot")
         site.work()
         site.replace(2, site.old, is_killed=True)  # It reads a snapshot and a log of the current package.
-        site.check(rules=6)
+        site.check(rules)
         site.replace(2, None)
 
         listed = ",".join(f"{id}=127.0.0.1:{port}" for id, port in enumerate(site.ports, start=1))

@@ -1,6 +1,7 @@
 """`Change`: one thing that a command does to the state. Their encoding is a format of the log (docs/design/execution.md).
 
-Names are the stored ones, so a rename changes no entry. A later release may add kinds and fields only under new rules.
+Names are the stored ones, so a rename changes no entry. A later release may add kinds and fields only under new rules,
+unless a release that ignores them gets the same state.
 """
 
 from __future__ import annotations
