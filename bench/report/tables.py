@@ -307,27 +307,6 @@ def bulk_operations(results: Results) -> str:
     return table([f"{large:,} items", "processor time, s", "longest step, ms", "more memory, MiB"], rows)
 
 
-def states(results: Results) -> str:
-    case = results["operations"]
-    large = max(case.distinct("items"), default=0)
-
-    def row(name: str) -> list[object]:
-        memory = case.samples("state_mib", object=name, items=large)
-        steps = [line for line in case.select(object=name, items=large) if "step_ms" in line]
-        worst = max(steps, key=lambda line: line["step_ms"])
-        return [
-            f"`{name}`",
-            memory,
-            format_number(worst["step_ms"]),
-            f"`{worst.get('bulk') or worst['operation']}`",
-        ]
-
-    names = [name for name in case.distinct("object") if case.samples("step_ms", object=name, items=large)]
-    return table(
-        [f"{large:,} items", "memory, MiB", "longest step of the event loop, ms", "in"], map(row, names)
-    )
-
-
 MEASURED_BY: Final[dict[Block, str]] = {
     web_workers: "web_workers",
     transactions: "transactions",
@@ -344,7 +323,6 @@ MEASURED_BY: Final[dict[Block, str]] = {
     records: "records",
     operations: "operations",
     bulk_operations: "operations",
-    states: "operations",
 }
 """The blocks that begin with a command. The others follow such a block, or name several benchmarks."""
 
