@@ -2,19 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from dataclasses import replace
-from typing import NamedTuple, Protocol
+from typing import Protocol
 
-from ...config import Settings
-from ...core.messages import Message
-from ...ports import Ports
 from ...schema.catalog import Catalog
-from ...session.engine import Engine
-from ...types import (
-    LogIndex,
-    NodeId,
-)
+from ...types import LogIndex
 from .apply.applier import Applier
 from .apply.local_machine import LocalMachine, LocalObjects
 from .apply.progress import Surroundings
@@ -23,12 +16,12 @@ from .apply.timekeeping import Timekeeper
 from .execution.executor import Executor
 from .health.application import Application
 from .health.metrics import Metric
+from .node_links import NodeLinks
 from .replica.confirmation import Confirmation
 from .replica.context import Context
 from .replica.every_node.replay import replay
-from .replica.opening import Opened
+from .replica.node_context import NodeContext
 from .replica.replica import Replica
-from .replica.saver import StateSaver
 from .requests.requests import Requests
 from .requirements import Requirements
 from .timer_runner import TimerRunner
@@ -41,46 +34,18 @@ class Observer(Protocol):
     def stop(self) -> None: ...
 
 
-class NodeParts(NamedTuple):
-    """What they need from the node, beside the `Surroundings` of the applier. fail: stops the node."""
-
-    engine: Engine
-    opened: Opened
-    ports: Ports
-    settings: Settings
-    fail: Callable[[BaseException], None]
-    send: Callable[[NodeId, Message], object]
-    do_members_agree: Callable[[], bool | None]
-    new_saver: Callable[[Applier], StateSaver]
-
-
 class MachineRuntime:
     """Applies the log to a custom state machine, and protects its state.
 
     executor: None: every node executes the commands that this one appends.
     """
 
-    def __init__(self, local: LocalMachine, around: Surroundings, node: NodeParts) -> None:
-        self._node, ports = node, node.ports
-        self.applier = applier = Applier(local, around, node.settings)
-        self.context = Context(
-            node.engine,
-            local,
-            applier.progress,
-            applier.gate,
-            applier,
-            node.new_saver(applier),
-            local.program,
-            node.settings,
-            ports.clock,
-            ports.keeper,
-            around.guard,
-            node.fail,
-            around.log,
-            ports.calls,
-            ports.crash_note,
-        )
-        self.replica = Replica(self.context, node.opened, node.send)
+    def __init__(
+        self, local: LocalMachine, around: Surroundings, node: NodeContext, links: NodeLinks
+    ) -> None:
+        self._node, self.applier = node, Applier(local, around, node.settings)
+        self.context = Context(node, self.applier)
+        self.replica = Replica(self.context, node.opened, links.links.send)
         self.executor: Executor | None = None
         self.timers: TimerRunner | None = None
 
@@ -97,7 +62,7 @@ class MachineRuntime:
         is_new = opened.recovered.last_index == 0 and bool(opened.founders.voters) and not opened.volatile
         local.state.require_restorable(log, is_new=is_new)
         if opened.origin.replay is not None:
-            await replay(opened.origin.replay, local, opened, self._node.ports, self._node.settings, log)
+            await replay(opened.origin.replay, local, self._node)
 
     def start(self) -> None:
         snapshot = self._node.opened.checkpoint or self._node.opened.recovered.snapshot
@@ -112,19 +77,21 @@ class MachineRuntime:
 class ObjectsRuntime(MachineRuntime):
     """Replicated objects also have queries in threads, commands at the leader, timers and metrics."""
 
-    def __init__(self, local: LocalObjects, around: Surroundings, node: NodeParts) -> None:
+    def __init__(
+        self, local: LocalObjects, around: Surroundings, node: NodeContext, links: NodeLinks
+    ) -> None:
         objects, threads = local.objects, node.ports.calls
         if threads is not None:
             around = replace(
                 around, new_threaded=lambda calls, host: ThreadedQueries(objects, calls, threads, host)
             )
-        super().__init__(local, replace(around, read_time=self._query_time_ns), node)
+        super().__init__(local, replace(around, read_time=self._query_time_ns), node, links)
         context, replica = self.context, self.replica
         objects.previous.releases = (Catalog.decode(node.opened.types.schemas) or Catalog()).releases
         if threads is not None and local.runs_once(node.settings):
             confirmation = Confirmation(context, replica.auditor, replica.checkpoints)
             self.executor = Executor(
-                context, objects, threads, confirmation, around.on_slow, node.do_members_agree
+                context, objects, threads, confirmation, around.on_slow, links.peers.have_same_types
             )
         self._application = Application(objects, context.progress, context.clock)
 
@@ -135,19 +102,18 @@ class ObjectsRuntime(MachineRuntime):
     def new_observers(self, requests: Requests) -> Iterable[Observer]:
         self.timers = TimerRunner(self.context, requests)
         self.context.engine.clocks.start()
-        return (
-            *super().new_observers(requests),
-            *filter(None, [self.executor]),
-            self.timers,
-            self._application,
-        )
+        yield from super().new_observers(requests)
+        yield from filter(None, [self.executor])
+        yield from (self.timers, self._application)
 
     def metrics(self) -> Iterable[Metric]:
         return self._application.metrics()
 
 
-def runtime_of(local: LocalMachine, around: Surroundings, node: NodeParts) -> MachineRuntime:
+def runtime_of(
+    local: LocalMachine, around: Surroundings, node: NodeContext, links: NodeLinks
+) -> MachineRuntime:
     """The runtime that belongs to this implementation of `LocalMachine`."""
     if isinstance(local, LocalObjects):
-        return ObjectsRuntime(local, around, node)
-    return MachineRuntime(local, around, node)
+        return ObjectsRuntime(local, around, node, links)
+    return MachineRuntime(local, around, node, links)

@@ -6,11 +6,8 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final, Protocol
 
-from ...config import Settings
 from ...core.messages import Message
 from ...errors import ConfigurationError
-from ...ports import Ports
-from ...session.engine import Engine
 from ...types import NodeId
 from ...wire.codec import WireMessage
 from ...wire.handshake import Hello, Local, Refusal, Welcome
@@ -19,7 +16,7 @@ from ..links.tcp import Links
 from ..links.udp import UdpLinks
 from .earlier_releases import types_taken_from
 from .peers import Peers
-from .replica.opening import Opened
+from .replica.node_context import NodeContext
 from .requests.client_access import ClientAccess
 from .requests.salvage import Salvage
 
@@ -29,9 +26,7 @@ class LinkedNode(Protocol):
 
     is_open: bool
 
-    def guard(self, happened: Callable[..., None], *what: object) -> None: ...
-
-    def fail(self, cause: BaseException) -> None: ...
+    def identity_written(self, _: None, error: BaseException | None) -> None: ...
 
     def rolled_back(self, peer: NodeId, why: str) -> None: ...
 
@@ -46,21 +41,16 @@ class NodeLinks:
     def __init__(
         self,
         node: LinkedNode,
-        engine: Engine,
-        opened: Opened,
-        ports: Ports,
-        settings: Settings,
+        context: NodeContext,
         new_peers: Callable[[PeerLinks], Peers],
         clients: Callable[[], ClientAccess],
         salvage: Callable[[], Salvage | None],
-        log: Callable[..., None],
     ) -> None:
-        self._node, self._engine, self._opened, self._ports = node, engine, opened, ports
-        self._clients, self._salvage, self._log = clients, salvage, log
-        self.received: Callable[[NodeId, Message], None] = partial(node.guard, engine.message)
-        self.links: Final[PeerLinks] = (UdpLinks if settings.transport == "udp" else Links)(
-            ports, settings, self
-        )
+        self._engine, self._opened, self._ports, settings, self._guard, self._fail, self._log = context
+        self._node, self._clients, self._salvage = node, clients, salvage
+        self.received: Callable[[NodeId, Message], None] = partial(self._guard, self._engine.message)
+        kind = UdpLinks if settings.transport == "udp" else Links
+        self.links: Final[PeerLinks] = kind(self._ports, settings, self)
         self.peers: Final = new_peers(self.links)
 
     def rolled_back(self, peer: NodeId, why: str) -> None:
@@ -74,19 +64,15 @@ class NodeLinks:
         if self._node.is_open and (types := types_taken_from(hello, opened.types)) is not None:
             opened.types, opened.must_decode = types, True
             self._ports.writer.submit(
-                partial(opened.take_fingerprint, types.fingerprint), self._identity_written
+                partial(opened.take_fingerprint, types.fingerprint), self._node.identity_written
             )
-
-    def _identity_written(self, _: None, error: BaseException | None) -> None:
-        if error is not None:
-            self._node.fail(error)
 
     def link_up(self, peer: NodeId, handshake: Hello | Welcome) -> None:
         self.peers.refusals.pop(peer, None)
         self.peers.stored_types[peer] = handshake.stored_types
         self.peers.note_start(peer, handshake.start_id)
         self._log("info", "link_up", peer=peer)
-        self._node.guard(
+        self._guard(
             self._engine.link_up,
             peer,
             handshake.store_id,
@@ -100,7 +86,7 @@ class NodeLinks:
     def link_lost(self, peer: NodeId) -> None:
         self.peers.handshakes.pop(peer, None)
         self._log("info", "link_lost", peer=peer)
-        self._node.guard(self._engine.link_lost, peer)
+        self._guard(self._engine.link_lost, peer)
 
     def client_refusal(self, client: Client) -> str | None:
         return self._clients().refusal(client)
@@ -118,4 +104,4 @@ class NodeLinks:
         self.peers.refusals[peer] = refusal.text
         # The process that works with the leader continues, even if its copy was the first to reach some follower.
         if refusal.code == "duplicate" and self._engine.raft.leader_id in (None, peer):
-            self._node.fail(ConfigurationError(refusal.text))
+            self._fail(ConfigurationError(refusal.text))

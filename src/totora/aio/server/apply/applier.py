@@ -19,11 +19,7 @@ from ....config import Settings
 from ....core.batch import Batch, Kind
 from ....core.rules import Rule
 from ....core.skipping import skips_to
-from ....errors import (
-    ConfigurationError,
-    ProtocolError,
-    RaftError,
-)
+from ....errors import ConfigurationError, ProtocolError, RaftError
 from ....machines.saving.reuse import require_former_set_up
 from ....machines.store.steps import Steps
 from ....ports import Timer

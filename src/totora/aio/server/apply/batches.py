@@ -10,24 +10,12 @@ from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from io import BytesIO
 from itertools import islice
-from typing import (
-    Any,
-    Final,
-    NamedTuple,
-    NoReturn,
-    TypeAlias,
-)
+from typing import Any, Final, NamedTuple, NoReturn, TypeAlias
 
 from ....config import Settings
 from ....core.batch import Batch
 from ....core.rules import Rule
-from ....errors import (
-    CommandFailed,
-    ConfigurationError,
-    DecodeFailed,
-    LocalFailure,
-    RaftError,
-)
+from ....errors import CommandFailed, ConfigurationError, DecodeFailed, LocalFailure, RaftError
 from ....machines.store.effects import Effects, EffectsReader
 from ....machines.store.steps import Steps, Unfinished
 from ....machines.transactions import nesting

@@ -5,12 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Any, Final
 
-from ....errors import (
-    OutcomeUnknown,
-    Overloaded,
-    RaftError,
-    Unavailable,
-)
+from ....errors import OutcomeUnknown, Overloaded, RaftError, Unavailable
 from ....types import LogIndex
 from ...api.backend import Deliver
 from .calls import Calls
@@ -103,7 +98,7 @@ class CallGate:
             if self.calls.ready:
                 self._wake()
         else:
-            self.queries.ask_later(index, query, deadline_ns, respond, caller)
+            self.calls.await_index(index, deadline_ns, self.queries.prepare(query), respond, caller)
             self._expedite(index)
 
     def expire(self, now: int) -> None:

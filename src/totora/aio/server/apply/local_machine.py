@@ -14,9 +14,7 @@ from ....config import Settings
 from ....core.batch import Batch
 from ....core.summary import LogSummary
 from ....core.version_numbers import program_of
-from ....errors import (
-    ConfigurationError,
-)
+from ....errors import ConfigurationError
 from ....machines.classes.metadata import is_ready_made
 from ....machines.classes.replicated import Replicated
 from ....machines.classes.stored_calls import name_of_command
@@ -31,9 +29,7 @@ from ....machines.snapshots.agreed_values import require_first_defaults
 from ....machines.store.effects import Effects, EffectsReader
 from ....machines.store.steps import Steps
 from ....machines.transactions.running import RUNNING, Running
-from ....ports import (
-    SnapshotMachine,
-)
+from ....ports import SnapshotMachine
 from ....schema.declarations import Declarations
 from ....schema.depth import CALL_DEPTH_MAX
 from ....wire.entries import EntryCodec

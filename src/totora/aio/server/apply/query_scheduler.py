@@ -68,18 +68,7 @@ class QueryScheduler:
     def has_ready(self) -> bool:
         return bool(self._calls.ready) and not self._calls.is_held
 
-    def ask_later(
-        self,
-        index: LogIndex,
-        query: object,
-        deadline_ns: int,
-        respond: Callable[[Any], None],
-        caller: Caller | None,
-    ) -> None:
-        """Ask once the entries up to `index` are executed."""
-        self._calls.await_index(index, deadline_ns, self._prepare(query), respond, caller)
-
-    def _prepare(self, query: object) -> Callable[[], object]:
+    def prepare(self, query: object) -> Callable[[], object]:
         threaded = None if self.threaded is None else self.threaded.prepare(query)
         return partial(self.runner.ask, query) if threaded is None else threaded
 
@@ -96,7 +85,7 @@ class QueryScheduler:
 
         Queries that need a thread wait for the next slice too, where they share one handover.
         """
-        calls, ask = self._calls, self._prepare(query)
+        calls, ask = self._calls, self.prepare(query)
         if calls.ready or is_busy or self._asked_ns >= self._slice_ns or type(ask) is ThreadedQuery:
             calls.await_index(index, deadline_ns, ask, respond, caller)
             calls.reached(index)

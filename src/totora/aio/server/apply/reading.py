@@ -14,15 +14,7 @@ from ....core.batch import Batch
 from ....core.effects import ReadEntries
 from ....core.log import RaftLog
 from ....core.raft import Raft
-from ....errors import (
-    Compacted,
-    OutOfRange,
-    Overloaded,
-    RaftError,
-    RangeTooLarge,
-    StorageError,
-    Unavailable,
-)
+from ....errors import Compacted, OutOfRange, Overloaded, RaftError, RangeTooLarge, StorageError, Unavailable
 from ....ports import Clock, Worker
 from ....session.reads import PENDING_READS_MAX
 from ....session.requests import LINEARIZABLE, Level

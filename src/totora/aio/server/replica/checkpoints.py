@@ -21,10 +21,11 @@ from ....storage.checkpoints import JOINED, Label
 from ....types import FAR_NS, LogIndex
 from ...host.user_code.program import LIBRARY_ONLY
 from ...system.rate_limit import RateLimiter
+from ..apply.progress import ignore
 from .context import Context
 from .opening import Opened
 from .restoring import index_of
-from .saver import SaveJob, ignore
+from .saver import SaveJob
 
 INTERVAL_NS: Final = 4_500_000_000
 BATCHES_MAX: Final = 20_000

@@ -4,47 +4,25 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from dataclasses import dataclass
 
-from ....config import Settings
-from ....core.raft import Raft
-from ....ports import CallThreads, Clock, CrashNote, Worker
-from ....session.engine import Engine
 from ..apply.applier import Applier
-from ..apply.call_gate import CallGate
-from ..apply.local_machine import LocalMachine
-from ..apply.progress import Progress
+from .node_context import NodeContext
 from .saver import StateSaver
 
 
-@dataclass(frozen=True, slots=True)
 class Context:
-    """A running node with a state machine.
+    """A running node with a state machine. See `NodeContext`.
 
-    applier: for the parts that pause it, or that wait for an entry. The others need only the three before it.
+    applier: for the parts that pause it, or that wait for an entry. The others use `local`, `progress` and `gate`.
     program: the fingerprint of its program.
-    guard: calls a function, unless the node has stopped. fail: stops the node. log: logs an event.
     """
 
-    engine: Engine
-    local: LocalMachine
-    progress: Progress
-    gate: CallGate
-    applier: Applier
-    saver: StateSaver
-    program: int
-    settings: Settings
-    clock: Clock
-    keeper: Worker
-    guard: Callable[..., None]
-    fail: Callable[[BaseException], None]
-    log: Callable[..., None]
-    threads: CallThreads | None = None
-    crash_note: CrashNote | None = None
-
-    @property
-    def raft(self) -> Raft:
-        return self.engine.raft
+    def __init__(self, node: NodeContext, applier: Applier) -> None:
+        self.engine, _, ports, self.settings, self.guard, self.fail, self.log = node
+        self.raft, self.clock, self.keeper = node.engine.raft, ports.clock, ports.keeper
+        self.threads, self.crash_note = ports.calls, ports.crash_note
+        self.local, self.progress, self.gate = applier.local, applier.progress, applier.gate
+        self.applier, self.program, self.saver = applier, applier.local.program, StateSaver(node, applier)
 
     @property
     def snapshot_index(self) -> int:

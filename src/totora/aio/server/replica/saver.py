@@ -11,17 +11,17 @@ import gc
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Any, Final
+from typing import Final
 
-from ....config import Threshold
 from ....core.rules import Rule
 from ....core.summary import Snapshot
 from ....errors import SnapshotFailed, StorageError
-from ....ports import Clock, Worker
 from ....storage.snapshots import SnapshotWriter
 from ....types import LogIndex
 from ..apply.applier import Applier
 from ..apply.parts import Piece, StateParts
+from ..apply.progress import ignore
+from .node_context import NodeContext
 
 GROUPS_IN_FLIGHT_MAX: Final = 4
 
@@ -128,27 +128,16 @@ class SaveJob:
 class StateSaver:
     """Runs the jobs of one node. applier: None: the log is the state, and snapshots have no parts.
 
-    rules: returns those that are in force.
     loss: a value of the last state that a snapshot does not restore; None: there was none.
     changes: the details of the last state that a restore drops, although it allows checkpoints.
     step_count: rises with each piece of work that is done.
     """
 
-    def __init__(
-        self,
-        applier: Applier | None,
-        clock: Clock,
-        worker: Worker,
-        log: Callable[..., None],
-        threshold: Threshold,
-        rules: Callable[[], int],
-    ) -> None:
+    def __init__(self, node: NodeContext, applier: Applier | None) -> None:
         self._applier = applier
-        self._clock = clock
-        self._worker = worker
-        self._log = log
-        self._rules = rules
-        self._group_bytes = threshold(GROUP_BYTES)
+        self._clock, self._worker = node.ports.clock, node.ports.keeper
+        self._raft, self._log = node.engine.raft, node.log
+        self._group_bytes = node.settings.threshold(GROUP_BYTES)
         self._job: SaveJob | None = None
         self.loss: str | None = None
         self.changes: Sequence[str] = ()
@@ -221,7 +210,7 @@ class StateSaver:
             job.is_read = True
         job.require_compatible()
         label = None if job.state is None or job.is_temporary else job.state.capture.wide_label
-        if label and self._rules() < Rule.WIDE_VALUES:
+        if label and self._raft.log.summary.rules < Rule.WIDE_VALUES:
             raise SnapshotFailed(
                 f"{label} has an integer of more than 64 bits or a text with a lone surrogate, which an earlier totora "
                 "cannot read: upgrade it on all members first, and end any hold"
@@ -291,7 +280,3 @@ def _without_collections(work: Callable[[], None]) -> None:
     finally:
         if was_enabled:
             gc.enable()
-
-
-def ignore(_: Any, error: BaseException | None) -> None:
-    """The callback for the removal of files. Those that remain are removed later."""

@@ -20,12 +20,12 @@ from ....core.messages import RequestChunk
 from ....core.rules import Rule
 from ....core.summary import LogSummary, Snapshot
 from ....errors import Overloaded, ProtocolError, RaftError, SnapshotFailed, StorageError
-from ....ports import Worker
-from ....session.engine import Engine
-from ....storage.snapshots import Incoming, SnapshotFiles
+from ....storage.snapshots import Incoming
 from ....types import NodeId
+from ..apply.progress import ignore
+from .node_context import NodeContext
 from .replica import Replica
-from .saver import SaveJob, StateSaver, ignore
+from .saver import SaveJob, StateSaver
 
 KEPT: Final = 2
 """The older one serves if the newest turns out to be damaged; the log begins behind it."""
@@ -35,31 +35,13 @@ PIECES_WAITING_MAX: Final = 16
 
 
 class Snapshots:
-    """The snapshots of one node. replica: None: the log is the state.
+    """The snapshots of one node. replica: None: the log is the state."""
 
-    guard: calls a function, unless the node has stopped. fail: stops the node. log: logs an event.
-    """
-
-    def __init__(
-        self,
-        files: SnapshotFiles,
-        engine: Engine,
-        replica: Replica | None,
-        saver: StateSaver,
-        worker: Worker,
-        guard: Callable[..., None],
-        fail: Callable[[BaseException], None],
-        log: Callable[..., None],
-    ) -> None:
-        self._files = files
-        self._engine = engine
-        self._replica = replica
+    def __init__(self, node: NodeContext, replica: Replica | None) -> None:
+        self._engine, opened, ports, _, self._guard, self._fail, self._log = node
+        self._files, self._worker, self._replica = opened.snapshots, ports.keeper, replica
         self._machine = None if replica is None else replica.context.applier
-        self._saver = saver
-        self._worker = worker
-        self._guard = guard
-        self._fail = fail
-        self._log = log
+        self._saver = StateSaver(node, None) if replica is None else replica.context.saver
         self._taking: fx.SnapshotDue | None = None
         self._incoming: Incoming | None = None
         self._pieces = 0

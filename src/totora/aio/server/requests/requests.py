@@ -12,7 +12,6 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any, Final, Protocol
 
-from ....config import Settings
 from ....core.batch import Batch
 from ....core.configuration import Change
 from ....core.messages import Propose, ProposeAccepted, ProposeRejected
@@ -28,9 +27,6 @@ from ....errors import (
     SnapshotFailed,
     Unavailable,
 )
-from ....ports import Clock
-from ....schema.entry_types import NodeTypes
-from ....session.engine import Engine
 from ....session.explain import explain_version
 from ....session.groups import Appended, RequestGroup, ResolvePart
 from ....session.requests import LINEARIZABLE, Level, timeout_ns_of
@@ -56,6 +52,7 @@ from ..apply.call_gate import CallGate
 from ..apply.parked import Caller
 from ..apply.reading import Answered, LogReader, RangeReads
 from ..replica.full_comparison import PAUSE_NS, STEP_NS
+from ..replica.node_context import NodeContext
 from ..replica.replica import Replica
 from ..replica.restoring import index_of
 from ..replica.snapshots import Snapshots
@@ -108,18 +105,15 @@ class Requests:
     def __init__(
         self,
         lifecycle: NodeLifecycle,
-        engine: Engine,
+        node: NodeContext,
         reader: LogReader,
         snapshots: Snapshots,
         links: PeerLinks,
         replica: Replica | None,
-        types: Callable[[], NodeTypes],
-        settings: Settings,
-        clock: Clock,
         watchers: Watchers,
     ) -> None:
         self._lifecycle = lifecycle
-        self._engine = engine
+        self._engine = engine = node.engine
         self._reader = reader
         self._reads = RangeReads(engine.raft, reader, self._confirm_read)
         self._snapshots = snapshots
@@ -128,9 +122,9 @@ class Requests:
         self._version_wait_ns = 0
         """Until then, questions for the version wait for the comparison of the replicas. 0: none has waited for it yet."""
         self._gate = None if replica is None else replica.context.gate
-        self._types = types
-        self._timeout_ns = settings.request_timeout_ns
-        self.clock = clock
+        self._opened = node.opened
+        self._timeout_ns = node.settings.request_timeout_ns
+        self.clock = clock = node.ports.clock
         self._watchers = watchers
         self._flush_scheduled = False
         self._queries_bytes = 0
@@ -435,7 +429,7 @@ class Requests:
             term = raft.log.term_at(index)
             assert term is not None, "the term of the commit index is known"
             assert cluster_id is not None, "a read is confirmed by the leader of a cluster that is founded"
-            types = self._types()
+            types = self._opened.types
             schemas = types.schemas or types.program.catalog.encode()
             resolve(
                 BackupStarted(

@@ -14,7 +14,6 @@ from contextlib import suppress
 from functools import partial
 from hashlib import blake2b
 
-from .....config import Settings
 from .....core.log import RaftLog
 from .....machines.snapshots.table_sums import tables_in
 from .....ports import Ports
@@ -24,19 +23,13 @@ from ...apply.applier import Applier
 from ...apply.local_machine import LocalMachine
 from ...apply.progress import Surroundings, ignore
 from ...apply.reading import LogReader
-from ..opening import Opened
+from ..node_context import NodeContext
 from ..restoring import Replay, explained
 
 
-async def replay(
-    plan: Replay,
-    local: LocalMachine,
-    opened: Opened,
-    ports: Ports,
-    settings: Settings,
-    log: Callable[..., None],
-) -> None:
+async def replay(plan: Replay, local: LocalMachine, node: NodeContext) -> None:
     """Give a state machine that has not started the state of the checkpoint. Raises the errors of `restore()`."""
+    opened, ports, log = node.opened, node.ports, node.log
     log("info", "replaying", first_index=plan.base_index + 1, last_index=plan.last_index)
     temporary, replayed, is_same = local.duplicate(), None, False
     with suppress(Exception):  # The checkpoint replaces whatever a failed attempt has left.
@@ -44,7 +37,7 @@ async def replay(
             await on_worker(ports.keeper, partial(temporary.state.restore_unchecked, plan.read_base()))
         for _, _, store in tables_in(local.replicas):
             store.forget_checksums()
-        await _execute(plan, temporary, opened, ports, settings, log)
+        await _execute(plan, temporary, node)
         is_same = await on_worker(
             ports.keeper, partial(_are_same, temporary, temporary.state.present_parts(), plan)
         )
@@ -79,14 +72,8 @@ async def _restore(
         log("warning", "not_restorable", cause=f"it cannot restore its own checkpoint: {error!r:.200}")
 
 
-async def _execute(
-    plan: Replay,
-    local: LocalMachine,
-    opened: Opened,
-    ports: Ports,
-    settings: Settings,
-    log: Callable[..., None],
-) -> None:
+async def _execute(plan: Replay, local: LocalMachine, node: NodeContext) -> None:
+    opened, ports, log = node.opened, node.ports, node.log
     done: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
     def fail(error: BaseException) -> None:
@@ -108,7 +95,7 @@ async def _execute(
     reader = LogReader(RaftLog(opened.recovered), opened.store, ports.reader, ports.clock, fail, ignore)
     version = opened.recovered.summary.machine_version
     around = Surroundings(reader, ports.clock, guard, on_applied=on_applied, latest_version=lambda: version)
-    applier = Applier(local, around, settings)
+    applier = Applier(local, around, node.settings)
     applier.long_calls.start(ports.calls, log)
     applier.start(plan.base_index)
     applier.committed(plan.last_index)
