@@ -7,16 +7,16 @@ import re
 import zlib
 from collections.abc import Iterator
 from contextlib import suppress
-from functools import cached_property, lru_cache, partial
+from functools import cached_property, lru_cache
 from tokenize import TokenError
 from traceback import walk_tb
 from types import BuiltinFunctionType, CodeType, FunctionType, ModuleType
 from typing import Any, Final
 
-from ....machines.transactions.bytecode import instructions
 from ....schema.models import is_model
 from ....schema.type_info import classes_in, fields_of
-from .program import describe, fingerprint_of, globals_in, is_of_user, names_in, wrapped_by
+from .program import describe, fingerprint_of, is_of_user
+from .references import each_once, enclosed_in, loaded_by, module_of, names_in, wrapped_by
 
 _HOOKS: Final = ("__post_init__", "__attrs_post_init__")
 
@@ -69,12 +69,11 @@ def _functions_of(kind: type) -> list[FunctionType]:
     validators = (field.validator for field in getattr(kind, "__attrs_attrs__", ()) if field.validator)
     waiting: list[Any] = [each if inspect.isfunction(each) else type(each).__call__ for each in validators]
     waiting += (vars(base).get(name) for base in kind.__mro__ for name in _HOOKS)
-    found: dict[FunctionType, None] = {}
-    while waiting:
-        member = waiting.pop()
+    found: list[FunctionType] = []
+    for member in each_once(waiting):
         waiting += wrapped_by(member)
-        if type(member) is FunctionType and member not in found:
-            found[member] = None
+        if type(member) is FunctionType:
+            found.append(member)
             names = set(names_in(member.__code__))
             waiting += (vars(base).get(name) for base in kind.__mro__ for name in names)
             waiting += _functions_named(member, names)
@@ -99,10 +98,10 @@ def _facts_about(classes: list[type], kinds: list[type]) -> Iterator[str | None]
         elif id(value) in seen:
             continue
         elif kind is FunctionType:
-            if is_of_user(_module_of(value), packages):
-                yield None if _has_import(value.__code__) else _text_of(value)
+            if is_of_user(module_of(value), packages):
+                yield None if loaded_by(value.__code__, ("IMPORT_NAME",)) else _text_of(value)
                 waiting += _used_by(value, kinds, packages)
-            waiting += (*wrapped_by(value), *_enclosed_in(value))
+            waiting += (*wrapped_by(value), *enclosed_in(value))
         elif kind in (tuple, list, dict):
             yield f"{len(value)} elements"
             waiting += value.items() if kind is dict else value
@@ -115,13 +114,10 @@ def _facts_about(classes: list[type], kinds: list[type]) -> Iterator[str | None]
             yield value.__name__ if is_neutral else None
         elif kind in (ModuleType, BuiltinFunctionType):
             yield value.__name__ if type(getattr(value, "__self__", inspect)) is ModuleType else None
-        elif inner := [*wrapped_by(value), *_enclosed_in(value)]:
+        elif inner := [*wrapped_by(value), *enclosed_in(value)]:
             waiting += inner
         elif hasattr(kind, "__attrs_attrs__") and not is_of_user(kind.__module__, packages):
-            waiting += (
-                kind,
-                *(getattr(value, field.name) for field in value.__attrs_attrs__),
-            )  # A validator.
+            waiting += kind, *(getattr(value, field.name) for field in value.__attrs_attrs__)  # A validator.
         else:
             yield None
         seen[id(value)] = value
@@ -130,7 +126,7 @@ def _facts_about(classes: list[type], kinds: list[type]) -> Iterator[str | None]
 def _used_by(function: FunctionType, kinds: list[type], packages: set[str]) -> Iterator[object]:
     """The globals of a function, and what its names may mean in these classes and in the modules of the user."""
     scope, names = function.__globals__, list(dict.fromkeys(names_in(function.__code__)))
-    used = [scope[name] for name in dict.fromkeys(globals_in(function.__code__)) if name in scope]
+    used = [scope[name] for name in dict.fromkeys(loaded_by(function.__code__)) if name in scope]
     modules: list[ModuleType] = []
     for value in used:
         yield value
@@ -145,40 +141,16 @@ def _used_by(function: FunctionType, kinds: list[type], packages: set[str]) -> I
                 )
 
 
-def _has_import(code: CodeType) -> bool:
-    return any(step.opname == "IMPORT_NAME" for step in instructions(code)) or any(
-        _has_import(each) for each in code.co_consts if isinstance(each, CodeType)
-    )
-
-
 def _functions_named(caller: FunctionType, names: set[str]) -> Iterator[FunctionType]:
     """The functions of the user with these names in the globals of the caller, or in the modules among those."""
-    packages, seen = {_module_of(caller).partition(".")[0]}, set[int]()
-    waiting: list[Any] = [*map(caller.__globals__.get, names), *_enclosed_in(caller)]
-    for value in waiting:
-        if id(value) in seen:
-            continue
-        seen.add(id(value))
-        waiting += (*wrapped_by(value), *_enclosed_in(value))
+    packages = {module_of(caller).partition(".")[0]}
+    waiting: list[Any] = [*map(caller.__globals__.get, names), *enclosed_in(caller)]
+    for value in each_once(waiting):
+        waiting += (*wrapped_by(value), *enclosed_in(value))
         if type(value) is ModuleType and is_of_user(value.__name__, packages):
             waiting += map(vars(value).get, names)
-        elif type(value) is FunctionType and is_of_user(_module_of(value), packages):
+        elif type(value) is FunctionType and is_of_user(module_of(value), packages):
             yield value
-
-
-def _enclosed_in(value: Any) -> Iterator[object]:
-    """What a `partial` or a function holds, such as the function that a decorator calls."""
-    if type(value) is partial:
-        yield from (value.func, *value.args, *value.keywords.values())
-    elif type(value) is FunctionType:
-        yield from (*(value.__defaults__ or ()), *(value.__kwdefaults__ or {}).values())
-        for cell in value.__closure__ or ():
-            with suppress(ValueError):  # The cell is empty.
-                yield cell.cell_contents
-
-
-def _module_of(function: FunctionType) -> str:
-    return str(function.__globals__.get("__name__"))
 
 
 @lru_cache(maxsize=1_024)

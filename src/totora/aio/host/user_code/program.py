@@ -10,21 +10,20 @@ from __future__ import annotations
 import re
 import sys
 import zlib
-from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Container, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import MISSING, fields, is_dataclass
 from functools import cache, lru_cache
 from importlib.machinery import PathFinder
-from inspect import getattr_static
 from itertools import accumulate
 from pathlib import Path
-from types import CodeType, FunctionType, MemberDescriptorType, ModuleType, NoneType
+from types import CodeType, FunctionType, ModuleType, NoneType
 from typing import Any, Final, NamedTuple
 from zipimport import zipimporter
 
 from ....machines.classes.columns import declared_members
-from ....machines.transactions.bytecode import instructions
 from ....schema.models import is_model
+from .references import each_once, loaded_by, module_of, names_in, variables_of, wrapped_by
 
 LIBRARY_ONLY: Final = 1
 """The fingerprint of a state machine without code of the user. The rules of totora keep its behaviour."""
@@ -32,8 +31,6 @@ LIBRARY_ONLY: Final = 1
 LIBRARIES: Final = sys.stdlib_module_names | {"totora", "msgspec"}
 _INSTALLED: Final = frozenset(("site-packages", "dist-packages"))
 _CONSTANTS: Final = (NoneType, bool, int, float, str, bytes)
-_WRAPPED: Final = ("function", "__func__", "__wrapped__", "fget", "fset", "func")
-"""The attributes in which decorators keep their functions."""
 
 _IMPORT: Final = re.compile(r"^[ \t]*(?:from +(\.*)([\w.]*) +)?import +(\([^)]*|.*)", re.MULTILINE)
 _IGNORED: Final = re.compile(r"#.*|\\\r?\n| as \w+")
@@ -64,12 +61,8 @@ class Walk:
         self.functions: list[FunctionType] = []
         self.modules: list[ModuleType] = []
         self.variables: list[object] = []
-        visited: dict[int, object] = {}
-        while self._waiting:
-            value = self._waiting.pop()
-            if id(value) not in visited:
-                visited[id(value)] = value
-                self._visit(value)
+        for value in each_once(self._waiting):
+            self._visit(value)
 
     def _visit(self, value: Any) -> None:
         kind: type = type(value)  # `isinstance` would make a lazy proxy load its target.
@@ -95,16 +88,12 @@ class Walk:
             self._add_parameters(kind, own)
 
     def _visit_function(self, function: FunctionType) -> None:
-        code, scope = function.__code__, function.__globals__
-        module = str(scope.get("__name__"))
+        code, scope, module = function.__code__, function.__globals__, module_of(function)
         self._waiting.append(vars(function).get("__wrapped__"))
         if code.co_name == "__annotate__" or not self._add_module(module):  # Python 3.14 adds these.
             return
-        parameters: dict[str, Any] = {"": function.__defaults__, **(function.__kwdefaults__ or {})}
-        for name, cell in zip(code.co_freevars, function.__closure__ or (), strict=True):
-            with suppress(ValueError):  # The cell is empty.
-                parameters[name] = cell.cell_contents
-        used = {name: scope[name] for name in globals_in(code) if name in scope}
+        parameters = {"": function.__defaults__, **(function.__kwdefaults__ or {}), **variables_of(function)}
+        used = {name: scope[name] for name in loaded_by(code) if name in scope}
         is_generated = code.co_filename.startswith("<")
         if self._source_of(module) and not is_generated:
             self.facts.add(f"{code.co_name} {code.co_firstlineno}")
@@ -164,14 +153,6 @@ def is_library(module: str) -> bool:
 @lru_cache(maxsize=1_024)
 def _is_standard(file: str) -> bool:
     return Path(file).parent.resolve().is_relative_to(Path(_locate("dis").file).parent.resolve())
-
-
-def wrapped_by(value: object) -> Iterator[object]:
-    """What a decorator such as `@command` or `@property` wraps."""
-    for name in _WRAPPED if hasattr(type(value), "__get__") else ():
-        with suppress(AttributeError):
-            member = getattr_static(value, name)
-            yield member.__get__(value, type(value)) if type(member) is MemberDescriptorType else member
 
 
 def default_factories(kind: Any) -> list[object]:
@@ -239,22 +220,6 @@ def _imports_in(source: bytes, package: str) -> frozenset[str]:
         for name in ("", *re.findall(r"[\w.]+", names)):  # `import a.b` also gives access to `a`.
             found.update(f"{base}.{each}".strip(".") for each in accumulate(name.split("."), "{}.{}".format))
     return frozenset(found)
-
-
-@lru_cache(maxsize=1_024)
-def globals_in(code: CodeType) -> tuple[str, ...]:
-    own = (step.argval for step in instructions(code) if step.opname in ("LOAD_GLOBAL", "LOAD_NAME"))
-    return (
-        *own,
-        *(name for each in code.co_consts if isinstance(each, CodeType) for name in globals_in(each)),
-    )
-
-
-def names_in(code: CodeType) -> Iterator[str]:
-    yield from code.co_names
-    for constant in code.co_consts:
-        if isinstance(constant, CodeType):
-            yield from names_in(constant)
 
 
 def describe(value: Any) -> str:

@@ -6,19 +6,14 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from functools import cache, partial
 from itertools import islice
-from types import (
-    CodeType,
-    FunctionType,
-    MethodType,
-    ModuleType,
-)
+from types import FunctionType, MethodType, ModuleType
 from typing import Any, Final
 
 from ....machines.classes.call_types import CallType
 from ....machines.classes.replicated import Call, Replicated
-from ....machines.transactions.bytecode import instructions
-from .program import is_of_user, is_reserved, names_in, wrapped_by
-from .short_code import CONSTANTS, variables_of
+from .program import is_of_user, is_reserved
+from .references import each_once, enclosed_in, loaded_by, module_of, names_in, variables_of, wrapped_by
+from .short_code import CONSTANTS
 
 VALUES_MAX: Final = 20_000
 """A query that refers to more values is assumed to use plain objects."""
@@ -38,29 +33,21 @@ def may_use_plain_objects(kind: CallType) -> bool:
 
 
 def _refers_to_plain_object(kind: CallType) -> bool:
-    is_own = cache(
-        partial(
-            is_of_user, packages={each.__module__.partition(".")[0] for each in type(kind.replica).__mro__}
-        )
-    )
+    packages = {each.__module__.partition(".")[0] for each in type(kind.replica).__mro__}
+    is_own = cache(partial(is_of_user, packages=packages))
     names: set[str] = set()
-    owners: dict[int, object] = {}
+    owners: list[object] = []
     seen: dict[int, object] = {}
     waiting: list[object] = [kind.replica, kind.method.function]
     while waiting:
-        while waiting:
-            value = waiting.pop()
-            if type(value) in CONSTANTS or id(value) in seen:
-                continue
-            seen[id(value)] = value
+        for value in each_once(waiting, seen):
             if len(seen) > VALUES_MAX or _is_plain(value):
                 return True
-            if type(value) is FunctionType:
-                waiting += _used_by(value, names, is_own)
-            else:
-                waiting += _parts_of(value)
-                owners[id(value)] = value
-        members = (each for owner in owners.values() for each in _members(owner, names, is_own))
+            if type(value) is not FunctionType:
+                owners.append(value)
+            found = _used_by(value, names, is_own) if type(value) is FunctionType else _parts_of(value)
+            waiting += (each for each in found if type(each) not in CONSTANTS)
+        members = (each for owner in owners for each in _members(owner, names, is_own))
         waiting = [each for each in members if type(each) not in CONSTANTS and id(each) not in seen]
     return False
 
@@ -75,18 +62,10 @@ def _is_plain(value: Any) -> bool:
 
 def _used_by(function: FunctionType, names: set[str], is_own: Callable[[str], bool]) -> Iterator[object]:
     yield from variables_of(function).values()
-    if is_own(str(function.__globals__.get("__name__"))):
+    if is_own(module_of(function)):
         names.update(names_in(function.__code__))
-        yield from map(function.__globals__.get, _globals_in(function.__code__))
-        yield from (*(function.__defaults__ or ()), *(function.__kwdefaults__ or {}).values())
-
-
-def _globals_in(code: CodeType) -> Iterator[str]:
-    """The names that the code loads from its module, or imports. An attribute with the same name is something else."""
-    yield from (each.argval for each in instructions(code) if each.opname in _GLOBAL_LOADS)
-    for constant in code.co_consts:
-        if isinstance(constant, CodeType):
-            yield from _globals_in(constant)
+        yield from map(function.__globals__.get, loaded_by(function.__code__, _GLOBAL_LOADS))
+        yield from enclosed_in(function)
 
 
 def _parts_of(value: Any) -> Iterable[object]:

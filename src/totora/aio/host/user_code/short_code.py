@@ -9,7 +9,6 @@ import inspect
 import linecache
 import textwrap
 from collections.abc import Iterable
-from contextlib import suppress
 from datetime import date, timedelta
 from decimal import Decimal
 from functools import partial
@@ -36,7 +35,8 @@ from ....machines.transactions.indexes.declaration import declarations_in, table
 from ....machines.values.attributes import declarations_of, state_of
 from ....schema.models import is_model
 from ....schema.type_info import RecordInfo, children, classes_in, fields_of, type_info
-from .program import Walk, default_factories, is_library, is_reserved, names_in, wrapped_by
+from .program import Walk, default_factories, is_library, is_reserved
+from .references import names_in, variables_of, wrapped_by
 
 METHODS_MAX: Final = 8
 """A short call uses at most this many methods of its object."""
@@ -356,12 +356,3 @@ def _global(function: FunctionType, name: str) -> object:
     )
     _require(value is not function)
     return value
-
-
-def variables_of(function: FunctionType) -> dict[str, object]:
-    """The variables of a closure."""
-    found: dict[str, object] = {}
-    for name, cell in zip(function.__code__.co_freevars, function.__closure__ or (), strict=True):
-        with suppress(ValueError):  # The cell is empty.
-            found[name] = cell.cell_contents
-    return found

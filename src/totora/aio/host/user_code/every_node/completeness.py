@@ -34,7 +34,8 @@ from .....machines.transactions.bytecode import instructions
 from .....machines.values.attributes import Declaration, state_of
 from .....schema.models import is_model
 from .....schema.type_info import fields_of
-from ..program import Walk, is_library, is_reserved, wrapped_by
+from ..program import Walk, is_library, is_reserved
+from ..references import wrapped_by
 
 WATCHED_MAX: Final = 100_000
 COMPARED_MAX: Final = 5_000
