@@ -8,13 +8,20 @@ import msgspec
 import pytest
 
 from totora import CommandFailed
-from totora.aio.server.apply.notes import KEPT_MAX, Digests, Note, differing_names, note_in, pack
+from totora.aio.server.apply.checksum_entries import (
+    KEPT_MAX,
+    ChecksumEntry,
+    Digests,
+    checksum_entry_in,
+    differing_names,
+    pack,
+)
 from totora.core.batch import Batch, Kind, join_payloads
 from totora.wire.results import encode_with_digests
 
 
 def difference(leader, follower):
-    return follower.compare(Note(leader.first_index, bytes(leader))).wrong_index or None
+    return follower.compare(ChecksumEntry(leader.first_index, bytes(leader))).wrong_index or None
 
 
 def digests_of(outcomes: Iterable[object]) -> bytes:
@@ -78,7 +85,7 @@ def test_memory_is_bounded_and_the_latest_are_kept() -> None:
 
 @pytest.mark.parametrize("payload", [b"", b"\xc1", msgspec.msgpack.encode(("later", 3))])
 def test_unknown_note_is_ignored(payload):
-    assert note_in(Batch.build(Kind.NOOP, 1, 1, 1, join_payloads([payload]))) is None
+    assert checksum_entry_in(Batch.build(Kind.NOOP, 1, 1, 1, join_payloads([payload]))) is None
 
 
 def test_only_common_checksums_are_compared():

@@ -16,13 +16,13 @@ from tests.aio.backups import NOW_NS, copied, restored
 from tests.nodes import QUICK
 from tests.sim.bookings import release
 from totora import Client, CommandFailed, LocalFailure, Node, RaftError, ReplayMismatch
-from totora.aio.server.replica import note_writer
+from totora.aio.server.replica import checksum_writer
 from totora.machines.transactions.local_failures import is_local
 from totora.monitoring.health import Readiness
 
 
 def test_quarantine_and_repair(monkeypatch):
-    monkeypatch.setattr(note_writer, "NOTED_MAX", 1)
+    monkeypatch.setattr(checksum_writer, "UNWRITTEN_MAX", 1)
 
     async def scenario():
         addresses = free_addresses(3)

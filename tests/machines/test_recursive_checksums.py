@@ -10,7 +10,7 @@ import pytest
 
 from tests.machines.holders import holder
 from totora import ConfigurationError, evolved
-from totora.aio.server.apply.notes import differing_names, pack
+from totora.aio.server.apply.checksum_entries import differing_names, pack
 from totora.machines import Objects
 from totora.machines.saving.footer import check_restored
 from totora.machines.snapshots.capture import Capture

@@ -271,7 +271,7 @@ def test_node_takes_the_state_from_before_its_baseline():
 def test_late_mark_does_not_cancel_a_snapshot():
     async def snapshot_before_a_mark(node):
         writer = probe.replica(node).writer
-        writer.request_mark(node.status().commit_index)
+        writer.request_point(node.status().commit_index)
         writer.write()
         await node.snapshot()
 

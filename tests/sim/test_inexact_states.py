@@ -13,7 +13,7 @@ import pytest
 from tests.machines.holders import CONTAINERS, holder
 from tests.sim.bookings import Service
 from totora import Context, ReplayMismatch, Replicated, SnapshotFailed, command, query
-from totora.aio.server.apply.notes import Note
+from totora.aio.server.apply.checksum_entries import ChecksumEntry
 from totora.core import versions
 from totora.core.rules import Rule
 from totora.machines import Objects
@@ -73,9 +73,9 @@ def test_edit_is_refused_if_any_checksum_differs(size, place, is_exact):
 
 @pytest.mark.parametrize("is_exact", [False, True])
 def test_edit_is_refused_by_a_note_of_the_earlier_release(is_exact, monkeypatch):
-    encode = Note.encode
+    encode = ChecksumEntry.encode
     monkeypatch.setattr(
-        Note, "encode", lambda note, size: encode(msgspec.structs.replace(note, has_loss=None), size)
+        ChecksumEntry, "encode", lambda note, size: encode(msgspec.structs.replace(note, has_loss=None), size)
     )
     with Service(1) as service, pytest.raises(ReplayMismatch):
         booked(service).deploy(shop(250, is_exact=is_exact))

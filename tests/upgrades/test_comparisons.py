@@ -7,7 +7,7 @@ from tests.levels import by_level
 from tests.upgrades.deployment import WINDOW_S
 from tests.upgrades.ledger import EVERY_NODE, RELEASES, WAYS, Site, unmarked
 from totora import ConfigurationError, RepairFailed, Unavailable, VersionTooNew
-from totora.aio.server.replica import checkpoints, note_writer
+from totora.aio.server.replica import checkpoints, checksum_writer
 from totora.aio.server.upgrader import SLOW_NS
 from totora.monitoring.health import Readiness
 
@@ -16,7 +16,7 @@ from totora.monitoring.health import Readiness
 def large_state(monkeypatch):
     """The next regular comparison is far away."""
     monkeypatch.setattr(checkpoints, "INTERVAL_NS", 500_000_000_000)
-    monkeypatch.setattr(note_writer, "QUIET_NS", 500_000_000_000)
+    monkeypatch.setattr(checksum_writer, "QUIET_NS", 500_000_000_000)
 
 
 @pytest.mark.usefixtures("large_state")

@@ -9,7 +9,7 @@ from tests.levels import by_level
 from tests.upgrades.deployment import SETTINGS, WINDOW_S
 from tests.upgrades.edits import objects_of
 from totora import Unavailable
-from totora.aio.server.apply.notes import Note
+from totora.aio.server.apply.checksum_entries import ChecksumEntry
 from totora.machines import Objects
 from totora.sim import World
 
@@ -221,7 +221,7 @@ def test_mark_does_not_cancel_the_copy_of_the_own_state():
             save_copy(**options)
             assert saver.is_busy
             comparer.confirmed_index = 0
-            comparer.compare(replica.context.applier.progress.applied_index, Note(is_mark=True))
+            comparer.compare(replica.context.applier.progress.applied_index, ChecksumEntry(is_point=True))
 
         repair._save_copy = save_during_a_replay
         assert await view(world, 3) == await view(world, 1)

@@ -40,8 +40,8 @@ from ..types import Address, LogIndex, NodeId
 from .host.user_code.program import LIBRARY_ONLY
 from .missing_declarations import find_conflicts
 from .node import Node
+from .server.apply.checksum_entries import checksum_entry_in
 from .server.apply.local_machine import LocalMachine
-from .server.apply.notes import note_in
 from .service import Service
 from .system.disk import RealDisk
 from .system.real import real_ports
@@ -186,8 +186,8 @@ def _unchecked(found: Frozen, local: LocalMachine | None) -> str | None:
             "totora once with your unchanged program"
         )
     recovered = found.recovered
-    notes = [note for note in map(note_in, recovered.tail) if note is not None and note.program]
-    if local is None or local.program in (LIBRARY_ONLY, notes[-1].program if notes else None):
+    entries = [each for each in map(checksum_entry_in, recovered.tail) if each and each.program]
+    if local is None or local.program in (LIBRARY_ONLY, entries[-1].program if entries else None):
         return None
     if local.takes_snapshots and not local.signature.has_objects and not _restores_exactly(found, local):
         return (
@@ -195,10 +195,10 @@ def _unchecked(found: Frozen, local: LocalMachine | None) -> str | None:
             "the restored values yourself, and allow an unchecked state"
         )
     if local.takes_snapshots:
-        covered = [note.mark_index for note in notes]
+        covered = [entry.point_index for entry in entries]
         covered += [*found.checkpoints(), recovered.snapshot.last_included_index if recovered.snapshot else 0]
     else:
-        covered = [note.first_index + len(note.digests) - 1 for note in notes]
+        covered = [entry.first_index + len(entry.digests) - 1 for entry in entries]
     later = found.batches(max(covered, default=0) + 1, recovered.last_index)
     first = next(_executed_again(later, local), None)
     if first is None:

@@ -31,7 +31,7 @@ from ...ports import Timer
 from ...session.engine import Engine
 from ...types import SOURCE_CODE, LogIndex, Term, UpgradeStatus
 from ...wire.texts import escaped
-from .apply.notes import Note
+from .apply.checksum_entries import ChecksumEntry
 from .execution.executor import Executor
 from .execution.migration import LeaderMigration
 from .peers import Peers
@@ -59,8 +59,8 @@ _OTHER_TYPES: Final = (
     "the members have different stored types, and a migration stores only what all of them have"
 )
 
-_NOTE_BYTES: Final = HEADER_BYTES + len(join_payloads([b""])) + 32
-"""The size of a batch with a note, without that description."""
+_ENTRY_BYTES: Final = HEADER_BYTES + len(join_payloads([b""])) + 32
+"""The size of a batch with a checksum entry, without that description."""
 
 
 class _Outcome(NamedTuple):
@@ -92,7 +92,7 @@ class Upgrader:
     ) -> None:
         self._engine, self._replica, self._peers, self._log = engine, replica, peers, log
         self._executor = executor
-        self._trial: Trial | LeaderMigration | None = None
+        self._migration: Trial | LeaderMigration | None = None
         self._attempts = Counter[int]()
         self._is_waiting = self._is_forced = False
         self._resolve: Callable[[UpgradeStatus | RaftError], None] | None = None
@@ -106,7 +106,7 @@ class Upgrader:
 
     @property
     def is_trying(self) -> bool:
-        return self._trial is not None
+        return self._migration is not None
 
     @property
     def _failure(self) -> str | None:
@@ -199,7 +199,7 @@ class Upgrader:
         if not isinstance(leader, Leader) or leader.is_leaving:
             raise Unavailable(f"node {raft.id} does not lead")
         is_settled = raft.commit_index >= max(leader.first_index, leader.upgrade_index)
-        if self._resolve or self._poll or self._trial or leader.upgrade or not is_settled:
+        if self._resolve or self._poll or self._migration or leader.upgrade or not is_settled:
             raise Unavailable("an election or an upgrade is in progress")
         if not self._is_fit:
             raise Unavailable(f"the state of node {raft.id}, which leads, is in doubt")
@@ -319,11 +319,11 @@ class Upgrader:
         if self._poll is not None and self._replica is not None:
             self._review_poll(self._replica, self._poll)
             return
-        if self._trial is not None:
-            self._trial.review()
-            if not self._trial.is_over:
+        if self._migration is not None:
+            self._migration.review()
+            if not self._migration.is_over:
                 return
-            self._trial = None
+            self._migration = None
             if self._outcome is None:
                 self._engine.upgrade(UpgradeEnded())
         leader = raft.role
@@ -412,8 +412,10 @@ class Upgrader:
             self._is_waiting = True
             context.clock.call_at(context.clock.now_ns() + context.settings.heartbeat_ns, self._stop_waiting)
         elif self._may_attempt(batch):
-            self._trial = Trial(context, batch, partial(self._decide, batch), partial(self._is_wanted, batch))
-            self._trial.start()
+            self._migration = Trial(
+                context, batch, partial(self._decide, batch), partial(self._is_wanted, batch)
+            )
+            self._migration.start()
 
     @property
     def _is_forbidden(self) -> bool:
@@ -438,7 +440,7 @@ class Upgrader:
         executor, threads = self._executor, context.threads
         assert executor is not None, "the node migrates alone"
         assert threads is not None, "the node executes commands alone"
-        self._trial = LeaderMigration(
+        self._migration = LeaderMigration(
             context,
             executor.objects,
             threads.new(),
@@ -448,7 +450,7 @@ class Upgrader:
             partial(self._migrated, batch),
             self._peers.have_same_types,
         )
-        self._trial.start()
+        self._migration.start()
 
     def _migrated(self, batch: Batch) -> None:
         self._outcome = _Outcome(self._engine.raft.log.last_index, batch.term, None)
@@ -465,8 +467,8 @@ class Upgrader:
             self._replica.context.fail(error)
             return False
         before = log.last_index
-        failure, note = (None, b"") if error is None else self._describe(error)
-        self._engine.upgrade(UpgradeEnded(has_succeeded=error is None, note=note))
+        failure, entry = (None, b"") if error is None else self._describe(error)
+        self._engine.upgrade(UpgradeEnded(has_succeeded=error is None, note=entry))
         has_risen = (
             includes(log.summary.machine_version, batch.machine_version) and log.summary.rules == batch.rules
         )
@@ -479,13 +481,13 @@ class Upgrader:
         return awaits_first_version(context.raft.state) or context.local.is_dry_run
 
     def _describe(self, error: MigrationFailed) -> tuple[str, bytes]:
-        """The description of a failure, and a note with it that fits into a batch."""
+        """The description of a failure, and a checksum entry with it that fits into a batch."""
         assert self._replica is not None, "only a state machine has migrations"
         context = self._replica.context
-        room = max(1, min(FAILURE_BYTES_MAX, context.settings.batch_limit_bytes - _NOTE_BYTES))
+        room = max(1, min(FAILURE_BYTES_MAX, context.settings.batch_limit_bytes - _ENTRY_BYTES))
         failure = escaped(error.what).encode()[:room].decode(errors="ignore")
         program = context.program if context.raft.log.summary.rules >= Rule.MARKS else 0
-        return failure, Note(program=program, failed_migration=failure).encode(_NOTE_BYTES + room)
+        return failure, ChecksumEntry(program=program, failed_migration=failure).encode(_ENTRY_BYTES + room)
 
     def stop(self) -> None:
         """The node stops."""

@@ -21,7 +21,7 @@ from types import CodeType, FunctionType, MappingProxyType, ModuleType
 from typing import Any, Final
 
 from ...aio.host.user_code.every_node.interception import EXEMPT
-from ...aio.host.user_code.program import names_in
+from ...aio.host.user_code.references import names_in
 from .guard import guarded
 from .set_order import compile_with_checks
 

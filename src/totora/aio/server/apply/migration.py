@@ -11,8 +11,8 @@ from ....machines.store.effects import Effects
 from ....machines.store.steps import Steps
 from ....machines.transactions.running import Moment, marked_steps
 from ...api.execution import Execution
+from .checksum_entries import checksum_entry_in
 from .local_machine import LocalMachine
-from .notes import note_in
 from .progress import Progress
 
 MIGRATION_DRAWS: Final = 1 << 64
@@ -100,10 +100,10 @@ class Migrator:
 
     def passed(self, batch: Batch) -> None:
         """The state includes this entry of a leader, which may record a failed attempt."""
-        note = note_in(batch)
-        if note is not None and note.failed_migration is not None:
-            self._local.record_migration(note.failed_migration)
-            self._log("error", "migration_failed", index=batch.first_index, cause=note.failed_migration)
+        entry = checksum_entry_in(batch)
+        if entry is not None and entry.failed_migration is not None:
+            self._local.record_migration(entry.failed_migration)
+            self._log("error", "migration_failed", index=batch.first_index, cause=entry.failed_migration)
 
     def _know_version(self) -> None:
         """Commands of later versions are not valid yet, as on members that do not know them. Callers here get an error."""

@@ -95,8 +95,8 @@ def _pieces(fragments: Iterable[Fragment]) -> Iterator[Piece]:
             continue
         for start in range(0, len(data) or 1, PIECE_BYTES):
             end = start + PIECE_BYTES
-            mark = _ENDS if ends_part and end >= len(data) else _CONTINUES
-            yield Piece(mark + data[start:end], None if start else verify)
+            prefix = _ENDS if ends_part and end >= len(data) else _CONTINUES
+            yield Piece(prefix + data[start:end], None if start else verify)
 
 
 def is_continued(piece: bytes) -> bool:

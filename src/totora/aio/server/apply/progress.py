@@ -12,7 +12,7 @@ from ....machines.store.steps import Steps
 from ....ports import Clock
 from ....types import LogIndex
 from .calls import Calls
-from .notes import Digests
+from .checksum_entries import Digests
 from .reading import LogReader
 from .threaded_queries import Host, ThreadedQueries
 

@@ -226,7 +226,7 @@ class Timekeeper:
         state = self._engine.raft.state
         if not isinstance(state.role, Leader) or self._applied_index < state.log.last_index:
             return  # Another node leads, or an entry is in flight, and `applied` follows.
-        # During an upgrade, the state may be that of a trial. `applied` follows then too.
+        # During an upgrade, the state may be that of a tentative migration. `applied` follows then too.
         deadline_ns = None if state.role.upgrade else self._time.next_deadline()
         if deadline_ns is None:
             return

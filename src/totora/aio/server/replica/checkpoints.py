@@ -1,8 +1,8 @@
 """`Checkpoints`: saves the state often, so that a later program does not execute the commands of this one.
 
-A checkpoint is taken at the leader's marks (`notes`), when none has come in time, after many batches, when the version
-rises, at a clean stop, and for a backup or a repair. It removes nothing from the log. Renewals of leases cause
-neither a mark nor a checkpoint in time: they run no code of the program, so a later one can execute them again.
+A checkpoint is taken at the leader's comparison points (`checksum_entries`), when none has come in time, after many batches,
+when the version rises, at a clean stop, and for a backup or a repair. It removes nothing from the log. Renewals of leases cause
+neither a comparison point nor a checkpoint in time: they run no code of the program, so a later one can execute them again.
 """
 
 from __future__ import annotations
@@ -33,8 +33,8 @@ UNIT_BYTES: Final = 1 << 20
 """A change is saved after this time or this many batches. Both grow with the state, in multiples of this size, so the
 share of processor time stays the same."""
 
-MARK_WAIT_NS: Final = 1_500_000_000
-"""How much longer a node waits for the leader's mark."""
+POINT_WAIT_NS: Final = 1_500_000_000
+"""How much longer a node waits for the leader's comparison point."""
 
 STOP_NS: Final = 15_000_000_000
 """The checkpoint at a clean stop is given up after this time."""
@@ -187,7 +187,7 @@ class Checkpoints:
         is_changed = self.is_enabled and progress.changed_index > max(self.index, self._lossy_index)
         self._changed_ns = min(self._changed_ns, now) if is_changed else FAR_NS
         return self.has_changes and (
-            now - self._changed_ns >= self.interval_ns + MARK_WAIT_NS
+            now - self._changed_ns >= self.interval_ns + POINT_WAIT_NS
             or progress.batch_count - self._batches >= self._scaled(BATCHES_MAX)
             or program_of(local.time.version) > self._version
         )

@@ -1,4 +1,4 @@
-"""`Comparer`: compares the results and the state of this node with the notes in the log."""
+"""`Comparer`: compares the results and the state of this node with the checksum entries in the log."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from ....core.batch import Kind
 from ....core.messages import StateView
 from ....machines.values.checksums import STRICT, shown
 from ....types import LogIndex
-from ..apply.notes import Note, differing_names, has_name, note_in, pack
+from ..apply.checksum_entries import ChecksumEntry, checksum_entry_in, differing_names, has_name, pack
 from .checkpoints import Checkpoints
 from .context import Context
 from .saver import SaveJob
@@ -21,15 +21,15 @@ NAMED_ENTRIES_MAX: Final = 1_000
 
 
 class Finding(NamedTuple):
-    """The outcome of a comparison with a note.
+    """The outcome of a comparison with a checksum entry.
 
     difference: a description; None: there is no difference.
     may_differ: after the replay of a changed program, only strict checksums differ.
-    lost_difference: a description of that, if the state allows no checkpoints, here or where the note was written.
+    lost_difference: a description of that, if the state allows no checkpoints, here or where the checksum entry was written.
     is_identical: the states were compared, and all checksums agree, also the strict ones.
     """
 
-    note: Note
+    entry: ChecksumEntry
     view: StateView
     difference: str | None
     may_differ: bool = False
@@ -42,9 +42,9 @@ class Comparer:
 
     found: called with the outcome of each one. is_repairing: whether the state is about to be replaced.
     is_changed: the node has started with a state of another program, or has replayed its commands.
-    mark_index: the last mark. checksums: of the state there, until the leader's have arrived.
+    point_index: the last comparison point. checksums: of the state there, until the leader's have arrived.
     has_loss: that state allows no checkpoints.
-    failed_mark_index: the last mark at which the state could not be encoded.
+    failed_point_index: the last comparison point at which the state could not be encoded.
     confirmed_index: the last entry at which the state was equal to the leader's.
     """
 
@@ -62,60 +62,62 @@ class Comparer:
         self._checkpoints = checkpoints
         self._found, self._is_repairing = found, is_repairing
         self.is_changed = is_changed
-        self.mark_index: LogIndex = 0
+        self.point_index: LogIndex = 0
         self.confirmed_index: LogIndex = 0
         self.checksums: dict[str, int] = {}
         self.has_loss = False
-        self.failed_mark_index: LogIndex = 0
+        self.failed_point_index: LogIndex = 0
         self._has_failed = False
-        """Whether the last mark got no checksums because of an error. The next one does not depend on a checkpoint then."""
-        self._recorded: tuple[LogIndex, Note] | None = None
+        """Whether the last comparison point got no checksums because of an error. The next one needs no checkpoint then."""
+        self._recorded: tuple[LogIndex, ChecksumEntry] | None = None
 
     @property
     def is_replayed(self) -> bool:
         """Whether the state depends on commands that were executed again, and was not confirmed since."""
         return self._progress.replayed_index > self.confirmed_index
 
-    def is_foreign(self, note: Note) -> bool:
-        """Whether another program has written this note."""
-        return note.program not in (0, self._context.program)
+    def is_foreign(self, entry: ChecksumEntry) -> bool:
+        """Whether another program has written this checksum entry."""
+        return entry.program not in (0, self._context.program)
 
     def reset(self) -> None:
         """The state was replaced."""
-        self.mark_index, self.checksums, self._recorded = 0, {}, None
+        self.point_index, self.checksums, self._recorded = 0, {}, None
 
-    def compare(self, index: LogIndex, note: Note) -> None:
-        """The applier has reached this note."""
-        self.is_changed |= self.is_replayed and self.is_foreign(note)
-        if note.is_mark:
-            self._mark(index)
-        elif note.digests:
-            self._compare_results(index, note)
-        elif note.mark_index == self.mark_index:
-            self._recorded = index, note
+    def compare(self, index: LogIndex, entry: ChecksumEntry) -> None:
+        """The applier has reached this checksum entry."""
+        self.is_changed |= self.is_replayed and self.is_foreign(entry)
+        if entry.is_point:
+            self._reach_point(index)
+        elif entry.digests:
+            self._compare_results(index, entry)
+        elif entry.point_index == self.point_index:
+            self._recorded = index, entry
             self._compare_states()
 
-    def _compare_results(self, index: LogIndex, note: Note) -> None:
+    def _compare_results(self, index: LogIndex, entry: ChecksumEntry) -> None:
         local, progress = self._local, self._progress
-        wrong, mine = progress.digests.compare(note)
-        if differing_names(local.signature.result_types, note.result_types):
+        wrong, mine = progress.digests.compare(entry)
+        if differing_names(local.signature.result_types, entry.result_types):
             return
-        is_complete = len(mine) == len(note.digests)
+        is_complete = len(mine) == len(entry.digests)
         # The checksum of only some results equals that of no other node, so a majority would outvote this one even if it is
         # right. The view of a replay has no vote.
         if wrong and (is_complete or self.is_replayed):
             self._differs(
-                index, note, mine, f"entry {wrong:,}{self._commands(wrong, wrong)} has another result"
+                index, entry, mine, f"entry {wrong:,}{self._commands(wrong, wrong)} has another result"
             )
         elif is_complete:
             if not local.takes_snapshots:
-                self.confirmed_index = note.first_index + len(mine) - 1
-            self._found(Finding(note, self._agreeing(index, note), None))
+                self.confirmed_index = entry.first_index + len(mine) - 1
+            self._found(Finding(entry, self._agreeing(index, entry), None))
 
-    def _mark(self, index: LogIndex) -> None:
+    def _reach_point(self, index: LogIndex) -> None:
         applier, local, must_wait = self._applier, self._local, self.is_replayed
-        self.mark_index, self.checksums, self._recorded = index, {}, None
-        is_outdated = any(note.mark_index > index for note in filter(None, map(note_in, applier.upcoming)))
+        self.point_index, self.checksums, self._recorded = index, {}, None
+        is_outdated = any(
+            entry.point_index > index for entry in filter(None, map(checksum_entry_in, applier.upcoming))
+        )
         is_urgent = must_wait and self.is_changed and not self._checkpoints.may_save()
         # An urgent job cancels the current one, which must not be the copy that a repair may return to.
         is_occupied = self._context.saver.is_busy and (self._is_repairing() or not is_urgent)
@@ -129,11 +131,11 @@ class Comparer:
                 applier.resume()
             self._has_failed = job.failure is not None and not job.checksums
             if self._has_failed and not may_save:
-                self.failed_mark_index = index
-            if self.mark_index == index:
+                self.failed_point_index = index
+            if self.point_index == index:
                 self.checksums, self.has_loss = job.checksums, self._context.saver.loss is not None
                 self._context.guard(self._compare_states)
-                applier.wake()  # A leader writes its notes when the applier rests.
+                applier.wake()  # A leader writes its checksum entries when the applier rests.
 
         if must_wait:  # The result of a replay is neither read nor saved before this comparison.
             applier.pause()
@@ -145,38 +147,38 @@ class Comparer:
     def _compare_states(self) -> None:
         if self._recorded is None or not self.checksums:
             return
-        (index, note), mine = self._recorded, self.checksums
+        (index, entry), mine = self._recorded, self.checksums
         self._recorded, self.checksums = None, {}
         # Equal states of a custom state machine may have different snapshots. That must not stop an unchanged program.
         is_comparable = self._local.state.is_canonical or (self.is_replayed and self.is_changed)
-        differing = differing_names(mine, note.checksums) if is_comparable else []
+        differing = differing_names(mine, entry.checksums) if is_comparable else []
         names = [name for name in differing if not name.startswith(STRICT)]
         if names:
             self._differs(
-                index, note, pack({name: mine.get(name, 0) for name in names}), self._described(note, names)
+                index, entry, pack({name: mine.get(name, 0) for name in names}), self._described(entry, names)
             )
             return
         may_differ = bool(differing) and self.is_replayed and self.is_changed
         names = [name.removeprefix(STRICT) for name in differing]
-        is_lost = may_differ and (self.has_loss or _had_loss(note, mine.keys() & names))
-        lost_difference = self._described(note, names) if is_lost else None
-        self.confirmed_index = note.mark_index
+        is_lost = may_differ and (self.has_loss or _had_loss(entry, mine.keys() & names))
+        lost_difference = self._described(entry, names) if is_lost else None
+        self.confirmed_index = entry.point_index
         is_identical = is_comparable and not differing
         self._found(
-            Finding(note, self._agreeing(index, note), None, may_differ, lost_difference, is_identical)
+            Finding(entry, self._agreeing(index, entry), None, may_differ, lost_difference, is_identical)
         )
 
-    def _described(self, note: Note, names: Sequence[str]) -> str:
-        first, last = max(self.confirmed_index, self._progress.restored_index) + 1, note.mark_index
+    def _described(self, entry: ChecksumEntry, names: Sequence[str]) -> str:
+        first, last = max(self.confirmed_index, self._progress.restored_index) + 1, entry.point_index
         names = list(map(shown, names))
         entries = f"entries {first:,} to {last:,}{self._commands(first, last, names)}"
         return f"{entries} leave other values in {_listed(names)}"
 
-    def _agreeing(self, index: LogIndex, note: Note) -> StateView:
-        return StateView(index, 0, note.is_replayed and self._progress.replayed_index > 0)
+    def _agreeing(self, index: LogIndex, entry: ChecksumEntry) -> StateView:
+        return StateView(index, 0, entry.is_replayed and self._progress.replayed_index > 0)
 
-    def _differs(self, index: LogIndex, note: Note, mine: bytes, difference: str) -> None:
-        self._found(Finding(note, StateView(index, zlib.crc32(mine) or 1, self.is_replayed), difference))
+    def _differs(self, index: LogIndex, entry: ChecksumEntry, mine: bytes, difference: str) -> None:
+        self._found(Finding(entry, StateView(index, zlib.crc32(mine) or 1, self.is_replayed), difference))
 
     def _commands(self, first: LogIndex, last: LogIndex, attributes: Sequence[str] = ()) -> str:
         """The names of the commands in these entries in parentheses, as far as the entries are in memory.
@@ -204,14 +206,14 @@ class Comparer:
         return f" ({'' if is_complete else 'among them '}{_listed(names)})" if names else ""
 
 
-def _had_loss(note: Note, ordinary: Iterable[str]) -> bool:
+def _had_loss(entry: ChecksumEntry, ordinary: Iterable[str]) -> bool:
     """Whether the state of the writer allowed no checkpoints. An edit may have removed the cause.
 
     ordinary: names of ordinary checksums of this node. Release 0.3.0 shows a loss only by leaving them out.
     """
-    if note.has_loss is not None:
-        return note.has_loss
-    return not all(has_name(note.checksums, name) for name in ordinary)
+    if entry.has_loss is not None:
+        return entry.has_loss
+    return not all(has_name(entry.checksums, name) for name in ordinary)
 
 
 def _listed(names: Sequence[str]) -> str:

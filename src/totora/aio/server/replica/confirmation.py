@@ -10,7 +10,7 @@ from .context import Context
 from .divergence import Auditor
 
 ATTEMPT_INTERVALS: Final = 2
-"""A member that is saving its state skips a mark. So another one is requested after this many intervals of checkpoints."""
+"""A member that saves its state skips a comparison point. So another is requested after this many intervals of checkpoints."""
 
 
 class Confirmation:

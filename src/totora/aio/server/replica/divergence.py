@@ -1,7 +1,7 @@
 """`Auditor`: what follows if the state of this node may differ from the acknowledged one (docs/design/divergence.md).
 
 another program may have replayed commands -> calls wait until the state is compared
-a replay contradicts a note -> take the state of a member -> there is none: a changed program stops, others report it
+a replay contradicts a checksum entry -> take the state of a member -> there is none: a changed program stops, others report it
 only strict checksums differ after a replay -> take the state of a member -> there is none: continue,
     but a changed program stops if the state allows no checkpoints, because then nothing else protects it
 other differences -> the members exchange reports (`verdict`) -> a minority is quarantined until it is repaired
@@ -60,12 +60,12 @@ class _Doubt:
 class _Check:
     """Calls wait until the replay up to `index` is confirmed, at most until `deadline_ns`.
 
-    note_index: a note that agrees with it, but was itself written after a replay.
+    checksums_index: a checksum entry that agrees with it, but was itself written after a replay.
     """
 
     index: LogIndex
     deadline_ns: int
-    note_index: LogIndex = 0
+    checksums_index: LogIndex = 0
     doubt: _Doubt | None = None
 
 
@@ -102,14 +102,14 @@ class _Request:
 class Auditor:
     """The judgement of one node about its state.
 
-    A state that is known to be wrong reaches nobody: calls are refused or wait, and the node writes no notes and
+    A state that is known to be wrong reaches nobody: calls are refused or wait, and the node writes no checksum entries and
     supplies no snapshots (`is_wrong`). Otherwise one wrong replica would spread to callers, backups and new members.
     The state of a changed program is not saved while it is in doubt (`may_save`), so that the previous program can
     still start. A program that has gone back is first compared with the checkpoint of the later one (`awaits_skipped`).
     Until then no repair begins that could return to the own state, because that would cancel the comparison.
 
     Only a majority can quarantine a node, and a view that results from a replay has no vote. All members apply the same
-    function to the same reports (`verdict`). If each node trusted the leader's note instead, one wrong leader would put
+    function to the same reports (`verdict`). If each node trusted the leader's checksum entry instead, one wrong leader would put
     all correct nodes out of service.
 
     audit: makes its judgement durable.
@@ -135,7 +135,7 @@ class Auditor:
         self._is_unchanged = context.program in (last_program, LIBRARY_ONLY) and not self._has_gone_back
         is_changed = last_program is not None and not self._is_unchanged
         self.last_comparison: tuple[LogIndex, LogIndex] = 0, 0
-        """The last mark at which the states were compared, and the entry with the leader's checksums."""
+        """The last comparison point at which the states were compared, and the entry with the leader's checksums."""
         self.awaits_skipped = self._has_gone_back
         """Whether the replay is still to be compared with the checkpoint of that program."""
         self.comparer = Comparer(
@@ -151,7 +151,7 @@ class Auditor:
         )
         self._request: _Request | None = None
         self._difference = self._undecided = self._unranked = ""
-        """How this node differs from a note; how the members differ; how it differs from a note of an earlier release."""
+        """How this node differs from a checksum entry; how the members differ; how it differs from one of an earlier release."""
         self._retry_ns = 0
         """No automatic repair begins before this time."""
         self._accepted_index = context.settings.accept_replay
@@ -159,16 +159,16 @@ class Auditor:
         self._recheck_index: LogIndex = self._progress.restored_index + 1 if checkpoints.is_disputed else 0
         """The states must be compared after this entry, although no call waits for that."""
         self._retrial_index: LogIndex = context.raft.log.last_index + 1 if self._is_outvoted else 0
-        """The node has started in quarantine, and is still to be compared at a mark from this entry on. 0: it is not."""
+        """The node has started in quarantine, and is still to be compared at a point from this entry on. 0: it is not."""
         self._recheck_index = max(self._recheck_index, self._retrial_index)
         self._leader_has_loss = False
         """Whether the leader's state allowed no checkpoints at the last comparison."""
         self._state_view: StateView | None = None
         """Of the last comparison of the states."""
-        self._has_own_notes = False
+        self._has_own_checksums = False
         """This program ran before the one that it may contradict. It must be possible to go back to it."""
-        self.wrote_last_note = False
-        """Whether the last note in the log at the start is of this program."""
+        self.wrote_last_checksums = False
+        """Whether the last checksum entry in the log at the start is of this program."""
         self._gate_calls()
 
     # -- what the node may do
@@ -246,7 +246,7 @@ class Auditor:
 
     @property
     def is_wrong(self) -> bool:
-        """Whether the state must not be passed on, in notes or snapshots."""
+        """Whether the state must not be passed on, in checksum entries or snapshots."""
         return self._checkpoints.quarantine is not None or self.is_contradicted
 
     @property
@@ -262,12 +262,12 @@ class Auditor:
 
     @property
     def unconfirmed_index(self) -> LogIndex:
-        """The entry after which this node needs a mark. 0: it needs none."""
+        """The entry after which this node needs a comparison point. 0: it needs none."""
         if self._check is not None:
             return self._check.index
         if self._mismatch is not None and self.repair.was_undone:
             return self._progress.restored_index + 1
-        is_due = self._local.takes_snapshots and self._recheck_index > self.comparer.mark_index
+        is_due = self._local.takes_snapshots and self._recheck_index > self.comparer.point_index
         return self._recheck_index if is_due else 0
 
     @property
@@ -287,7 +287,7 @@ class Auditor:
     def _has_replayed_before(self) -> bool:
         """Whether this program has run on this log without the checkpoint of another member, so it is unchanged."""
         may_have_taken = self._has_checkpoints and bool(self._context.raft.link_peers)
-        return self.wrote_last_note and not (may_have_taken or self._has_gone_back)
+        return self.wrote_last_checksums and not (may_have_taken or self._has_gone_back)
 
     def may_save(self) -> bool:
         """Whether the state may become the one that the next start begins with."""
@@ -309,7 +309,7 @@ class Auditor:
             if self._mismatch.deadline_ns is not None:
                 self._mismatch.deadline_ns = max(self._mismatch.deadline_ns, self._after(1))
         elif self._checkpoints.is_disputed:
-            # The state differed from the notes before, so they cannot judge a replay. The node keeps its state and its vote.
+            # The state differed from the checksums before, so they cannot judge a replay. The node keeps its state and its vote.
             self._progress.replayed_index = 0
         elif not self._is_unchanged and self._local.takes_snapshots and not self._is_outvoted:
             self._hold_calls(self._doubt)
@@ -336,10 +336,10 @@ class Auditor:
         if raft.leader_id is None or (context.saver.is_busy and self.comparer.is_changed):
             check.deadline_ns = self._after(1)
         if raft.leader_id is None or self._local.time.term < raft.current_term:
-            return  # The log may have more notes.
+            return  # The log may have more checksum entries.
         is_impossible = not raft.link_peers or raft.log.summary.rules < Rule.MARKS
-        is_shared = check.note_index > 0 and all(
-            reports.view_of(peer, check.note_index) for peer in reports.peers
+        is_shared = check.checksums_index > 0 and all(
+            reports.view_of(peer, check.checksums_index) for peer in reports.peers
         )
         is_replaced = not self._progress.replayed_index
         if is_impossible or is_shared or is_replaced or context.clock.now_ns() >= check.deadline_ns:
@@ -438,36 +438,36 @@ class Auditor:
     def _compared_states(self, finding: Finding) -> None:
         """End the quarantine of a state that no repair can replace, if the restart has corrected it.
 
-        A restart alone proves nothing, because it may begin with a snapshot of the wrong state. Nor do the notes from
+        A restart alone proves nothing, because it may begin with a snapshot of the wrong state. Nor do the checksum entries from
         before it, which this node may have written itself. Nor do the ordinary checksums, which omit the inexact
         attributes. The strict ones cover all that a snapshot can bring back.
         """
-        self._leader_has_loss = bool(finding.note.has_loss)
-        if 0 < self._retrial_index <= finding.note.mark_index:
+        self._leader_has_loss = bool(finding.entry.has_loss)
+        if 0 < self._retrial_index <= finding.entry.point_index:
             self._retrial_index = 0
             has_loss = self._leader_has_loss or self.comparer.has_loss
             if finding.is_identical and (has_loss or self._checkpoints.awaits_removal):
                 self._checkpoints.quarantine = None
                 self._reset()
         self._state_view = finding.view
-        self.last_comparison = finding.note.mark_index, finding.view.index
+        self.last_comparison = finding.entry.point_index, finding.view.index
 
     def _found(self, finding: Finding) -> None:
-        note, view, difference = finding.note, finding.view, finding.difference
-        if not note.program:
+        entry, view, difference = finding.entry, finding.view, finding.difference
+        if not entry.program:
             if difference is not None and not self._unranked:
                 self._unranked = difference
                 self.audit.remember(Found(difference, is_dispute=True))
                 self._context.log("error", "diverged", index=view.index, why=self.diverged)
             return
-        if note.mark_index:
+        if entry.point_index:
             self._compared_states(finding)
         if self._accepted_index < view.index <= self._context.raft.commit_index:
             self._reports.add_view(
                 view if self._mismatch is None else StateView(view.index, view.checksum, True)
             )
-        self._has_own_notes |= not (self.comparer.is_foreign(note) or self._has_gone_back)
-        is_fatal = self.comparer.is_foreign(note) and not (self._is_unchanged or self._has_own_notes)
+        self._has_own_checksums |= not (self.comparer.is_foreign(entry) or self._has_gone_back)
+        is_fatal = self.comparer.is_foreign(entry) and not (self._is_unchanged or self._has_own_checksums)
         if finding.lost_difference is not None and is_fatal and not self._has_replayed_before:
             self.contradicted(view.index, finding.lost_difference, is_fatal=True)
         elif difference is None:
@@ -483,10 +483,10 @@ class Auditor:
     def _confirmed(self, finding: Finding) -> None:
         if finding.may_differ and self._mismatch is None and not self._is_outvoted:
             self._hold_calls(self._doubt or _Doubt(self._progress.restored_index))
-        if self._check is None or self._check.doubt or finding.note.mark_index < self._check.index:
+        if self._check is None or self._check.doubt or finding.entry.point_index < self._check.index:
             return
-        if finding.note.is_replayed:
-            self._check.note_index = finding.view.index
+        if finding.entry.is_replayed:
+            self._check.checksums_index = finding.view.index
         else:
             self._check = None
             self._gate_calls()
@@ -504,7 +504,7 @@ class Auditor:
             diverged=self.difference or (_DISPUTED if self._checkpoints.is_disputed else ""),
             unacknowledged=describe_unacknowledged(id, found[0].difference) if found else "",
             applied_index=self._progress.applied_index,
-            failed_mark_index=self.comparer.failed_mark_index,
+            failed_mark_index=self.comparer.failed_point_index,
             program=self._context.program,
             changed_index=self._checkpoints.changed_index,
         )
@@ -517,11 +517,11 @@ class Auditor:
         self._reports.ask_all(self._report())
 
     def compare_after(self, index: LogIndex) -> None:
-        """Have the leader write a mark after this entry."""
+        """Have the leader write a comparison point after this entry."""
         self._recheck_index = max(self._recheck_index, index)
 
     def agrees_with_majority(self, index: LogIndex) -> bool:
-        """Whether the reports show that a majority had this node's state at its last mark, which is not before `index`."""
+        """Whether the reports show that a majority had this node's state at its last comparison point, not before `index`."""
         raft, view = self._context.raft, self._state_view
         if view is None or view.checksum or self.comparer.confirmed_index < index:
             return False
@@ -595,7 +595,7 @@ class Auditor:
             self._checkpoints.is_disputed = False
 
     def _has_passed(self, peer: NodeId) -> bool:
-        """Whether a member has compared the disputed note, or will not any more."""
+        """Whether a member has compared the disputed checksum entry, or will not any more."""
         report = self._reports.latest.get(peer)
         return report is not None and any(view.index >= self._reports.disputed_index for view in report.views)
 
@@ -664,9 +664,9 @@ class Auditor:
             self.repair.start(request.source, was_served=True)
             return
         reports, now = self._reports, self._context.clock.now_ns()
-        mark_index, note_index = self.last_comparison
-        is_fresh = mark_index >= request.index and reports.have_compared(note_index)
-        majority = reports.majority(note_index if is_fresh else None)
+        point_index, checksums_index = self.last_comparison
+        is_fresh = point_index >= request.index and reports.have_compared(checksums_index)
+        majority = reports.majority(checksums_index if is_fresh else None)
         if is_fresh:  # A member may still report a dispute that this comparison ends.
             request.compared_ns = min(request.compared_ns, self._after(1))
         if not (is_fresh and majority) and now < request.compared_ns:

@@ -1,6 +1,6 @@
 """`FullComparison`: lets a leader find out that every member has its results and its state, before a version rises.
 
-    the digests of all results so far -> a mark -> ask the members, until each has agreed at a mark after the beginning
+    the digests of all results so far -> a comparison point -> ask the members, until each has agreed at one after the beginning
 
 See docs/design/divergence.md.
 """
@@ -46,9 +46,9 @@ class FullComparison:
         self.began_ns = self._context.clock.now_ns()
         self._results_index: LogIndex | None = None
         """The entry up to which the log has the digests of all results before the beginning. None: it lacks some."""
-        self._notes: list[LogIndex] = []
-        """The entries with the checksums of this node at marks after the beginning."""
-        self._mark_ns = self._wait_ns = 0
+        self._entries: list[LogIndex] = []
+        """The entries with the checksums of this node at comparison points after the beginning."""
+        self._point_ns = self._wait_ns = 0
 
     @property
     def _members(self) -> list[NodeId]:
@@ -62,7 +62,7 @@ class FullComparison:
         return not self.missing
 
     @property
-    def _has_marks(self) -> bool:
+    def _has_points(self) -> bool:
         raft = self._context.raft
         has_rules = raft.log.summary.rules >= Rule.MARKS
         return has_rules and self._context.local.takes_snapshots and len(self._members) > 1
@@ -79,7 +79,7 @@ class FullComparison:
             self.difference = difference
             self._begin()
         if self.difference is None:
-            self._write_notes(now)
+            self._write_checksums(now)
         self.missing = [id for id, report in reports.items() if not self._confirms(id, report)]
         if is_complete:  # Earlier answers may be outdated, so the last ones must all confirm.
             self._auditor.forget_answers()
@@ -87,7 +87,7 @@ class FullComparison:
             self._auditor.ask_members()
         self.due_ns = now + (STEP_NS if self.difference is None else TICK_NS)
 
-    def _write_notes(self, now: int) -> None:
+    def _write_checksums(self, now: int) -> None:
         context, progress = self._context, self._context.progress
         if progress.applied_index < self._index:
             return
@@ -96,17 +96,17 @@ class FullComparison:
                 self._writer.request_results()
             else:
                 self._results_index = progress.applied_index
-        mark_index, note_index = self._auditor.last_comparison
-        if mark_index > self._index and note_index not in self._notes:
-            self._notes = [*self._notes[1 - VIEWS_MAX :], note_index]
-        if self._has_marks and now >= self._mark_ns:
-            # A member that is saving its state skips a mark. Each wait is longer, so that a slow one gets its turn too.
+        point_index, checksums_index = self._auditor.last_comparison
+        if point_index > self._index and checksums_index not in self._entries:
+            self._entries = [*self._entries[1 - VIEWS_MAX :], checksums_index]
+        if self._has_points and now >= self._point_ns:
+            # A member that is saving its state skips a comparison point. Each wait is longer, so that a slow one gets its turn.
             longest_ns = ATTEMPT_INTERVALS * self._checkpoints.interval_ns
             self._wait_ns = max(context.settings.election_min_ns, min(2 * self._wait_ns, longest_ns))
-            self._mark_ns = now + self._wait_ns
-            self._writer.request_new_mark()
-        elif context.saver.is_busy and not self._notes:
-            self._mark_ns = now + self._wait_ns
+            self._point_ns = now + self._wait_ns
+            self._writer.request_new_point()
+        elif context.saver.is_busy and not self._entries:
+            self._point_ns = now + self._wait_ns
 
     def _confirms(self, id: NodeId, report: StateReport | None) -> bool:
         if report is None or self.difference or self._results_index is None:
@@ -116,13 +116,13 @@ class FullComparison:
         is_earlier = self._context.raft.rules_known.get(id, 0) < Rule.FULL_COMPARISONS
         if not is_earlier and report.applied_index < self._results_index:
             return False
-        if not self._has_marks or any(
-            view.index in self._notes and not view.checksum for view in report.views
+        if not self._has_points or any(
+            view.index in self._entries and not view.checksum for view in report.views
         ):
             return True
         # If no member can encode its state, the new version may be the correction. Then the results must suffice.
         has_failed = is_earlier or report.failed_mark_index > self._index
-        return has_failed and self._auditor.comparer.failed_mark_index > self._index
+        return has_failed and self._auditor.comparer.failed_point_index > self._index
 
 
 def _first_difference(reports: Mapping[NodeId, StateReport | None]) -> str | None:

@@ -1,4 +1,4 @@
-"""`Replica`: runs the checkpoints, the notes and the auditor of a node, from its start to its stop."""
+"""`Replica`: runs the checkpoints, the checksum entries and the auditor of a node, from its start to its stop."""
 
 from __future__ import annotations
 
@@ -16,12 +16,12 @@ from ....errors import ConfigurationError, NodeStopped, RaftError
 from ....ports import Timer
 from ....types import LogIndex, NodeId
 from ...host.user_code.program import LIBRARY_ONLY
-from ..apply.notes import note_in
+from ..apply.checksum_entries import checksum_entry_in
 from .checkpoints import Checkpoints
+from .checksum_writer import ChecksumWriter
 from .context import Context
 from .divergence import Auditor
 from .every_node.skipped import SkippedCheckpoint
-from .note_writer import NoteWriter
 from .opening import Opened
 from .repair import restore_difference, restore_warnings
 
@@ -29,7 +29,7 @@ TICK_NS: Final = 500_000_000
 BUSY_TICK_NS: Final = 50_000_000
 
 DRAIN_NS: Final = 3_000_000_000
-"""The limit for each wait of a stopping node: for its last note, for the commit index, and for its state machine."""
+"""The limit for each wait of a stopping node: for its last checksum entry, for the commit index, and for its state machine."""
 
 
 class Replica:
@@ -41,7 +41,7 @@ class Replica:
         self._opened = opened
         self.checkpoints = Checkpoints(context, opened, self._may_save)
         self.auditor = Auditor(context, self.checkpoints, opened, send)
-        self.writer = NoteWriter(context, self.checkpoints, self.auditor.comparer, self._write_note)
+        self.writer = ChecksumWriter(context, self.checkpoints, self.auditor.comparer, self._write_checksums)
         self._timer: Timer | None = None
         self._is_expedited = self._is_stopped = self._has_caught_up = False
 
@@ -51,7 +51,7 @@ class Replica:
     # -- the start
 
     async def start(self) -> None:
-        """Wait until a replay is compared with the notes and the checkpoint that another program has left.
+        """Wait until a replay is compared with the checksum entries and the checkpoint that another program has left.
 
         The node has failed afterwards if this program must not run.
         """
@@ -65,22 +65,26 @@ class Replica:
         self._arm()
         if self.auditor.quarantine is not None:
             context.log("error", "diverged", index=self._progress.applied_index, why=self.auditor.quarantine)
-        notes = {batch.first_index: note for batch in later if (note := note_in(batch)) is not None}
-        self.auditor.wrote_last_note = bool(notes) and notes[max(notes)].program == context.program
+        entries = {
+            batch.first_index: entry for batch in later if (entry := checksum_entry_in(batch)) is not None
+        }
+        self.auditor.wrote_last_checksums = bool(entries) and entries[max(entries)].program == context.program
         if (skipped := self._opened.origin.skipped) is not None:
             SkippedCheckpoint(context, self.checkpoints.files, skipped, self._compared_skipped)
-        elif not any(map(comparer.is_foreign, notes.values())):
+        elif not any(map(comparer.is_foreign, entries.values())):
             return
 
         def compare_rest() -> None:
-            # A note describes committed entries, even if it is not known to be committed itself.
-            for index, note in notes.items():
-                if index > context.raft.commit_index == self._progress.applied_index and not note.is_mark:
-                    comparer.compare(index, note)
-            notes.clear()
+            # A checksum entry describes committed entries, even if it is not known to be committed itself.
+            for index, entry in entries.items():
+                if index > context.raft.commit_index == self._progress.applied_index and not entry.is_point:
+                    comparer.compare(index, entry)
+            entries.clear()
 
         self._applier.at(recovered.commit_index, compare_rest)
-        while (notes or self.auditor.awaits_skipped or self.auditor.is_contradicted) and not self._is_stopped:
+        while (
+            entries or self.auditor.awaits_skipped or self.auditor.is_contradicted
+        ) and not self._is_stopped:
             await context.wait(lambda _: None, BUSY_TICK_NS)
 
     def _compared_skipped(self, index: LogIndex, difference: str | None) -> None:
@@ -116,11 +120,11 @@ class Replica:
             self.expedite()
 
     def passed(self, batch: Batch) -> None:
-        note = note_in(batch)
-        if note is not None:
+        entry = checksum_entry_in(batch)
+        if entry is not None:
             if not self.is_old(batch):
                 self.auditor.reached_new_entry(batch.first_index)
-            self.auditor.comparer.compare(batch.first_index, note)
+            self.auditor.comparer.compare(batch.first_index, entry)
             self.expedite()
 
     def applied(self, index: LogIndex) -> None:
@@ -130,16 +134,16 @@ class Replica:
         self._check_program(is_current=self._has_caught_up)
         if self._is_expedited:
             self.auditor.review_check()
-        self._write_note()
+        self._write_checksums()
 
     def received(self, peer: NodeId, report: StateReport) -> None:
         self.auditor.received(peer, report)
         if self.context.raft.role_name == "leader":
-            self.writer.request_mark(report.unconfirmed_index)
-            self._write_note()
+            self.writer.request_point(report.unconfirmed_index)
+            self._write_checksums()
         self.expedite()
 
-    def _write_note(self) -> None:
+    def _write_checksums(self) -> None:
         if not self.auditor.is_wrong and not self._is_stopped:
             self.writer.write()
 
@@ -162,8 +166,8 @@ class Replica:
         self.checkpoints.tick()
         self.writer.tick()
         if self.context.raft.role_name == "leader":
-            self.writer.request_mark(self.auditor.unconfirmed_index)
-        self._write_note()
+            self.writer.request_point(self.auditor.unconfirmed_index)
+        self._write_checksums()
         self._arm()
 
     @property
@@ -207,7 +211,7 @@ class Replica:
         if context.program != LIBRARY_ONLY and not self._opened.volatile:
             last_index = raft.log.last_index
             self.writer.request_results()
-            context.guard(self._write_note)
+            context.guard(self._write_checksums)
             if raft.log.last_index > last_index and (context.engine.may_hand_over or not raft.link_peers):
                 await context.wait(partial(self._applier.at, raft.log.last_index), self._answer_ns)
 

@@ -21,7 +21,7 @@ VIEWS_MAX: Final = 32
 
 
 class Reports:
-    """views: of the latest notes on this node. The one at `disputed_index` is kept in any case."""
+    """views: of the latest checksum entries on this node. The one at `disputed_index` is kept in any case."""
 
     def __init__(
         self,
@@ -83,14 +83,14 @@ class Reports:
         return {peer: each for peer, each in self.latest.items() if peer in peers and not each.is_quarantined}
 
     def have_compared(self, index: LogIndex) -> bool:
-        """Whether all connected members have reported their views of this note, or a quarantine."""
+        """Whether all connected members have reported their views of this checksum entry, or a quarantine."""
         has_all = all(peer in self._received for peer in self.peers)
         return has_all and all(self.view_of(peer, index) for peer in self.in_service)
 
     def majority(self, index: LogIndex | None) -> set[NodeId]:
         """The other members that may stand for the majority that has outvoted this node. Empty: they differ among themselves.
 
-        index: of a note that all of them `have_compared`. None: there is none, so only known differences count.
+        index: of a checksum entry that all of them `have_compared`. None: there is none, so only known differences count.
         """
         members = self.in_service
         groups: dict[int, set[NodeId]] = {}

@@ -14,7 +14,7 @@ from ....types import LogIndex, NodeId
 
 @dataclass(frozen=True, slots=True)
 class Verdict:
-    """What the views of the note at `index` mean for a node.
+    """What the views of the checksum entry at `index` mean for a node.
 
     outvoted: a majority agrees on something else.
     outranked: the node has replayed the commands, and differs from all members that have not.
@@ -28,7 +28,7 @@ class Verdict:
 def decide(id: NodeId, reports: Mapping[NodeId, StateReport], configuration: Configuration) -> Verdict | None:
     """The verdict for node `id`, whose own report is among the others. None: nothing speaks against its state.
 
-    Views that result from a replay have no vote. Nor has a member after the note at which it was outvoted, so that a
+    Views that result from a replay have no vote. Nor has a member after the checksum entry at which it was outvoted, so that a
     majority always remains.
     """
     votes = {

@@ -1,4 +1,4 @@
-"""`NoteWriter`: appends the notes of this node to the log while it leads. Without commands there are none."""
+"""`ChecksumWriter`: appends the checksum entries of this node to the log while it leads. Without commands there are none."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from ....core.batch import HEADER_BYTES, join_payloads
 from ....core.rules import Rule
 from ....types import FAR_NS, LogIndex, Term
 from ...host.user_code.program import LIBRARY_ONLY
-from ..apply.notes import NOTED_MAX, Note, pack
+from ..apply.checksum_entries import UNWRITTEN_MAX, ChecksumEntry, pack
 from .checkpoints import Checkpoints
 from .comparing import Comparer
 from .context import Context
@@ -19,8 +19,8 @@ QUIET_NS: Final = 4_500_000_000
 """The digest of a result is written after this time, at the latest."""
 
 
-class NoteWriter:
-    """The notes of one node. on_due: calls `write`, if the node may write notes."""
+class ChecksumWriter:
+    """The checksum entries of one node. on_due: calls `write`, if the node may write checksum entries."""
 
     def __init__(
         self, context: Context, checkpoints: Checkpoints, comparer: Comparer, on_due: Callable[[], None]
@@ -30,29 +30,29 @@ class NoteWriter:
         self._checkpoints = checkpoints
         self._comparer = comparer
         self._max_bytes = context.settings.batch_limit_bytes - HEADER_BYTES - len(join_payloads([b""]))
-        self._results_ns = self._mark_ns = FAR_NS
+        self._results_ns = self._point_ns = FAR_NS
         self._results_index: LogIndex = 0
-        self._mark_index: LogIndex = 0
-        """The results up to the first of these entries are due, and a mark after the second."""
+        self._point_index: LogIndex = 0
+        """The results up to the first of these entries are due, and a comparison point after the second."""
         self._written: tuple[Term, LogIndex] = 0, 0
 
     def tick(self) -> None:
-        """Find out which notes are due."""
+        """Find out which checksum entries are due."""
         progress, now = self._progress, self._context.clock.now_ns()
         if now >= self._results_ns:
             self.request_results()
-        if now >= self._mark_ns:
-            self.request_mark(self._command_index)
+        if now >= self._point_ns:
+            self.request_point(self._command_index)
         has_results = len(progress.digests) > 0 and progress.command_index > self._results_index
         self._results_ns = min(self._results_ns, now + QUIET_NS) if has_results else FAR_NS
-        has_commands = self._command_index > max(self._mark_index, self._comparer.mark_index)
-        self._mark_ns = min(self._mark_ns, now + self._checkpoints.interval_ns) if has_commands else FAR_NS
+        has_commands = self._command_index > max(self._point_index, self._comparer.point_index)
+        self._point_ns = min(self._point_ns, now + self._checkpoints.interval_ns) if has_commands else FAR_NS
 
     @property
     def _command_index(self) -> LogIndex:
-        """The last command or migration that needs a mark. The members may have stopped before they compared a restored state."""
+        """The last command or migration that needs a comparison. Members may have stopped before comparing a restored state."""
         progress, raft = self._progress, self._context.raft
-        # Renewals of leases need no mark, and they do not count as changes.
+        # Renewals of leases need no comparison point, and they do not count as changes.
         index = max(min(progress.command_index, progress.changed_index), progress.migrated_index)
         if index or not raft.link_peers or self._context.program == LIBRARY_ONLY:
             return index
@@ -62,42 +62,44 @@ class NoteWriter:
         """Write the digests of all results so far."""
         self._results_index = self._progress.command_index
 
-    def request_mark(self, index: LogIndex) -> None:
+    def request_point(self, index: LogIndex) -> None:
         """Have all replicas compare their states after this committed entry."""
         if self._local.takes_snapshots:
-            self._mark_index = max(self._mark_index, min(index, self._context.raft.commit_index))
+            self._point_index = max(self._point_index, min(index, self._context.raft.commit_index))
 
-    def request_new_mark(self) -> None:
-        """Have all replicas compare their states, even if nothing has changed since the last mark."""
-        self._mark_index = max(self._mark_index, self._comparer.mark_index + 1)
+    def request_new_point(self) -> None:
+        """Have all replicas compare their states, even if nothing has changed since the last comparison point."""
+        self._point_index = max(self._point_index, self._comparer.point_index + 1)
         self._context.clock.call_soon(partial(self._context.guard, self._on_due))
 
     def write(self) -> None:
-        """Append the next note that is due, if this node leads and has executed the previous one."""
+        """Append the next checksum entry that is due, if this node leads and has executed the previous one."""
         digests, comparer = self._progress.digests, self._comparer
         count = len(digests)
-        has_results = count >= NOTED_MAX or (count > 0 and digests.first_index <= self._results_index)
-        if not (has_results or comparer.checksums or self._mark_index > comparer.mark_index):
+        has_results = count >= UNWRITTEN_MAX or (count > 0 and digests.first_index <= self._results_index)
+        if not (has_results or comparer.checksums or self._point_index > comparer.point_index):
             return
         raft, local, progress = self._context.raft, self._local, self._progress
-        # Before the first entry of its term, a leader may not have seen the notes of its predecessor.
+        # Before the first entry of its term, a leader may not have seen the checksum entries of its predecessor.
         reached = local.time.term, progress.applied_index
         if raft.role_name != "leader" or reached < max(self._written, (raft.current_term, 0)):
             return
-        note = self._next_note(has_results=has_results)
-        if note is not None and (encoded := note.encode(self._max_bytes)):
+        entry = self._next_entry(has_results=has_results)
+        if entry is not None and (encoded := entry.encode(self._max_bytes)):
             self._context.engine.keep_time(encoded)
             self._written = raft.current_term, raft.log.last_index
 
-    def _next_note(self, *, has_results: bool) -> Note | None:
+    def _next_entry(self, *, has_results: bool) -> ChecksumEntry | None:
         context, comparer, digests = self._context, self._comparer, self._progress.digests
         program = context.program if context.raft.log.summary.rules >= Rule.MARKS else 0
-        note = partial(Note, program=program, is_replayed=comparer.is_replayed)
+        entry = partial(ChecksumEntry, program=program, is_replayed=comparer.is_replayed)
         if comparer.checksums:
-            return note(
-                mark_index=comparer.mark_index, checksums=pack(comparer.checksums), has_loss=comparer.has_loss
+            return entry(
+                point_index=comparer.point_index,
+                checksums=pack(comparer.checksums),
+                has_loss=comparer.has_loss,
             )
         if has_results:
             result_types = pack(self._local.signature.result_types)
-            return note(digests.first_index, bytes(digests), result_types=result_types)
-        return note(is_mark=True) if program and not context.saver.is_busy else None
+            return entry(digests.first_index, bytes(digests), result_types=result_types)
+        return entry(is_point=True) if program and not context.saver.is_busy else None

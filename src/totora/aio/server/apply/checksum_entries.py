@@ -1,8 +1,8 @@
-"""Notes: the checksums that a leader writes to the log, so that every replica can compare them with its own.
+"""Checksum entries: the checksums that a leader writes to the log, so that every replica can compare them with its own.
 
-results   one byte for each command (`wire.results`)
-mark      every replica computes the checksums of its state at this entry
-state     the leader's checksums at a mark
+results            one byte for each command (`wire.results`)
+comparison point   every replica computes the checksums of its state at this entry
+state              the leader's checksums at a comparison point
 """
 
 from __future__ import annotations
@@ -18,16 +18,16 @@ from ....core.batch import Batch, Kind
 from ....machines.values.checksums import differing
 from ....types import LogIndex
 
-NOTED_MAX: Final = 16_384
+UNWRITTEN_MAX: Final = 16_384
 """The leader writes the digests of the results after this many entries, at the latest."""
 
-KEPT_MAX: Final = 8 * NOTED_MAX
+KEPT_MAX: Final = 8 * UNWRITTEN_MAX
 """The maximum number of digests that are kept until the leader sends its own."""
 
 _PAIR: Final = struct.Struct("<II")
 
 
-class Note(msgspec.Struct, frozen=True, array_like=True):
+class ChecksumEntry(msgspec.Struct, frozen=True, array_like=True):
     """An entry with checksums. Earlier releases write and read the first three fields.
 
     digests: of the results from `first_index` on.
@@ -35,9 +35,9 @@ class Note(msgspec.Struct, frozen=True, array_like=True):
     program: the fingerprint of the leader's program. 0: an earlier release is a member, and differences are only reported.
     is_replayed: the leader has executed old commands again, and nothing has confirmed its state since.
     result_types: see `Signature` and `pack`.
-    checksums: of the state at `mark_index`, see `pack`.
-    has_loss: that state allows no checkpoints. None: the note does not say, as those of release 0.3.0.
-    failed_migration: the leader has tried to raise the version, with this error. Such a note has no checksums.
+    checksums: of the state at `point_index`, see `pack`.
+    has_loss: that state allows no checkpoints. None: the checksum entry does not say, as those of release 0.3.0.
+    failed_migration: the leader has tried to raise the version, with this error. Such an entry has no checksums.
     """
 
     first_index: LogIndex = 0
@@ -46,14 +46,14 @@ class Note(msgspec.Struct, frozen=True, array_like=True):
     program: int = 0
     is_replayed: bool = False
     result_types: bytes = b""
-    is_mark: bool = False
-    mark_index: LogIndex = 0
+    is_point: bool = False
+    point_index: LogIndex = 0
     checksums: bytes = b""
     has_loss: bool | None = None
     failed_migration: str | None = None
 
     def encode(self, max_bytes: int) -> bytes:
-        """The note with as many of its digests or checksums as fit into `max_bytes`. Empty: none fits."""
+        """The entry with as many of its digests or checksums as fit into `max_bytes`. Empty: none fits."""
         replace = msgspec.structs.replace
         # A length takes up to 3 more bytes.
         room = max_bytes - len(_ENCODE(replace(self, digests=b"", checksums=b""))) - 3
@@ -65,11 +65,11 @@ class Note(msgspec.Struct, frozen=True, array_like=True):
 
 
 _ENCODE: Final = msgspec.msgpack.Encoder().encode
-_DECODE: Final = msgspec.msgpack.Decoder(Note).decode
+_DECODE: Final = msgspec.msgpack.Decoder(ChecksumEntry).decode
 
 
-def note_in(batch: Batch) -> Note | None:
-    """The note in a batch. None: it has none that this release understands."""
+def checksum_entry_in(batch: Batch) -> ChecksumEntry | None:
+    """The checksum entry in a batch. None: it has none that this release understands."""
     if batch.kind != Kind.NOOP or batch.count != 1:
         return None
     try:
@@ -130,7 +130,7 @@ class Digests:
             self._digests.extend(bytes(gap))
         self._digests.extend(digests)
         if len(self._digests) > KEPT_MAX:
-            self._forget(self.first_index + len(self._digests) - NOTED_MAX)
+            self._forget(self.first_index + len(self._digests) - UNWRITTEN_MAX)
 
     def restart(self) -> None:
         """The state was replaced. Digests of earlier entries are not known."""
@@ -141,12 +141,12 @@ class Digests:
             del self._digests[: until - self.first_index]
             self.first_index = until
 
-    def compare(self, note: Note) -> Comparison:
-        """Compare the digests that both this node and the note have, and remove them."""
-        first = max(self.first_index, note.first_index)
-        theirs = note.digests[first - note.first_index :]
+    def compare(self, entry: ChecksumEntry) -> Comparison:
+        """Compare the digests that both this node and the checksum entry have, and remove them."""
+        first = max(self.first_index, entry.first_index)
+        theirs = entry.digests[first - entry.first_index :]
         mine = bytes(self._digests[first - self.first_index :][: len(theirs)])
-        self._forget(note.first_index + len(note.digests))
+        self._forget(entry.first_index + len(entry.digests))
         if theirs.startswith(mine):
             return Comparison(0, mine)
         return Comparison(first + next(at for at, digest in enumerate(mine) if digest != theirs[at]), mine)
