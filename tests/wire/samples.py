@@ -238,6 +238,8 @@ def _field(kind: Any) -> st.SearchStrategy[Any]:
         return st.none()
     if get_origin(kind) is Literal:
         return st.sampled_from(get_args(kind))
+    if get_origin(kind) is tuple and ... not in get_args(kind):
+        return st.tuples(*map(_field, get_args(kind)))
     if get_origin(kind) is tuple:
         element = get_args(kind)[0]
         return st.lists(_field(element), max_size=VERSIONS_MAX if element is Marks else 3).map(tuple)

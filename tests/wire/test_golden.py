@@ -42,7 +42,7 @@ MESSAGES: Final = {
         "00000034120000000000000500000000000000000064a7b3b6e00d070000000000000003000000000000006f"
         "6e65"
     ),
-    "Propose": "210000002100000081b4ca0d9a0463cd1234050206cf000000012a05f200c40b03000000000000006f6e650803",
+    "Propose": "24000000240000007ba01e2e9d0463cd1234050206cf000000012a05f200c40b03000000000000006f6e650803c290c2",
     "RequestRead": "040000000400000092c9dcdd930562c3",
     "TimeoutNow": "050000000500000004690f4e940604010b",
     "RequestTransfer": "04000000040000002596c84193075e02",
@@ -57,7 +57,7 @@ MESSAGES: Final = {
     "PreVoteRejected": "0500000005000000aee370ce9413040105",
     "AppendAccepted": "070000000700000016744710961404010a0cc2",
     "AppendRejected": "0800000008000000ecd0aa71971504010706020c",
-    "ProposeAccepted": "070000000700000072b6f91596160401630904",
+    "ProposeAccepted": "0800000008000000b506b6a09716040163090400",
     "ProposeRejected": "1100000011000000f8b4b077981704c063a86d69736d61746368c30803",
     "ReadAccepted": "0600000006000000f1b64e0c951804016209",
     "ReadRejected": "10000000100000000e8a3477951904c062aa6f7665726c6f61646564",
@@ -212,6 +212,8 @@ BEFORE_MACHINE_VERSIONS: Final = {
 }
 
 EARLIER: Final = {
+    "Propose": "210000002100000081b4ca0d9a0463cd1234050206cf000000012a05f200c40b03000000000000006f6e650803",
+    "ProposeAccepted": "070000000700000072b6f91596160401630904",
     "CommandsDone": (
         "3300000033000000cac958f995346309049302c4039207c0919401ad73746f636b3a536f6c644f7574ad536f"
         "6c644f75743a2070656172c40691a470656172"
@@ -353,8 +355,9 @@ def test_missing_later_fields_are_accepted() -> None:
     assert receive(bytes.fromhex(EARLIER["ReadRanges"])) == [ReadRanges(97, 5_000_000_000, (1, 10, 12, 12))]
     (begin,) = receive(bytes.fromhex("0d0000000d000000920c2ea2942d58cf000000012a05f200c2"))
     assert begin == BeginBackup(88, 5_000_000_000, wants_progress=False)
-    (sample,) = (sample for sample in SAMPLES if named(sample) == "CommandsDone")
-    assert receive(bytes.fromhex(EARLIER["CommandsDone"])) == [sample]
+    for name in "CommandsDone", "Propose", "ProposeAccepted":
+        (sample,) = (sample for sample in SAMPLES if named(sample) == name)
+        assert receive(bytes.fromhex(EARLIER[name])) == [sample]
     for name, decode in (("Hello", decode_hello), ("Welcome", decode_answer)):
         ((header, _),) = FrameReader(HANDSHAKE_BYTES_MAX).feed(bytes.fromhex(EARLIER[name]))
         greeting = decode(header)

@@ -108,10 +108,12 @@ class Rule(IntEnum):
     FULL_COMPARISONS = 7
     """A `StateReport` says how far the node has executed the log, and whether it could compute its checksums."""
 
-    DEADLINES = 8
-    """The leader begins no call after the deadline of its caller."""
     OWN_THREAD = 8
     """A transaction can be used only by its own thread, and its iterators only until it ends."""
+    DIVIDED_PROPOSALS = 8
+    """The leader may append the calls of one proposal as several batches."""
+    PASSING_RENEWALS = 8
+    """Once the log requires these rules, renewals of leases between the pieces of effects do not make those void."""
 
 
 RULES: Final[int] = max(Rule).value

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from .batch import Batch, Kind
 from .events import MigrationProposed, UpgradeBegun, UpgradeEnded
-from .proposals import append_piece
+from .proposals import append_piece, can_continue
 from .reads import advance_reads
 from .replication import append, append_own, begin_upgrade, own_batch, replicate
 from .roles import Leader
@@ -64,7 +64,7 @@ def _end(state: State, leader: Leader, batch: Batch, event: UpgradeEnded) -> Non
 
 def _append_effects(state: State, leader: Leader, prepared: Batch, event: MigrationProposed) -> None:
     """No entry comes between the last piece and the version, because this is one step."""
-    if event.after not in (0, state.log.last_index) or not _is_possible(state, leader, prepared):
+    if not can_continue(state, event.after) or not _is_possible(state, leader, prepared):
         _end(state, leader, prepared, UpgradeEnded())
         return
     summary = state.log.summary

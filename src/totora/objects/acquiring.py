@@ -116,6 +116,9 @@ class Acquisition(Generic[H]):
             lease, result = sent.result()
             if not lease:
                 return None
+            # The request may have waited behind a slow command. This process cannot tell when its lease began.
+            if (now_ns := clock.now_ns()) - since_ns > self.ttl_ns // 2:
+                since_ns = now_ns if await self.keeper.confirm(lease, self.ttl_ns) else since_ns
             held = Held(self.keeper, clock, lease, self.ttl_ns, since_ns, self.what)
             held._lease.decline = self.decline
             self.keeper.keep(held._lease)

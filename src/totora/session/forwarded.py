@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final, TypeAlias
 
 import msgspec
@@ -12,6 +12,7 @@ import msgspec
 from ..core.messages import Propose, ProposeAccepted, ProposeRejected
 from ..errors import ProtocolError
 from ..types import FAR_NS, NUMBER_MAX, NodeId
+from .groups import DEADLINES_MAX
 
 FORWARDED_MAX: Final = 65_536
 
@@ -66,12 +67,14 @@ class ForwardedRequests:
         return msgspec.structs.replace(call, request_id=request_id)
 
     def answered(
-        self, answer: ProposeAccepted | ProposeRejected
+        self, answer: ProposeAccepted | ProposeRejected, now: int
     ) -> tuple[ClientKey, ProposeAccepted | ProposeRejected] | None:
         """Return the client and the response for it. None: the response is not for a client, or is no longer waited for."""
         request = self.in_flight.pop(answer.request_id, None)
         if request is None:
             return None
+        if isinstance(answer, ProposeRejected) and answer.reason == "executing":
+            self.in_flight[answer.request_id] = replace(request, deadline_ns=now + self._timeout_ns)
         answer = msgspec.structs.replace(answer, request_id=request.request_id)
         if isinstance(answer, ProposeRejected) and self._may_duplicate:
             # One copy of the request was rejected, the other may have been appended.
@@ -110,6 +113,8 @@ def check_shape(sender: NodeId | str, call: Propose) -> None:
         )
     if (call.prev_log_index is None) != (call.prev_log_term is None):
         raise ProtocolError(sender, "a condition names an index and a term, or neither")
+    if len(call.timeouts) > DEADLINES_MAX:
+        raise ProtocolError(sender, f"{len(call.timeouts)} timeouts exceed the limit of {DEADLINES_MAX}")
     lengths_bytes = 4 * call.count
     if lengths_bytes > len(call.body) or (
         lengths_bytes + sum(struct.unpack_from(f"<{call.count}I", call.body)) != len(call.body)

@@ -9,6 +9,7 @@ from typing import Final, TypeAlias
 
 import msgspec
 
+from ..core.batch import join_payloads
 from ..core.messages import Propose, ProposeRejected
 from ..errors import RaftError
 from ..types import LogIndex, Term
@@ -16,6 +17,9 @@ from ..types import LogIndex, Term
 LENGTH_BYTES: Final = 4
 """The size of an entry in a batch without its payload."""
 
+
+DEADLINES_MAX: Final = 100
+"""The number of different deadlines in a proposal. They fit into a datagram beside the largest batch."""
 
 GIVEN_UP_MAX: Final = 8
 """The number of earlier attempts of a proposal whose late responses still count."""
@@ -50,7 +54,7 @@ class Request:
     number: int = 0
 
     def parts(self) -> list[Request]:
-        """The request itself; for a group without an outcome, its single requests."""
+        """The request itself; for a group, its single requests."""
         return [self]
 
 
@@ -77,15 +81,13 @@ class RequestGroup(Request):
         self.resolve_part = resolve_part
 
     def parts(self) -> list[Request]:
-        if self.resolve is None:
-            return [self]
         return [
             Request(
                 (payload,),
                 len(payload) + LENGTH_BYTES,
                 None,
                 self.deadline_ns,
-                partial(self.resolve_part, at, at + 1),
+                None if self.resolve is None else partial(self.resolve_part, at, at + 1),
                 number=self.number,
             )
             for at, payload in enumerate(self.payloads)
@@ -100,6 +102,8 @@ class Proposal(msgspec.Struct):
     given_up: request IDs of attempts that were not answered before the next one.
     unanswered: attempts that may have had an effect. refusal: the latest rejection.
     is_sent: it was sent to the current leader at `last_sent_ns`, and not answered yet.
+    is_divisible: see `Propose`. deadlines: like its `timeouts`, as points in time.
+    is_rest: its first entries are committed, and no longer belong to it.
     """
 
     number: int
@@ -111,6 +115,9 @@ class Proposal(msgspec.Struct):
     condition: tuple[LogIndex, Term] | None
     requests: list[Request] = []
     timeout_ns: int = 0
+    is_divisible: bool = False
+    deadlines: Sequence[tuple[int, int]] = ()
+    is_rest: bool = False
     request_id: int = 0
     given_up: tuple[int, ...] = ()
     unanswered: int = 0
@@ -133,8 +140,22 @@ class Proposal(msgspec.Struct):
         """Whether no caller waits for it. It may still be committed."""
         return all(request.resolve is None for request in self.requests)
 
-    def call(self, remaining_ns: int) -> Propose:
+    def take_first(self, count: int) -> list[Request]:
+        """Remove the first entries, and return their requests. The others keep their numbers, and must be sent again."""
+        singles = [part for request in self.requests for part in request.parts()]
+        self.requests, self.is_rest = singles[count:], True
+        self.sequence, self.count = self.sequence + count, self.count - count
+        self.body = join_payloads([request.payloads[0] for request in self.requests])
+        self.mark_for_resend()
+        return singles[:count]
+
+    def call(self, remaining_ns: int, *, is_renewal: bool = False) -> Propose:
         """The message of the latest attempt."""
+        timeouts: tuple[tuple[int, int], ...] = ()
+        if self.deadlines:
+            timeouts = tuple((stop, when_ns - self.last_sent_ns) for stop, when_ns in self.deadlines)
+        elif self.is_divisible and self.timeout_ns - self.last_sent_ns < remaining_ns:
+            timeouts = ((self.sequence + self.count, self.timeout_ns - self.last_sent_ns),)
         return Propose(
             self.request_id,
             self.session,
@@ -144,4 +165,7 @@ class Proposal(msgspec.Struct):
             remaining_ns,
             self.body,
             *(self.condition or (None, None)),
+            self.is_divisible,
+            timeouts,
+            is_renewal,
         )

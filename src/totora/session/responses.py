@@ -25,7 +25,7 @@ class Responder:
     """Sends responses to nodes and clients.
 
     send: sends a message to any member, also to this node itself.
-    accepted: called with the request ID, the first index and the term when entries of this node itself are committed.
+    accepted: called with the request ID, the first index, the term and the count when entries of this node itself are committed.
     """
 
     def __init__(
@@ -33,7 +33,7 @@ class Responder:
         state: State,
         handler: EffectHandler,
         send: Callable[[NodeId, m.Message], None],
-        accepted: Callable[[int, LogIndex, Term], None],
+        accepted: Callable[[int, LogIndex, Term, int], None],
     ) -> None:
         self._id = state.id
         self._state = state
@@ -41,13 +41,13 @@ class Responder:
         self._send = send
         self._accepted = accepted
 
-    def accept(self, key: RequestKey, first_index: LogIndex, term: Term) -> None:
+    def accept(self, key: RequestKey, first_index: LogIndex, last_index: LogIndex, term: Term) -> None:
         """The entries of this request are committed."""
-        origin, request_id = key
+        (origin, request_id), count = key, last_index + 1 - first_index
         if origin == self._id:
-            self._accepted(request_id, first_index, term)
+            self._accepted(request_id, first_index, term, count)
         else:
-            self._reply(key, m.ProposeAccepted(*self._signed(key), first_index, term))
+            self._reply(key, m.ProposeAccepted(*self._signed(key), first_index, term, count))
 
     def refuse(
         self,

@@ -120,7 +120,7 @@ BUGS: Final = (
         "commands_appended_during_a_trial",
         "The entry that raises the version follows the state of the trial.",
         "design/rules.md",
-        [(proposals._append_proposal, " or leader.upgrade is not None", "")],
+        [(proposals._append_proposal, " or (leader.upgrade is not None and not event.is_renewal)", "")],
         tests=["test_command_cannot_pass_between_a_trial_and_its_entry"],
         unlikely=ONE,
     ),

@@ -4,19 +4,22 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Sequence
-from typing import Any, Protocol, TypeAlias
+from typing import Any, Final, Protocol, TypeAlias
 
 from ...core.batch import Batch
 from ...core.configuration import Change
 from ...errors import RaftError
 from ...ports import Clock
-from ...session.groups import Appended, RequestGroup, ResolvePart
+from ...session.groups import Appended, RequestGroup, Resolve, ResolvePart
 from ...session.requests import LINEARIZABLE, Level
 from ...types import LogIndex, Membership, NodeId, Term
 from .ranges import RangeGroup, ResolveRanges
 
 Deliver: TypeAlias = Callable[[Sequence[object] | RaftError], None]
 """Gets the results of commands in their order (`msgspec.Raw`: encoded) or RaftErrors; or one error for all."""
+
+RENEWAL_RESULT_NS: Final = 50_000_000
+"""A committed renewal waits this long for its result. The node may be applying large effects, which can outlast a lease."""
 
 
 class Backend(Protocol):
@@ -73,6 +76,10 @@ class Backend(Protocol):
 
     def admit(self) -> None:
         """Called before each command or query. Raises ConfigurationError if there is no state machine."""
+        ...
+
+    def renew(self, payload: bytes, timeout_s: float, resolve: Resolve) -> None:
+        """Append a renewal of leases. It does not wait for earlier requests."""
         ...
 
     def await_results(self, index: LogIndex, count: int, deadline_ns: int, deliver: Deliver) -> None:

@@ -225,6 +225,7 @@ class Accepted(StreamEnd):
 
     wants_results: a client that wants the results of its commands.
     waits_until_ns: until then, it may wait for one of those results.
+    renewals: the request IDs of its latest renewals of leases.
     delivered: called with each message after the handshake.
     on_traffic: called with the size of received and written data. Only clients have it.
     """
@@ -240,6 +241,7 @@ class Accepted(StreamEnd):
         super().__init__(owner, clock, handshake_timeout_ns)
         self.hello: Hello | None = None
         self.wants_results = False
+        self.renewals: tuple[int, ...] = ()
         self.waits_until_ns = self._last_command_id = 0
         self._clock = clock
         self._out_bytes = 0

@@ -113,6 +113,8 @@ class Progress:
         """The queries that are running or queued at the node."""
         self._blocking: set[int] = set()
         """Those that may keep it silent. The others wait with them."""
+        self._unordered: list[int] = []
+        """The owed commands that may be answered before earlier ones."""
         self._asked_ns = -FAR_NS
         self._in_transit_ns = 0
         self._awaited_index: LogIndex | None = None
@@ -139,6 +141,10 @@ class Progress:
         """allowed_ns: how long the node may take."""
         self._lanes[kind].owed[request_id] = now, allowed_ns
 
+    def may_overtake(self, request_id: int) -> None:
+        """The answer to this command says nothing about those that were sent before it."""
+        self._unordered.append(request_id)
+
     def accepted(self, request_id: int) -> None:
         """The node has reported a query as running or queued. It must answer requests for its status until `answered`."""
         self._accepted.add(request_id)
@@ -158,6 +164,8 @@ class Progress:
 
         is_served: the answer is no error.
         """
+        if request_id in self._unordered:
+            return self._overtook(request_id, now)
         lane = self._reads
         if request_id not in lane.owed:
             lane = self._commands if request_id in self._commands.owed else self._waits
@@ -182,6 +190,17 @@ class Progress:
         if is_served and self._limits.grown and lane is not self._waits:
             self._limits.answered(self._address, now - sent_ns, now, serves_all=not self._commands.owed)
         return now - sent_ns
+
+    def _overtook(self, request_id: int, now: int) -> int | None:
+        owed, stop = self._commands.owed.get(request_id), self._unordered.index(request_id) + 1
+        for each in self._unordered[:stop]:
+            self._commands.owed.pop(each, None)
+        del self._unordered[:stop]
+        return None if owed is None else now - owed[0]
+
+    def executing(self, now: int) -> None:
+        """The leader has commands of this client, and is executing those or earlier ones. No other node would be faster."""
+        self._commands.moved_ns = now
 
     def transferring(self, now: int, last_command_id: int = 0) -> None:
         """A part of a large message has arrived, here or at the node.

@@ -50,4 +50,4 @@ class EffectsOfCalls:
                 for each in reversed(earlier):
                     self.add(each)
                 return
-            index, calls = batch.first_index, calls + (batch.kind == Kind.ENTRIES)
+            index, calls = batch.first_index, calls + 1 if batch.kind == Kind.ENTRIES else 0

@@ -21,6 +21,9 @@ from ..transactions.running import count_renewal
 LEASES = "leases"
 """The name of the object that contains all leases of a state machine."""
 
+RENEWAL = f"{LEASES}.keep"
+"""The name of the command that renews leases."""
+
 
 class LeaseHolder(Replicated):
     """Base class of replicated objects in which a process holds something as long as its lease is valid.

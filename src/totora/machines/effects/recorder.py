@@ -7,13 +7,14 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from ...core.batch import Batch
-from ...errors import CommandInterrupted, InvalidRequest, VersionTooNew
+from ...errors import CommandInterrupted, InvalidRequest, Overloaded, VersionTooNew
 from ...ports import CallInterrupted
 from ...schema.depth import CALL_DEPTH_MAX, TOO_DEEP, is_too_deep
 from ...schema.models import encode
 from ...wire.exceptions import Raised, encode_exception, encode_typed
 from ...wire.texts import escaped
 from ..builtin.delays import Delays
+from ..builtin.leases import RENEWAL
 from ..builtin.queues import Queue
 from ..classes.call_types import CallType
 from ..classes.idempotency import KEYS, full_fingerprint
@@ -83,6 +84,19 @@ class _Undecodable(Exception):
     pass
 
 
+class _Late(Exception):
+    pass
+
+
+_LATE: Final = Overloaded(
+    0,
+    why="the call waited so long behind other commands that it could not be answered within its timeout, so it was not "
+    "executed: slow down, or send it again with a longer timeout",
+)
+_LATE_ITEM: Final = checked_item(Effects([], None, encode_exception(0, _LATE)))
+"""It is encoded once, because a refusal must cost less than an execution."""
+
+
 def _item_of(effects: Effects) -> bytes:
     """`LeaderState.commit` has checked the changes, so only the outcome can be at fault. The changes must stay."""
     try:
@@ -107,6 +121,7 @@ class Recorder:
         self._gets_signals = False
         self._on_begin: Callable[[str, int], None]
         self._may_fire: Callable[[], bool]
+        self._is_late: Callable[[str], bool]
         self._moment: Moment
 
     def enter(
@@ -114,6 +129,7 @@ class Recorder:
         moment: Moment,
         begin: Callable[[str, int], None],
         may_fire: Callable[[], bool],
+        is_late: Callable[[str], bool],
         *,
         gets_signals: bool = False,
     ) -> None:
@@ -122,10 +138,11 @@ class Recorder:
         begin: gets the name of each command and the ID of its timer, or 0, before any code of the user runs for it. An error
             that it raises is the outcome of the command.
         may_fire: whether there is time for another timer. Otherwise its entry does nothing, and it stays due.
+        is_late: whether the caller has no time left for the command with this name. It then fails with Overloaded.
         gets_signals: this thread may run signal handlers. Their exceptions can come at any line. So `record` raises
             an error that follows the commit, or that is no `Exception`.
         """
-        self._gets_signals = gets_signals
+        self._gets_signals, self._is_late = gets_signals, is_late
         self._moment, self._on_begin, self._may_fire = moment, begin, may_fire
         HERE.call.rows = self.state.rows
         HERE.call.new_command = self.state.new_transaction
@@ -141,6 +158,8 @@ class Recorder:
             effects = self._effects_of(call)
         except CallInterrupted:
             raise
+        except _Late:
+            return _LATE_ITEM
         except _Undecodable as error:
             effects = Effects(changes, None, escaped(Raised(0, "", str(error))))
         except BaseException as error:
@@ -153,6 +172,8 @@ class Recorder:
         return item
 
     def _begin(self, name: str, timer: int) -> None:
+        if not timer and self._is_late(name):
+            raise _Late
         if self.interrupted >= INTERRUPTED_MAX:
             raise CommandInterrupted(
                 f"{name} was not executed, because {INTERRUPTED_MAX} calls that were sent together with it were "
@@ -193,6 +214,8 @@ class Recorder:
             return self._fire(self._decoded(call).id)
         if role is Role.IMPORT:
             return self._import(call)
+        if self._name != RENEWAL and self._is_late(self._name):  # A holder relies on each committed renewal.
+            raise _Late
         self._count_job(role)
         return None
 

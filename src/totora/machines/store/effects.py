@@ -18,6 +18,8 @@ from typing import Final, cast
 import msgspec
 
 from ...core.batch import Batch, Kind
+from ...core.rules import Rule
+from ...core.version_numbers import library_of
 from ...errors import InvalidRequest
 from ...wire.exceptions import Raised
 from ...wire.results import listed
@@ -63,6 +65,7 @@ EVERYWHERE: Final = encode_effects(None)
 decode_items: Final = msgspec.msgpack.Decoder(list[Effects | None]).decode
 _DECODE_PAGES: Final = msgspec.msgpack.Decoder(list[Page | TypeAgreed]).decode
 _DECODE_ITEM: Final = msgspec.msgpack.Decoder(Effects).decode
+_RENEWAL: Final = encode_effects(("leases.keep", ()))[:-1]
 _IS_RECORDED: Final = partial(is_not, None)
 
 
@@ -92,11 +95,22 @@ def is_last_piece(piece: bytes) -> bool:
     return bool(piece[0] & _LAST)
 
 
+def is_renewal(call: bytes | memoryview) -> bool:
+    """Whether this encoded call renews leases. The leader and all readers of the log must agree on that."""
+    return call[: len(_RENEWAL)] == _RENEWAL
+
+
+def _may_pass(batch: Batch) -> bool:
+    """Whether these calls may come between two pieces."""
+    is_allowed = library_of(batch.machine_version) >= Rule.PASSING_RENEWALS
+    return is_allowed and all(map(is_renewal, batch.each_payload()))
+
+
 class EffectsReader:
     """Pairs the calls of a log with their effects. Pass it each batch, in their order.
 
     The effects are void from the first batch on that is not the next piece or call of the same term: their leader was
-    interrupted, and the remaining calls are not in the log.
+    interrupted, and the remaining calls are not in the log. Only renewals of leases may come between two pieces.
 
     is_waiting: it has effects whose calls have not come yet. They are no part of the state, so no snapshot may begin here.
     pages: those that the last batch has completed.
@@ -120,7 +134,8 @@ class EffectsReader:
             return None
         items = self._items
         if not items:
-            self.clear()
+            if self._pieces is None or not _may_pass(batch):
+                self.clear()
             return None
         if len(items) < batch.count:
             raise ValueError(f"there are effects for {len(items)} of {batch.count} calls")

@@ -7,7 +7,7 @@ from typing import Final
 
 from ....machines.effects.applying import known_outcomes
 from ....types import LogIndex, Term
-from .job import Work
+from .waiting import Part
 
 EFFECTS_BYTES_MAX: Final = 16 << 10
 """Larger effects are not decoded twice. Their caller waits until they are applied."""
@@ -19,12 +19,12 @@ class Answers:
     def __init__(self) -> None:
         self._batches: Final[dict[LogIndex, tuple[Term, list[bytes]]]] = {}
 
-    def add(self, works: Sequence[Work], last_index: LogIndex, term: Term) -> None:
+    def add(self, parts: Sequence[Part], last_index: LogIndex, term: Term) -> None:
         """These proposals are in the log, and end at this index."""
-        for work in reversed(works):
-            last_index -= len(work.items)
-            if sum(map(len, work.items)) <= EFFECTS_BYTES_MAX:
-                self._batches[last_index + 1] = term, work.items
+        for part in reversed(parts):
+            last_index -= len(part.items)
+            if sum(map(len, part.items)) <= EFFECTS_BYTES_MAX:
+                self._batches[last_index + 1] = term, part.items
 
     def find(self, index: LogIndex, term: Term) -> list[object] | None:
         """The outcomes of the batch that begins with this entry. None: they are known only when it is applied."""

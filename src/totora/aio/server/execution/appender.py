@@ -9,6 +9,7 @@ from typing import Final, TypeAlias
 from ....config import Settings
 from ....core.batch import HEADER_BYTES
 from ....core.events import EffectsProposed
+from ....core.proposals import can_continue
 from ....core.roles import Leader
 from ....machines.store.changes import TypeAgreed
 from ....machines.store.effects import Page, encode_effects, is_last_piece, pieces_of
@@ -16,7 +17,7 @@ from ....session.engine import Engine
 from ....session.groups import LENGTH_BYTES
 from ....types import LogIndex, Term
 from .answers import Answers
-from .job import Work
+from .waiting import Part
 
 PIECE_BYTES: Final = 256 << 10
 STEP_BYTES: Final = 1 << 20
@@ -35,9 +36,9 @@ def piece_bytes_for(settings: Settings) -> int:
 
 @dataclass(slots=True)
 class _Outgoing:
-    """after: the last piece in the log; 0: there is none. pages: what the pieces hold if there are no works."""
+    """after: the last piece in the log; 0: there is none. pages: what the pieces hold if there are no parts."""
 
-    works: Sequence[Work]
+    parts: Sequence[Part]
     basis: Basis
     pieces: Iterator[bytes]
     after: LogIndex = 0
@@ -70,9 +71,9 @@ class Appender:
         is_full = isinstance(role, Leader) and role.uncommitted_bytes > self._uncommitted_bytes
         return self._outgoing is not None and not (self._outgoing.after and is_full)
 
-    def begin(self, works: Sequence[Work], basis: Basis) -> None:
-        items = [item for work in works for item in work.items]
-        self._outgoing = _Outgoing(works, basis, pieces_of(items, self._piece_bytes))
+    def begin(self, parts: Sequence[Part], basis: Basis) -> None:
+        items = [item for part in parts for item in part.items]
+        self._outgoing = _Outgoing(parts, basis, pieces_of(items, self._piece_bytes))
 
     def begin_pages(self, pages: Sequence[Page | TypeAgreed], basis: Basis) -> None:
         pieces = pieces_of(list(map(encode_effects, pages)), self._piece_bytes, are_pages=True)
@@ -82,18 +83,18 @@ class Appender:
         """Append the next pieces, and after the last one the calls. Returns False if the core has refused a proposal."""
         outgoing, log = self._outgoing, self._state.log
         assert outgoing is not None, "it has begun"
-        if outgoing.after not in (0, log.last_index):  # For example, the members have changed in between.
+        if not can_continue(self._state, outgoing.after):  # For example, the members have changed in between.
             if outgoing.pages:
                 self.begin_pages(outgoing.pages, outgoing.basis)
             else:
-                self.begin(outgoing.works, outgoing.basis)
+                self.begin(outgoing.parts, outgoing.basis)
             return True
         if not self.can_step:
             return True
         pieces = [next(outgoing.pieces)]
         while not is_last_piece(pieces[-1]) and len(pieces) * self._piece_bytes < self._step_bytes:
             pieces.append(next(outgoing.pieces))
-        proposals = [work.proposal for work in outgoing.works] if is_last_piece(pieces[-1]) else []
+        proposals = [part.proposal for part in outgoing.parts] if is_last_piece(pieces[-1]) else []
         expected = log.last_index + len(pieces) + sum(each.count for each in proposals)
         if outgoing.pages:
             self.pages_index = expected
@@ -105,15 +106,15 @@ class Appender:
             self.last_index = log.last_index
             if log.summary.last_user_index != expected:
                 return False
-            self.answers.add(outgoing.works, expected, outgoing.basis[0])
+            self.answers.add(outgoing.parts, expected, outgoing.basis[0])
             return True
         if log.last_index != expected:
-            for work in self.cancel():
-                self._engine.refuse(work.proposal, "transfer")
+            for part in self.cancel():
+                self._engine.refuse(part.proposal, "transfer")
             return False
         return True
 
-    def cancel(self) -> Sequence[Work]:
+    def cancel(self) -> Sequence[Part]:
         """Give up, and return the proposals. The next entry makes their pieces void."""
         outgoing, self._outgoing = self._outgoing, None
-        return () if outgoing is None else outgoing.works
+        return () if outgoing is None else outgoing.parts

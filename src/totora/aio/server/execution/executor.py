@@ -2,12 +2,11 @@
 
     engine -> waiting -> a `Job`, in a thread unless it is short, on the `LeaderState` -> `Appender` -> the core
 
-A proposal keeps its session, its number and its bytes. So a retry is recognized as before, and is not executed again.
+A call keeps its session, its number and its bytes. So a retry is recognized, and is not executed again.
 """
 
 from __future__ import annotations
 
-from collections import deque
 from collections.abc import Callable
 from functools import partial
 from typing import Final
@@ -15,14 +14,15 @@ from typing import Final
 from ....core.batch import UNCOMMITTED_BYTES_MAX, Batch, Kind
 from ....core.events import Proposed, ProposedTogether
 from ....core.messages import RefusalReason
-from ....core.proposals import is_new
+from ....core.proposals import is_appended, is_new
 from ....core.roles import Leader
 from ....core.rules import Rule
 from ....core.version_numbers import library_of
+from ....core.versions import needs_trial
 from ....machines.effects.leader_state import LeaderState
 from ....machines.effects.recorder import Recorder, Role, roles_of
 from ....machines.objects import Objects
-from ....machines.store.effects import GROUP_MAX
+from ....machines.store.effects import GROUP_MAX, is_renewal
 from ....machines.transactions.running import Moment
 from ....ports import CallThreads, Timer
 from ....types import LogIndex, Term
@@ -31,14 +31,15 @@ from ..replica.confirmation import Confirmation
 from ..replica.context import Context
 from .appender import Appender, Basis
 from .attempts import Attempts
-from .job import Failure, Job, Work
+from .deadlines import Deadlines
+from .job import Job
 from .page_writer import PageWriter
 from .runner import Runner
 from .short_commands import ShortCommands
+from .waiting import Failure, Part, Waiting, Work
 
-WAITING_MAX: Final = 65_536
-WAITING_BYTES_MAX: Final = 64 << 20
-"""Further proposals are refused as overloaded."""
+REPORT_NS: Final = 250_000_000
+"""At this interval, clients whose calls wait learn that the leader is executing. Otherwise they would leave their node."""
 
 RETRY_NS: Final = 10_000_000
 """While it cannot go on, it looks again at this interval, and whenever entries are applied."""
@@ -82,12 +83,12 @@ class Executor:
             context, objects, self._appender, confirmation, self._work_if_needed, do_members_agree
         )
         self._group_max, self._renew_bytes = map(context.settings.threshold, (GROUP_MAX, RENEW_BYTES))
-        self._waiting: Final[deque[Work]] = deque()
-        self._taken: Final[deque[Work]] = deque()
-        """Those that a job has got, and that are not appended yet."""
-        self._sessions: Final[dict[int, int]] = {}
-        """The number of proposals of each session in these two."""
-        self._size_bytes = 0
+        self._deadlines: Final = Deadlines()
+        self._waiting: Final = Waiting()
+        self._queued, self._taken = self._waiting.queued, self._waiting.taken
+        self._parts: list[Part] = []
+        """What the appender has got."""
+        self._timer_ns = self._report_ns = self._began_ns = 0
         self._recorder: Recorder | None = None
         self._basis: tuple[Basis, int] | None = None
         """What `_recorder` or `_awaited_index` is for, with the number of restores."""
@@ -99,7 +100,7 @@ class Executor:
 
     @property
     def is_active(self) -> bool:
-        return bool(self._sessions) or self._is_wanted
+        return bool(self._waiting.calls) or self._is_wanted
 
     @property
     def _is_wanted(self) -> bool:
@@ -120,6 +121,11 @@ class Executor:
         """For how long the current commands have been running; 0: none are."""
         return self._runner.running_ns
 
+    @property
+    def waiting_calls(self) -> int:
+        """The number of calls that are not appended yet, including the one that runs."""
+        return self._waiting.calls
+
     def outcomes_at(self, index: LogIndex, term: Term) -> list[object] | None:
         """The outcomes of a committed batch, if this leader knows them before it has applied it, and may tell them."""
         if self._gate.refusal is not None or self._gate.calls.is_held:
@@ -132,26 +138,53 @@ class Executor:
         if not isinstance(self._state.role, Leader):
             self._engine.append(ProposedTogether(proposals))
             return
+        waiting, now = self._waiting, self._context.clock.now_ns()
+        if not waiting.calls:
+            self._report_ns = now + REPORT_NS
         passing: list[Proposed] = []
         for proposal in proposals:
-            work = Work(proposal)
-            if self._may_pass(work):
+            proposal.arrived_ns = proposal.arrived_ns or now
+            if waiting.calls and is_appended(self._state, proposal):
                 passing.append(proposal)
-            elif len(self._waiting) >= WAITING_MAX or self._size_bytes > WAITING_BYTES_MAX:
+            elif waiting.calls and waiting.join(proposal):
+                continue
+            elif self._may_pass(work := Work(proposal), now) and not waiting.has_client(proposal):
+                passing.append(proposal)
+            elif not waiting.add(work):
                 self._engine.refuse(proposal, "overloaded")
-            else:
-                self._waiting.append(work)
-                self._sessions[proposal.session] = self._sessions.get(proposal.session, 0) + 1
-                self._size_bytes += len(proposal.body)
         if passing:
             self._engine.append(ProposedTogether(passing))
         if not self._is_soon:
             self._work()
 
-    def _may_pass(self, work: Work) -> bool:
+    def _may_pass(self, work: Work, now: int) -> bool:
         """Whether no command depends on a proposal. So leases are renewed, and jobs are taken, beside a slow command."""
-        is_other = work.names <= self._passing
-        return is_other and work.proposal.session not in self._sessions and not self._appender.is_busy
+        if not work.names <= self._passing:
+            return False
+        if not all(map(is_renewal, work.calls)):
+            return now < work.safe_ns and not self._appender.is_busy
+        work.proposal.is_renewal = self._may_renew()
+        return work.proposal.is_renewal or not self._appender.is_busy
+
+    def _may_renew(self) -> bool:
+        """Whether a renewal disturbs neither the effects that are being appended, nor an upgrade."""
+        state, leader = self._state, self._state.role
+        is_allowed = library_of(state.log.summary.machine_version) >= Rule.PASSING_RENEWALS
+        if not isinstance(leader, Leader) or (upgrade := leader.upgrade) is None:
+            return is_allowed
+        is_migration = self._is_wanted and needs_trial(state, upgrade.machine_version)
+        return is_migration and (is_allowed or leader.upgrade_index == upgrade.first_index)
+
+    def _let_pass(self) -> None:
+        """Append the proposals that have only waited for large effects, or for earlier calls of their client."""
+        for work in self._waiting.take_passing(partial(self._may_pass, now=self._context.clock.now_ns())):
+            self._pass_on(work.rest)
+
+    def _pass_on(self, proposal: Proposed) -> None:
+        """Let the core respond to a proposal that needs no execution."""
+        self._engine.append(ProposedTogether([proposal]))
+        if repetitions := self._waiting.forget(proposal):
+            self.add(repetitions)
 
     def applied(self, index: LogIndex) -> None:
         """More entries are executed."""
@@ -168,7 +201,7 @@ class Executor:
         self._work_if_needed()
 
     def _work_if_needed(self) -> None:
-        if not self._is_soon and (self._waiting or self._are_pages_due()):
+        if not self._is_soon and (self._queued or self._are_pages_due()):
             self._context.guard(self._work)
 
     def _are_pages_due(self) -> bool:
@@ -199,18 +232,38 @@ class Executor:
             has_run = not self.is_busy and self._run_next()
             if has_run:
                 self._append_finished()
+            if self._waiting.calls:
+                self._report()
         finally:
             self._is_working = False
-        if self._appender.is_busy or (self._sessions and not self._runner.is_running):
-            self._schedule(is_urgent=self._appender.can_step if self._appender.is_busy else has_run)
+        if self._appender.is_busy:
+            self._schedule(0 if self._appender.can_step else RETRY_NS)
+        elif self._runner.is_running:  # The calls that have ended before the slow one must not wait for it.
+            self._schedule(max(RETRY_NS, min(self._runner.running_ns, REPORT_NS)))
+        elif self._waiting.calls:
+            self._schedule(0 if has_run else RETRY_NS)
 
-    def _schedule(self, *, is_urgent: bool) -> None:
-        clock, again = self._context.clock, partial(self._context.guard, self._again, is_urgent)
-        if is_urgent and not self._is_soon:
+    def _report(self) -> None:
+        """A leader that waits for anything else than commands reports nothing, because it may be stuck."""
+        now = self._context.clock.now_ns()
+        if now >= self._report_ns:
+            self._report_ns = now + REPORT_NS
+            if not self._appender.is_busy:
+                self._let_pass()
+            if self.is_busy or now - self._began_ns < REPORT_NS:
+                for proposal in self._waiting.last_attempts(self._parts):
+                    self._engine.refuse(proposal, "executing")
+
+    def _schedule(self, wait_ns: int) -> None:
+        clock, again = self._context.clock, partial(self._context.guard, self._again, not wait_ns)
+        if not wait_ns and not self._is_soon:
             self._is_soon = True
             clock.call_soon(again)
-        elif not is_urgent and self._timer is None:
-            self._timer = clock.call_at(clock.now_ns() + RETRY_NS, again)
+        elif wait_ns and (self._timer is None or clock.now_ns() + wait_ns < self._timer_ns):
+            if self._timer is not None:
+                self._timer.cancel()
+            self._timer_ns = clock.now_ns() + wait_ns
+            self._timer = clock.call_at(self._timer_ns, again)
 
     def _again(self, was_urgent: bool) -> None:
         if was_urgent:
@@ -222,7 +275,7 @@ class Executor:
     def _run_next(self) -> bool:
         """Begin a job. Returns whether there was one."""
         leader = self._state.role
-        if not isinstance(leader, Leader) or not (self._sessions or self._are_pages_due()):
+        if not isinstance(leader, Leader) or not (self._waiting.calls or self._are_pages_due()):
             return False
         if leader.is_leaving or leader.upgrade is not None or self._gate.refusal is not None:
             self._refuse_all("transfer")  # A leader whose state is wrong would give that state to all.
@@ -230,7 +283,7 @@ class Executor:
         if (
             not self._is_wanted
         ):  # A member has returned with an earlier release, before the log required these rules.
-            self._engine.append(ProposedTogether([work.proposal for work in self._take_all()]))
+            self._engine.append(ProposedTogether(self._take_all()))
             return False
         if (recorder := self._current_recorder()) is None:
             return False
@@ -243,39 +296,48 @@ class Executor:
             return False
         is_short = self._short.include({name for work in self._taken for name in work.names})
         moment, clock = self._next_moment(leader), self._context.clock
-        self._runner.run(Job(recorder, self._taken, moment, clock, self._attempts, is_short=is_short))
+        self._runner.run(
+            Job(recorder, self._taken, moment, clock, self._attempts, self._deadlines, is_short=is_short)
+        )
         return True
 
     def _take(self) -> None:
         """Choose the next proposals. The core answers those that it would not append."""
         sequences: dict[int, int] = {}
-        while self._waiting and len(self._taken) < self._group_max:
-            proposal = self._waiting[0].proposal
+        while self._queued and len(self._taken) < self._group_max:
+            proposal = self._queued[0].rest
             if self._taken and proposal.condition is not None:
                 return
             if is_new(self._state, proposal, sequences):
-                self._taken.append(self._waiting.popleft())
+                self._taken.append(self._queued.popleft())
                 sequences[proposal.session] = proposal.sequence + proposal.count
                 self._calls += proposal.count
             elif self._taken:  # Its answer may depend on those.
                 return
             else:
-                self._forget(self._waiting.popleft())
-                self._engine.append(ProposedTogether([proposal]))
+                self._pass_on(self._queued.popleft().rest)
 
     def _append_finished(self) -> None:
-        appender, taken = self._appender, self._taken
-        if not appender.is_busy and taken and len(taken[0].items) == len(taken[0].calls):
+        appender, taken, was_busy = self._appender, self._taken, self._appender.is_busy
+        if not was_busy and taken and len(taken[0].items) > taken[0].appended:
             assert self._basis is not None, "they were executed on a state"
             if self._basis != self._current_basis() or self._gate.refusal is not None:
                 self._start_over()
                 return
-            finished: list[Work] = []
-            while taken and len(taken[0].items) == len(taken[0].calls):
-                finished.append(self._forget(taken.popleft()))
-            appender.begin(finished, self._basis[0])
-        if appender.is_busy and not appender.step():
+            may_divide = self._state.log.summary.rules >= Rule.DIVIDED_PROPOSALS
+            self._parts = self._waiting.take_finished(self._context.clock if may_divide else None)
+            if self._parts:
+                appender.begin(self._parts, self._basis[0])
+        if not appender.is_busy:
+            return
+        if not appender.step():
             self._start_over()
+        if not appender.is_busy:
+            parts, self._parts = self._parts, []
+            if repetitions := [each for part in parts for each in self._waiting.forget(part.proposal)]:
+                self.add(repetitions)
+            if was_busy:
+                self._let_pass()
 
     def _timed_out(self, failure: Failure) -> None:
         """The abandoned job may have left a part of a command in the state. So the unappended calls are executed again."""
@@ -287,6 +349,7 @@ class Executor:
         self._work()
 
     def _report_if_slow(self, name: str, duration_ns: int) -> None:
+        self._deadlines.took(name, duration_ns, self._began_ns + duration_ns)
         if duration_ns >= SLOW_NS:
             self._short.took_long(name)
             self._on_slow(name, duration_ns)
@@ -325,7 +388,7 @@ class Executor:
     def _next_moment(self, leader: Leader) -> Moment:
         """The time for the next commands, and an index that is not above theirs."""
         state, now = self._state, self._context.clock.now_ns()
-        summary = state.log.summary
+        summary, self._began_ns = state.log.summary, now
         place = Kind.ENTRIES, summary.rules, 0, 0, 1, state.current_term, state.log.last_index + 1, 0, 0
         batch = Batch(
             b"", (0, 0, *place, now + leader.epoch_ns, summary.machine_version, leader.correction_s)
@@ -342,24 +405,17 @@ class Executor:
         """Drop the state, and let the proposals that were executed on it wait again."""
         self._drop_state()
         while self._taken:
-            self._waiting.appendleft(work := self._taken.pop())
-            work.items = []
+            self._queued.appendleft(work := self._taken.pop())
+            work.items = work.items[: work.appended]
 
     # -- the waiting proposals
 
-    def _forget(self, work: Work) -> Work:
-        session = work.proposal.session
-        self._size_bytes -= len(work.proposal.body)
-        if (count := self._sessions.pop(session)) > 1:
-            self._sessions[session] = count - 1
-        return work
-
-    def _take_all(self) -> list[Work]:
+    def _take_all(self) -> list[Proposed]:
         self._start_over()
-        works = [*self._appender.cancel(), *map(self._forget, self._waiting)]
-        self._waiting.clear()
-        return works
+        if parts := self._appender.cancel():
+            self._parts = []
+        return self._waiting.take_all(parts)
 
     def _refuse_all(self, reason: RefusalReason) -> None:
-        for work in self._take_all():
-            self._engine.refuse(work.proposal, reason)
+        for proposal in self._take_all():
+            self._engine.refuse(proposal, reason)

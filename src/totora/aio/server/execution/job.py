@@ -1,56 +1,25 @@
-"""`Job`: the commands that are executed at a time. `Work`: a proposal with the effects of its calls so far."""
+"""`Job`: the commands that are executed at a time."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Final, NamedTuple
+from typing import Final
 
-from ....core.batch import split_payloads
-from ....core.events import Proposed
-from ....machines.classes.metadata import name_of_call
 from ....machines.effects.leader_state import EFFECTS_BYTES_MAX
 from ....machines.effects.recorder import Recorder
 from ....machines.transactions.running import RUNNING, CurrentCall, Moment
 from ....ports import Clock
 from ...api.execution import Execution
 from .attempts import Attempts, Call
+from .deadlines import Deadlines
+from .waiting import Work
 
 SLICE_NS: Final = 2_500_000
 """A job begins no call after this time. So the calls before it are appended, and the next ones get a new time."""
 
 ROUND_NS: Final = 500_000_000
 """A proposal begins no timer after this time. The rest stays due, so progress is committed and commands go in between."""
-
-
-class Failure(NamedTuple):
-    """The error that a call gets in place of another execution. timer: the one that it has executed; 0: none."""
-
-    error: Exception
-    timer: int = 0
-
-
-class Work:
-    """items: the encoded effects of its first calls. failures: the calls that must not be executed again, by position.
-
-    began_ns: when the execution of the first call began. names: those of its commands. A damaged call has an empty one.
-    """
-
-    __slots__ = ("began_ns", "calls", "failures", "items", "names", "proposal")
-
-    def __init__(self, proposal: Proposed) -> None:
-        self.proposal: Final = proposal
-        body, count = proposal.body, proposal.count
-        self.calls: Final = (
-            [body[4:]] if count == 1 else list(map(bytes, split_payloads(memoryview(body), count)))
-        )
-        try:
-            self.names = set(map(name_of_call, self.calls))
-        except ValueError:
-            self.names = {""}
-        self.items: list[bytes] = []
-        self.began_ns = 0
-        self.failures: Final[dict[int, Failure]] = {}
 
 
 class Job:
@@ -73,6 +42,7 @@ class Job:
         moment: Moment,
         clock: Clock,
         attempts: Attempts,
+        deadlines: Deadlines,
         *,
         is_short: bool,
     ) -> None:
@@ -85,6 +55,9 @@ class Job:
         self._is_abandoned = False
         self._works: Final = [(work, work.items) for work in works]
         self._moment, self._clock = moment, clock
+        self._deadlines: Final = deadlines
+        self._now_ns = clock.now_ns()
+        """When the current call begins."""
         self.warnings: Final[list[Callable[[Callable[..., None]], None]]] = []
         self.error: Exception | None = None
         self._execution: Execution | None = None
@@ -108,21 +81,29 @@ class Job:
 
     def _execute(self) -> None:
         recorder, awake_ns = self._recorder, self._clock.awake_ns
-        recorder.enter(self._moment, self._begin, self._may_fire, gets_signals=self.is_short)
+        recorder.enter(self._moment, self._begin, self._may_fire, self._is_late, gets_signals=self.is_short)
         until_ns = (now_ns := awake_ns()) + SLICE_NS
+        offset_ns = self._now_ns - now_ns
         for work, items in self._works:
             if not items:
                 if recorder.state.is_uncertain:
                     return
                 recorder.state.room_bytes, work.began_ns = EFFECTS_BYTES_MAX, now_ns
             for position in range(len(items), len(work.calls)):
-                self._place = work, position
+                self._place, self._now_ns = (work, position), now_ns + offset_ns
                 items.append(recorder.record(work.calls[position]))
                 if recorder.interrupted and len(items) == len(work.calls):
                     # The next command may end the process too, so it waits until this outcome is committed.
                     recorder.state.is_uncertain = True
                 if self._is_abandoned or (now_ns := awake_ns()) >= until_ns:
                     return
+
+    def _is_late(self, name: str) -> bool:
+        """A call that was interrupted keeps that error."""
+        work, position = self._place
+        if self._now_ns < work.safe_ns or position in work.failures:
+            return False
+        return self._deadlines.is_late(work.proposal, position, name, self._now_ns)
 
     def _may_fire(self) -> bool:
         """The first timer always runs. A round with a failure must reach it, or its timer would use up the time limit again."""

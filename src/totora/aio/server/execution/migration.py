@@ -13,6 +13,7 @@ from typing import Final
 
 from ....core.batch import Batch
 from ....core.events import MigrationProposed
+from ....core.proposals import can_continue
 from ....core.roles import Leader
 from ....core.version_numbers import program_of
 from ....machines.classes.migrations import MigrationFailed, timed_out
@@ -151,7 +152,9 @@ class LeaderMigration:
     def _append(self) -> None:
         leader, log = self._context.raft.role, self._context.raft.log
         assert isinstance(leader, Leader), "the attempt is wanted"
-        if self._after != log.last_index:  # For example, the members have changed in between.
+        if not can_continue(
+            self._context.raft.state, self._after
+        ):  # For example, the members have changed in between.
             self._sent = self._after = 0
         if self._sent and leader.uncommitted_bytes > self._uncommitted_bytes:
             return

@@ -12,7 +12,8 @@ from ....ports import CallThread, CallThreads, Timer
 from ..apply.long_calls import Activity, Naming
 from ..replica.context import Context
 from .attempts import Attempts
-from .job import Failure, Job
+from .job import Job
+from .waiting import Failure
 
 WAIT_NS: Final = 5_000_000
 """The event loop waits this long for a job. That costs less than a report of the thread, and the effects join the next write."""

@@ -15,7 +15,7 @@ from typing import Any, Final, Protocol
 from ....core.batch import Batch
 from ....core.configuration import Change
 from ....core.messages import Propose, ProposeAccepted, ProposeRejected
-from ....core.summary import Snapshot
+from ....core.summary import RUNS_MAX, Snapshot
 from ....core.version_numbers import program_of
 from ....core.versions import is_comparison_due
 from ....errors import (
@@ -28,7 +28,7 @@ from ....errors import (
     Unavailable,
 )
 from ....session.explain import explain_version
-from ....session.groups import Appended, RequestGroup, ResolvePart
+from ....session.groups import Appended, RequestGroup, Resolve, ResolvePart
 from ....session.requests import LINEARIZABLE, Level, timeout_ns_of
 from ....types import (
     LogIndex,
@@ -42,7 +42,7 @@ from ....types import (
 )
 from ....wire.client import AskMachine, BackupStarted, ClientMessage, CommandsDone, VersionAnswer
 from ....wire.results import encode_for_client
-from ...api.backend import Deliver
+from ...api.backend import RENEWAL_RESULT_NS, Deliver
 from ...api.commits import Watchers
 from ...api.futures import new_future, settle
 from ...api.members import membership_of
@@ -188,6 +188,11 @@ class Requests:
 
     def admit(self) -> None:
         (self._gate or self._machine()).admit()
+
+    def renew(self, payload: bytes, timeout_s: float, resolve: Resolve) -> None:
+        self._lifecycle.check_open()
+        self._engine.renewals.submit((payload,), None, self.deadline_ns(timeout_s), resolve)
+        self._flush_soon()
 
     def await_results(self, index: LogIndex, count: int, deadline_ns: int, deliver: Deliver) -> None:
         (self._gate or self._machine()).await_results(index, count, deadline_ns, deliver)
@@ -475,8 +480,9 @@ class Requests:
         if machine is None:
             self._links.send_client(client, message)
             return
+        is_renewal = message.request_id in client.renewals
         # The client may leave long before its timeout, so this is checked from time to time.
-        deadline_ns = self.clock.now_ns() + self._timeout_ns
+        deadline_ns = self.clock.now_ns() + (RENEWAL_RESULT_NS if is_renewal else self._timeout_ns)
 
         def done(outcomes: Sequence[object] | RaftError) -> None:
             if not isinstance(outcomes, RaftError):
@@ -486,7 +492,7 @@ class Requests:
                 self._redirect(client, message.request_id, is_appended=True)
             elif not self._lifecycle.is_open or client.closed:
                 pass
-            elif deadline_ns <= self.clock.now_ns() < client.waits_until_ns:
+            elif deadline_ns <= self.clock.now_ns() < client.waits_until_ns and not is_renewal:
                 self.accepted_for(client, message)
             else:
                 self._links.send_client(client, message)
@@ -503,6 +509,8 @@ class Requests:
         # The clocks of the client and of this node may have different rates.
         until_ns = self.clock.now_ns() + message.remaining_ns + message.remaining_ns // 4
         client.waits_until_ns = max(client.waits_until_ns, until_ns)
+        if message.is_renewal:
+            client.renewals = (*client.renewals[1 - RUNS_MAX :], message.request_id)
         if self._gate is not None and self._gate.refusal is not None:
             self._redirect(client, message.request_id, is_appended=False)
         else:

@@ -1,0 +1,39 @@
+"""`Deadlines`: decides whether a call that has waited at the leader can still be answered in time.
+
+In an overload, the oldest call that has not expired is about to. If the leader executed such calls, it would answer none in time.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from ....core.events import Proposed
+
+ANSWER_NS: Final = 250_000_000
+"""The time that is kept for the commit and the answer, but at most a quarter of the time that the call has waited."""
+
+VALID_NS: Final = 2_000_000_000
+"""A measured duration counts for this time. So a command that is refused because of it is soon measured again."""
+
+
+class Deadlines:
+    """No call is late in the first half of its time, whatever was measured."""
+
+    def __init__(self) -> None:
+        self._durations: Final[dict[str, tuple[int, int, int]]] = {}
+        """By the name of a command: the durations of its last two executions, and the end of the last one."""
+
+    def took(self, name: str, duration_ns: int, now: int) -> None:
+        self._durations[name] = self._durations.get(name, (0, 0, 0))[1], duration_ns, now
+
+    def is_late(self, proposal: Proposed, position: int, name: str, now: int) -> bool:
+        """Whether the call at this position must not begin now."""
+        sequence, waited_ns = proposal.sequence + position, now - proposal.arrived_ns
+        timeout_ns = next(
+            (each for stop, each in proposal.timeouts if sequence < stop), proposal.remaining_ns
+        )
+        former_ns, last_ns, ended_ns = self._durations.get(name, (0, 0, 0))
+        needed_ns = min(ANSWER_NS, waited_ns // 4)
+        if now - ended_ns < VALID_NS:
+            needed_ns += min(former_ns, last_ns)  # One slow execution says little about the next.
+        return timeout_ns - waited_ns <= min(needed_ns, waited_ns)
