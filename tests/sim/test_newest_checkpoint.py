@@ -6,8 +6,8 @@ import pytest
 
 from tests.sim.bookings import Service
 from totora import Context, ReplayMismatch, Replicated, command, query
-from totora.aio.server.replica.every_node.skipped import SkippedCheckpoint
 from totora.aio.server.replica.repair import Repair
+from totora.aio.server.replica.skipped import SkippedCheckpoint
 from totora.sim.env.gate import spend_command_time
 
 

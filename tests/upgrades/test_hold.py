@@ -15,7 +15,7 @@ from tests.upgrades.deployment import SETTINGS, WINDOW_S, Deployment
 from tests.upgrades.edits import objects_of
 from tests.upgrades.releases import AFTER, BEFORE, BROKEN, CORRECTED, FAILURE, FIRST, Site, run
 from totora import ConfigurationError, Node, RaftError, Unavailable, VersionTooNew
-from totora.aio.server.replica.every_node.trial import Trial
+from totora.aio.server.replica.every_node.tentative_migration import TentativeMigration
 from totora.cli.commands.status import report
 from totora.core import versions
 from totora.core.rules import Rule
@@ -415,7 +415,7 @@ def test_attempts_that_always_cost_the_leadership_end():
     async def scenario(site):
         world = site.world
 
-        def interrupt(trial, start=Trial.start):
+        def interrupt(trial, start=TentativeMigration.start):
             trial._context.keeper.stall()
             start(trial)
             world.task(depose(site.hosts[trial._context.raft.id], trial._context.keeper))
@@ -426,7 +426,7 @@ def test_attempts_that_always_cost_the_leadership_end():
             worker.resume()
 
         with pytest.MonkeyPatch.context() as patch:
-            patch.setattr(Trial, "start", interrupt)
+            patch.setattr(TentativeMigration, "start", interrupt)
             await world.stop_all()
             await site.start(CORRECTED, 1, 2, 3)
             await world.sleep(WINDOW_S)

@@ -6,20 +6,20 @@ import pytest
 
 from tests.upgrades.deployment import SETTINGS
 from tests.upgrades.releases import AFTER, CORRECTED, FIRST, run
-from totora.aio.server.replica.every_node.trial import Trial
+from totora.aio.server.replica.every_node.tentative_migration import TentativeMigration
 
 
 def test_status_says_that_calls_wait_for_migrations():
     async def scenario(site):
         workers = []
 
-        def stalled(trial, start=Trial.start):
+        def stalled(trial, start=TentativeMigration.start):
             workers.append(trial._context.keeper)
             trial._context.keeper.stall()
             start(trial)
 
         with pytest.MonkeyPatch.context() as patch:
-            patch.setattr(Trial, "start", stalled)
+            patch.setattr(TentativeMigration, "start", stalled)
             await site.roll(CORRECTED)
         (leader,) = (each for each in site.statuses() if each.role == "leader")
         assert leader.why == f"calls wait while node {leader.id} tries the migrations to version 2"

@@ -234,7 +234,7 @@ class Service:
         if version is not None and (type(version) is not int or not first <= version <= last):
             known = f"only version {last}" if first == last else f"the versions {first} to {last}"
             raise ConfigurationError(f"service.testing(version={version!r}): this program can run {known}")
-        stack.enter_context(warning_of_mistakes(objects))
+        stack.enter_context(warning_of_mistakes(objects, self.settings.execute_on))
         # Nothing connects to the listed port of the only member.
         node: Node[Any] = Node(
             1,

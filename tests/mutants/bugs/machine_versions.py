@@ -7,7 +7,7 @@ from typing import Final
 from tests.mutants.bug import Bug
 from totora.aio.server.apply.applier import Applier
 from totora.aio.server.apply.migration import Migrator
-from totora.aio.server.replica.every_node.trial import Trial
+from totora.aio.server.replica.every_node.tentative_migration import TentativeMigration
 from totora.aio.server.upgrader import Upgrader
 from totora.core import proposals, reads, replication, versions
 from totora.core.raft import Raft
@@ -112,7 +112,13 @@ BUGS: Final = (
         "failed_migration_not_undone",
         "A failed attempt leaves the state as it was.",
         "design/rules.md",
-        [(Trial._restore, "self._local.machine.restore(parts_of(self._files.parts(checkpoint)))", "pass")],
+        [
+            (
+                TentativeMigration._restore,
+                "self._local.machine.restore(parts_of(self._files.parts(checkpoint)))",
+                "pass",
+            )
+        ],
         tests=["test_failed_migration_changes_nothing"],
         unlikely=ONE,
     ),
@@ -136,7 +142,7 @@ BUGS: Final = (
         "trial_kept_without_a_commit",
         "The state of a trial is kept only if its entry is committed.",
         "design/rules.md",
-        [(Trial.review, "self._restore(checkpoint)", "self._end()")],
+        [(TentativeMigration.review, "self._restore(checkpoint)", "self._end()")],
         tests=["test_leader_is_lost_during_a_trial"],
         unlikely=ONE,
     ),

@@ -26,6 +26,7 @@ from typing import Any, Final
 
 import pytest
 
+from totora.aio.host.user_code import callers
 from totora.aio.host.user_code.every_node import interception
 from totora.aio.server.runtime import Runtime
 from totora.errors import RaftError
@@ -294,7 +295,7 @@ def test_unused_guard_has_no_overhead(monkeypatch: pytest.MonkeyPatch) -> None:
 
     def judge(source, frame) -> None:
         # A test tool may read the time during a garbage collection.
-        if interception.package_of(frame.f_back) not in interception.TOOLS:
+        if callers.package_of(frame.f_back) not in callers.TOOLS:
             asked.append(source.name)
 
     monkeypatch.setattr(guard, "_check_caller", judge)

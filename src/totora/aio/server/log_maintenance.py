@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import Final
 
-from ...ports import Clock, Worker
 from ...storage.segment import is_shortage
-from ...storage.store import LogStore
 from ...types import LogIndex
+from .replica.node_context import NodeContext
 
 AGAIN_NS: Final = 1_000_000_000
 """How long nothing is prepared after there was no room or no file descriptor for it."""
@@ -17,23 +15,12 @@ AGAIN_NS: Final = 1_000_000_000
 class LogMaintenance:
     """The maintenance of one log, until `stop`.
 
-    fail: called with an error after which the node must stop. log: logs an event. A shortage is logged once, until a file could
-        be prepared again.
+    A shortage is logged once, until a file could be prepared again.
     """
 
-    def __init__(
-        self,
-        store: LogStore,
-        writer: Worker,
-        clock: Clock,
-        fail: Callable[[BaseException], None],
-        log: Callable[..., None],
-    ) -> None:
-        self._store = store
-        self._writer = writer
-        self._clock = clock
-        self._fail = fail
-        self._log = log
+    def __init__(self, node: NodeContext) -> None:
+        self._store, self._writer, self._clock = node.opened.store, node.ports.writer, node.ports.clock
+        self._fail, self._log = node.fail, node.log
         self._reserving = False
         self._stopped = False
         self._is_short = False

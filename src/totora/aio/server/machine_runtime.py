@@ -51,8 +51,6 @@ class MachineRuntime:
 
     def new_observers(self, requests: Requests) -> Iterable[Observer]:
         context = self.context
-        # Before the others, because each of them appends nothing until the entry of another is committed.
-        yield Requirements(context.engine, context.local.machine, context.guard)
         yield Timekeeper(context.engine, context.local.time, context.clock, context.guard)
         yield self.replica
 
@@ -93,6 +91,7 @@ class ObjectsRuntime(MachineRuntime):
             self.executor = Executor(
                 context, objects, threads, confirmation, around.on_slow, links.peers.have_same_types
             )
+        self._needed_version = objects.needed_version
         self._application = Application(objects, context.progress, context.clock)
 
     def _query_time_ns(self) -> int:
@@ -102,6 +101,8 @@ class ObjectsRuntime(MachineRuntime):
     def new_observers(self, requests: Requests) -> Iterable[Observer]:
         self.timers = TimerRunner(self.context, requests)
         self.context.engine.clocks.start()
+        # Before the others, because each of them appends nothing until the entry of another is committed.
+        yield Requirements(self.context.engine, self._needed_version, self.context.guard)
         yield from super().new_observers(requests)
         yield from filter(None, [self.executor])
         yield from (self.timers, self._application)

@@ -28,7 +28,6 @@ from ...core.versions import (
 from ...errors import ConfigurationError, RaftError, Unavailable
 from ...machines.classes.migrations import MigrationFailed
 from ...ports import Timer
-from ...session.engine import Engine
 from ...types import SOURCE_CODE, LogIndex, Term, UpgradeStatus
 from ...wire.texts import escaped
 from .apply.checksum_entries import ChecksumEntry
@@ -36,8 +35,9 @@ from .execution.executor import Executor
 from .execution.migration import LeaderMigration
 from .peers import Peers
 from .replica.context import Context
-from .replica.every_node.trial import Trial
+from .replica.every_node.tentative_migration import TentativeMigration
 from .replica.full_comparison import PAUSE_NS, FullComparison
+from .replica.node_context import NodeContext
 from .replica.replica import Replica
 
 FAILURE_BYTES_MAX: Final = 1_000
@@ -83,16 +83,11 @@ class Upgrader:
     """The upgrades of one node. replica: None: it has no state machine. executor: None: it does not migrate alone."""
 
     def __init__(
-        self,
-        engine: Engine,
-        replica: Replica | None,
-        executor: Executor | None,
-        peers: Peers,
-        log: Callable[..., None],
+        self, node: NodeContext, replica: Replica | None, executor: Executor | None, peers: Peers
     ) -> None:
-        self._engine, self._replica, self._peers, self._log = engine, replica, peers, log
+        self._engine, self._replica, self._peers, self._log = node.engine, replica, peers, node.log
         self._executor = executor
-        self._migration: Trial | LeaderMigration | None = None
+        self._migration: TentativeMigration | LeaderMigration | None = None
         self._attempts = Counter[int]()
         self._is_waiting = self._is_forced = False
         self._resolve: Callable[[UpgradeStatus | RaftError], None] | None = None
@@ -412,7 +407,7 @@ class Upgrader:
             self._is_waiting = True
             context.clock.call_at(context.clock.now_ns() + context.settings.heartbeat_ns, self._stop_waiting)
         elif self._may_attempt(batch):
-            self._migration = Trial(
+            self._migration = TentativeMigration(
                 context, batch, partial(self._decide, batch), partial(self._is_wanted, batch)
             )
             self._migration.start()
@@ -459,7 +454,7 @@ class Upgrader:
         self._is_waiting = False
 
     def _decide(self, batch: Batch, error: MigrationFailed | None, loss: str | None) -> bool:
-        """Append the outcome. Returns whether the version has risen in the log. loss: see `Trial`."""
+        """Append the outcome. Returns whether the version has risen in the log. loss: see `TentativeMigration`."""
         log = self._engine.raft.log
         if loss is not None:
             self._log("warning", "migration_not_tried", version=program_of(batch.machine_version), cause=loss)

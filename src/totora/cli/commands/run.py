@@ -161,4 +161,5 @@ def _run_dev_node(service: Service, options: NodeOptions, directory: DevDirector
     options = replace(options, node_id=1, nodes=checked_nodes(os.environ[DEV_NODES]), data=data)
     with directory.reporting_refusal():
         settings = for_new_cluster(service.settings)
-        run_node(options, service.objects, settings, report_start, combine=partial(checked_objects, 1))
+        combine = partial(checked_objects, 1, execute_on=settings.execute_on)
+        run_node(options, service.objects, settings, report_start, combine=combine)

@@ -223,9 +223,6 @@ class _Replica:
         if isinstance(self.machine, VersionedMachine):
             self.machine.use_version(version)
 
-    def needed_version(self) -> int:
-        return self.machine.needed_version() if isinstance(self.machine, Objects) else 0
-
     def skip_numbers(self, next_number: int) -> None:
         if isinstance(self.machine, NumberingMachine):
             self.machine.skip_numbers(next_number)
@@ -288,11 +285,6 @@ class _Restorable(_Replica):
         finally:
             self.is_migrating = False
         return has_run
-
-    @property
-    def objects(self) -> dict[str, Replicated]:
-        """Only read for replicated objects."""
-        return dict(self.machine.objects)
 
     def restore(self, parts: Iterator[bytes]) -> None:
         self.applied = msgspec.msgpack.decode(next(parts))[2]

@@ -20,7 +20,8 @@ from functools import partial
 from types import FrameType
 from typing import Final, NoReturn
 
-from ...aio.host.user_code.every_node.interception import Replacement, Report, Source, caller_of, intercepted
+from ...aio.host.user_code.callers import caller_of
+from ...aio.host.user_code.every_node.interception import Replacement, Report, Source, intercepted
 from ...aio.system import running_loop
 from ...machines.transactions.running import HERE
 from ..env.clock import VirtualLoop

@@ -13,15 +13,14 @@ import ast
 import linecache
 import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from contextlib import suppress
 from functools import partial
 from itertools import islice
 from pathlib import Path
 from types import CodeType, FunctionType, MappingProxyType, ModuleType
 from typing import Any, Final
 
-from ...aio.host.user_code.every_node.interception import EXEMPT
-from ...aio.host.user_code.references import names_in
+from ...aio.host.user_code.callers import EXEMPT
+from ...aio.host.user_code.references import module_of, names_in, variables_of
 from .guard import guarded
 from .set_order import compile_with_checks
 
@@ -89,9 +88,7 @@ def _used_by(value: object) -> Iterable[object]:
 
 def _used_by_function(function: FunctionType) -> Iterator[object]:
     yield from vars(function).values()
-    for cell in function.__closure__ or ():
-        with suppress(ValueError):  # the cell is still empty
-            yield cell.cell_contents
+    yield from variables_of(function).values()
     if _is_user_code(function):
         names = set(names_in(function.__code__))
         scopes: list[Mapping[str, object]] = [function.__globals__]
@@ -107,7 +104,7 @@ def _is_user_code(value: FunctionType | type | ModuleType) -> bool:
     """Whether this is the user's own code."""
     match value:
         case FunctionType():
-            name = str(value.__globals__.get("__name__"))
+            name = module_of(value)
         case ModuleType():
             name = value.__name__
         case _:

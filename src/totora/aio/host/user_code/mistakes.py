@@ -20,7 +20,7 @@ from itertools import count, takewhile
 from pathlib import Path
 from traceback import walk_stack, walk_tb
 from types import FrameType
-from typing import Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from ....errors import LocalFailure, describe_error
 from ....machines.classes.call_types import CallType
@@ -38,8 +38,11 @@ from ....schema.models import encode
 from ....types import NodeId
 from ....wire.texts import escaped
 from ...system.log_messages import log_event
-from .every_node.interception import Report, Source, caller_of, intercepted, package_of
+from .callers import caller_of, package_of
 from .program import is_library, is_reserved
+
+if TYPE_CHECKING:
+    from .every_node.interception import Report, Source
 
 BUDGET_S: Final = 2.0
 SHARE: Final = 0.1
@@ -71,7 +74,7 @@ class _Mistake(NamedTuple):
 
 
 @contextmanager
-def warning_of_mistakes(objects: Objects) -> Generator[None]:
+def warning_of_mistakes(objects: Objects, execute_on: str | None) -> Generator[None]:
     """Give a RuntimeWarning for each mistake and each failed timer. If a filter makes it an error, the end of the block
     raises it.
     """
@@ -90,14 +93,16 @@ def warning_of_mistakes(objects: Objects) -> Generator[None]:
         line = _users_line(reversed(list(walk_tb(error.__traceback__))))
         warn(_mistake_at(line, cause) if line else _Mistake(cause, command, 0, ""))
 
-    objects.wrap_calls(_Checks(objects, warn).wrap)
+    objects.wrap_calls(_Checks(objects, warn, execute_on).wrap)
     objects.stored.on_timer_error = timer_failed
     yield
     if errors:
         raise RuntimeWarning("\n".join(errors))
 
 
-def checked_objects(node: NodeId, replicas: Iterable[Replicated | Handle]) -> Objects:
+def checked_objects(
+    node: NodeId, replicas: Iterable[Replicated | Handle], execute_on: str | None = None
+) -> Objects:
     """The state machine for `--dev`, whose node has no peers. It logs the event `unsafe_command` for each mistake."""
 
     def log(mistake: _Mistake) -> None:
@@ -105,14 +110,14 @@ def checked_objects(node: NodeId, replicas: Iterable[Replicated | Handle]) -> Ob
         log_event(logging.WARNING, "unsafe_command", {"node": node, **fields})
 
     objects = Objects(replicas, needs_marks=False)
-    objects.wrap_calls(_Checks(objects, log).wrap)
+    objects.wrap_calls(_Checks(objects, log, execute_on).wrap)
     return objects
 
 
 class _Checks:
     """report: called after the command, in its thread, once for each line. It must not raise an exception."""
 
-    def __init__(self, objects: Objects, report: Callable[[_Mistake], None]) -> None:
+    def __init__(self, objects: Objects, report: Callable[[_Mistake], None], execute_on: str | None) -> None:
         self._replicas: Final = [each for each in objects.objects.values() if not is_ready_made(type(each))]
         self._owners: Final = [*self._replicas, *dict.fromkeys(objects.signature.classes)]
         self._timers: Final = objects.timers
@@ -120,8 +125,11 @@ class _Checks:
         self._reported: Final[set[tuple[str, int]]] = set()
         self._found: Final[list[_Mistake]] = []
         self._budget_s, self._refilled_s = BUDGET_S, time.monotonic()
-        with intercepted(lambda source, frame: None):
-            pass  # The first search of all modules is slow. A command would be reported for that.
+        if objects.plain_classes or execute_on == "all":
+            from .every_node.interception import intercepted
+
+            with intercepted(lambda source, frame: None):
+                pass  # The first search of all modules is slow. A command would be reported for that.
 
     def wrap(self, kind: CallType) -> Callable[..., Any]:
         calls, run = count(1), kind.run
@@ -173,6 +181,8 @@ class _Checks:
 
     def _run_on_every_node(self, kind: CallType, run: Callable[..., Any], values: tuple[Any, ...]) -> Any:
         """The functions are replaced only during the command, because tools such as freezegun replace them too."""
+        from .every_node.interception import intercepted
+
         name, thread, outer = kind.message.__name__, threading.get_ident(), sys._getframe().f_code
 
         def listen(source: Source, frame: FrameType) -> Report | None:

@@ -57,12 +57,7 @@ class MachineState:
     """Whether equal states have equal checksums."""
 
     def __init__(
-        self,
-        machine: Any,
-        codec: EntryCodec[Any],
-        signature: Signature,
-        time: MachineTime,
-        program: int,
+        self, machine: Any, codec: EntryCodec[Any], signature: Signature, time: MachineTime, program: int
     ) -> None:
         self._machine, self._codec, self._signature = machine, codec, signature
         self._time, self._program = time, program

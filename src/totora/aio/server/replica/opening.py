@@ -42,7 +42,7 @@ class Opened:
     """An open store, with its owner. `close` closes both.
 
     founders: the first members of the cluster, if this node knows them. types: the entry types, for handshakes.
-    take_fingerprint, record_removal: see `DataDirectory`; blocking. must_decode: see `Applier`.
+    take_fingerprint, record_removal: see `DataDirectory`; blocking. must_decode: see `Surroundings`.
     warnings: damage that does no harm, for the operator.
     """
 
@@ -100,9 +100,8 @@ async def open_node(
         await on_worker(ports.writer, open_now)
     except BaseException:
         try:
-            await on_worker(
-                ports.writer, close
-            )  # This runs after the opening, even if nobody waits for it any more.
+            # This runs after the opening, even if nobody waits for it any more.
+            await on_worker(ports.writer, close)
         finally:
             close_workers(ports)
         raise

@@ -21,9 +21,9 @@ from .checkpoints import Checkpoints
 from .checksum_writer import ChecksumWriter
 from .context import Context
 from .divergence import Auditor
-from .every_node.skipped import SkippedCheckpoint
 from .opening import Opened
 from .repair import restore_difference, restore_warnings
+from .skipped import SkippedCheckpoint
 
 TICK_NS: Final = 500_000_000
 BUSY_TICK_NS: Final = 50_000_000
@@ -241,9 +241,8 @@ class Replica:
             )
         has_followers = raft.role_name == "leader" and bool(context.engine.linked)
         if has_followers and self._has_user_classes and self.checkpoints.has_changes:
-            await (
-                exchange_commit_index()
-            )  # Their last checkpoints must include what this node has acknowledged.
+            # Their last checkpoints must include what this node has acknowledged.
+            await exchange_commit_index()
 
     def stop(self) -> None:
         """The node stops."""

@@ -27,6 +27,7 @@ from types import BuiltinFunctionType, CellType, FrameType, FunctionType, Method
 from typing import Any, Final, NamedTuple, TypeAlias
 
 from .....schema.models import is_model
+from ..callers import EXEMPT
 
 CLOCKS: Final = (
     "time", "time_ns", "monotonic", "monotonic_ns", "perf_counter", "perf_counter_ns", "process_time", "process_time_ns",
@@ -34,28 +35,6 @@ CLOCKS: Final = (
 )  # fmt: skip
 CLOCKS_WITHOUT_ARGUMENT: Final = {"localtime": 0, "gmtime": 0, "ctime": 0, "asctime": 0, "strftime": 1}
 """These functions read the clock only if they get at most this number of arguments."""
-
-TRANSPARENT: Final = frozenset(("random", "secrets", "uuid", "datetime", "_strptime", "tempfile", __name__))
-"""Modules that return times or random numbers to their callers."""
-
-TOOLS: Final = frozenset(
-    (
-        "_pytest",
-        "pytest",
-        "pluggy",
-        "pytest_timeout",
-        "xdist",
-        "execnet",
-        "hypothesis",
-        "coverage",
-        "IPython",
-        "ipykernel",
-    )
-)
-"""Test tools. They may interrupt other code to read the time."""
-
-EXEMPT: Final = frozenset(sys.stdlib_module_names - {"__main__"}) | TOOLS
-"""Packages that may read clocks and draw random numbers for their own purposes."""
 
 
 class Source(NamedTuple):
@@ -84,25 +63,6 @@ Listener: TypeAlias = Callable[[Source, FrameType], Report | Replacement | None]
 
 The report runs at once. For a generator without a seed it runs at the first use, unless the generator is seeded before.
 """
-
-
-def package_of(frame: FrameType) -> str:
-    return str(frame.f_globals.get("__name__", "")).partition(".")[0]
-
-
-def caller_of(frame: FrameType | None) -> FrameType | None:
-    """The frame that gets the result of a call in `frame`. None: it is an import, or code that is exempt."""
-    while frame is not None and _passes_on(frame):
-        frame = frame.f_back
-    if frame is None or frame.f_code.co_name == "<module>" or package_of(frame) in EXEMPT:
-        return None
-    return frame
-
-
-def _passes_on(frame: FrameType) -> bool:
-    code = frame.f_code
-    is_generated = code.co_name == "__init__" and code.co_filename.startswith("<")  # As for a dataclass.
-    return is_generated or frame.f_globals.get("__name__") in TRANSPARENT
 
 
 # -- the functions and their replacements

@@ -10,13 +10,13 @@ from collections.abc import Callable
 from functools import partial
 from itertools import chain
 
-from .....core.summary import Snapshot
-from .....machines.values.checksums import Checksums, differing, shown
-from .....storage.checkpoints import CheckpointFiles, state_of
-from .....types import LogIndex
-from ..comparing import NAMES_MAX
-from ..context import Context
-from ..saver import SaveJob
+from ....core.summary import Snapshot
+from ....machines.values.checksums import Checksums, differing, shown
+from ....storage.checkpoints import CheckpointFiles, state_of
+from ....types import LogIndex
+from .comparing import NAMES_MAX
+from .context import Context
+from .saver import SaveJob
 
 
 class SkippedCheckpoint:

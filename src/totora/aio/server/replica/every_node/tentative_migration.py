@@ -1,4 +1,4 @@
-"""`Trial`: the leader runs the migrations of a version before the log has that version, and can take them back.
+"""`TentativeMigration`: the leader runs the migrations of a version before the log has that version, and can take them back.
 
     checkpoint in memory -> migrations -> the entry is committed: keep the state | otherwise: restore the checkpoint
 
@@ -28,7 +28,7 @@ from ..saver import SaveJob
 from .trial_run import TrialRun
 
 
-class Trial:
+class TentativeMigration:
     """One attempt. Call `start` between two batches, when the state includes all entries before `batch`.
 
     batch: the entry that would raise the version.

@@ -1,0 +1,51 @@
+"""Finds the frame of the user's code for which a library does something."""
+
+from __future__ import annotations
+
+import sys
+from types import FrameType
+from typing import Final
+
+_REPLACEMENTS: Final = f"{__package__}.every_node.interception"
+TRANSPARENT: Final = frozenset(
+    ("random", "secrets", "uuid", "datetime", "_strptime", "tempfile", _REPLACEMENTS)
+)
+"""Modules that return times or random numbers to their callers."""
+
+TOOLS: Final = frozenset(
+    (
+        "_pytest",
+        "pytest",
+        "pluggy",
+        "pytest_timeout",
+        "xdist",
+        "execnet",
+        "hypothesis",
+        "coverage",
+        "IPython",
+        "ipykernel",
+    )
+)
+"""Test tools. They may interrupt other code to read the time."""
+
+EXEMPT: Final = frozenset(sys.stdlib_module_names - {"__main__"}) | TOOLS
+"""Packages that may read clocks and draw random numbers for their own purposes."""
+
+
+def package_of(frame: FrameType) -> str:
+    return str(frame.f_globals.get("__name__", "")).partition(".")[0]
+
+
+def caller_of(frame: FrameType | None) -> FrameType | None:
+    """The frame that gets the result of a call in `frame`. None: it is an import, or code that is exempt."""
+    while frame is not None and _passes_on(frame):
+        frame = frame.f_back
+    if frame is None or frame.f_code.co_name == "<module>" or package_of(frame) in EXEMPT:
+        return None
+    return frame
+
+
+def _passes_on(frame: FrameType) -> bool:
+    code = frame.f_code
+    is_generated = code.co_name == "__init__" and code.co_filename.startswith("<")  # As for a dataclass.
+    return is_generated or frame.f_globals.get("__name__") in TRANSPARENT
