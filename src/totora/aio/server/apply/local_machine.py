@@ -79,10 +79,6 @@ class LocalMachine:
         """The versions with which plain classes become transactional."""
         return tuple(sorted({each.__totora_converted__ for each in self.replicas.values()} - {1}))
 
-    def duplicate(self) -> LocalMachine:
-        """The same state machine, with its own time and kept results."""
-        return type(self)(self.machine, self.codec, self.signature)
-
     def name_of(self, payload: bytes | memoryview) -> str:
         """The name of a command, without its arguments."""
         try:

@@ -2,36 +2,27 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import Final
 
 from ....machines.store.steps import Steps, Unfinished, advance
-from ....ports import Clock
 from ...api.execution import Execution
 from .local_machine import LocalMachine
 from .long_calls import LongCalls
+from .threaded_queries import Host
 
 
 class QueryRunner:
     """Runs queries in the thread that creates it.
 
-    on_end: gets the name of each query that has ended or was dropped, and when it began.
-    read_time: returns the time for a query.
+    host: its `on_end` gets the name of each query that has ended or was dropped, and when it began.
     unfinished: a query, its remaining steps, and when it began. It must be dropped before the state changes.
     """
 
-    def __init__(
-        self,
-        local: LocalMachine,
-        clock: Clock,
-        on_end: Callable[[str, int], None],
-        read_time: Callable[[], int] | None,
-        long_calls: LongCalls,
-    ) -> None:
+    def __init__(self, local: LocalMachine, host: Host, long_calls: LongCalls) -> None:
         self._start, self._running = local.start_query, local.running
-        self._clock, self._on_end, self._long_calls = clock, on_end, long_calls
+        self._clock, self._on_end, self._long_calls = host.clock, host.on_end, long_calls
         self._run: Final = Execution()
-        self._run.group, self._run.read_time = local.group, read_time
+        self._run.group, self._run.read_time = local.group, host.read_time
         self.unfinished: tuple[object, Steps[object], int] | None = None
 
     def ask(self, query: object) -> object:

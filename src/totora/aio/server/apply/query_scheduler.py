@@ -36,7 +36,7 @@ class QueryScheduler:
     ) -> None:
         self._calls, self._clock = calls, host.clock
         self._slice_steps, self._slice_ns = slice_steps, slice_ns
-        self.runner: Final = QueryRunner(local, host.clock, host.on_end, host.read_time, long_calls)
+        self.runner: Final = QueryRunner(local, host, long_calls)
         self.threaded: Final = threaded
         self._query_type = local.signature.query
         self._codec: EntryCodec[Any] | None = None

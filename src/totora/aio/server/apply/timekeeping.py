@@ -202,13 +202,8 @@ class Timekeeper:
     guard: calls a function, unless the node has stopped.
     """
 
-    def __init__(
-        self, engine: Engine, time: MachineTime, clock: Clock, guard: Callable[[Callable[[], None]], Any]
-    ) -> None:
-        self._engine = engine
-        self._time = time
-        self._clock = clock
-        self._guard = guard
+    def __init__(self, engine: Engine, time: MachineTime, clock: Clock, guard: Callable[..., None]) -> None:
+        self._engine, self._time, self._clock, self._guard = engine, time, clock, guard
         self._timer: Timer | None = None
         self._timer_ns = 0
         self._applied_index: LogIndex = 0

@@ -6,9 +6,9 @@ from collections import Counter, deque
 from collections.abc import Callable
 from typing import Final, NamedTuple
 
-from ....core.raft import Raft
-from ....ports import Clock, Timer
+from ....ports import Timer
 from ....types import NUMBER_MAX, LogIndex
+from ..replica.node_context import NodeContext
 from .measures import Measures
 
 PROBE_NS: Final = 100_000_000
@@ -50,22 +50,16 @@ class Delays:
 
     def __init__(
         self,
-        raft: Raft,
+        node: NodeContext,
         measures: Measures,
-        clock: Clock,
-        log: Callable[..., None],
         applied_index: Callable[[], LogIndex],
         probed: Callable[[], None],
     ) -> None:
-        self._raft = raft
-        self._measures = measures
-        self._clock = clock
-        self._log = log
-        self._applied_index = applied_index
-        self._probed = probed
+        self._raft, self._clock, self._log = node.engine.raft, node.ports.clock, node.log
+        self._measures, self._applied_index, self._probed = measures, applied_index, probed
         self._timer: Timer | None = None
-        self._due_ns = self._recorded_ns = clock.now_ns()
-        self._commit_index = raft.commit_index
+        self._due_ns = self._recorded_ns = self._clock.now_ns()
+        self._commit_index = self._raft.commit_index
         self._recent = {part: deque([0] * WINDOW, WINDOW) for part in PARTS}
         self._calls: dict[str, tuple[int, int]] = {}
         """By name: until when a slow call is shown, and its duration."""

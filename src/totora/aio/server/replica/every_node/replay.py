@@ -31,7 +31,8 @@ async def replay(plan: Replay, local: LocalMachine, node: NodeContext) -> None:
     """Give a state machine that has not started the state of the checkpoint. Raises the errors of `restore()`."""
     opened, ports, log = node.opened, node.ports, node.log
     log("info", "replaying", first_index=plan.base_index + 1, last_index=plan.last_index)
-    temporary, replayed, is_same = local.duplicate(), None, False
+    temporary = type(local)(local.machine, local.codec, local.signature)  # With its own time and results.
+    replayed, is_same = None, False
     with suppress(Exception):  # The checkpoint replaces whatever a failed attempt has left.
         if plan.read_base is not None:
             await on_worker(ports.keeper, partial(temporary.state.restore_unchecked, plan.read_base()))
