@@ -81,3 +81,8 @@ def replica(node: AnyNode) -> Replica:
 
 def codec(node: AnyNode) -> EntryCodec[Any]:
     return node._codec
+
+
+def objects(node: AnyNode) -> Any:
+    """The `Objects` of a node, also if the simulator has wrapped them."""
+    return node._local_machine.objects

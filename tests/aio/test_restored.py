@@ -17,7 +17,7 @@ from tests.nodes import QUICK, running
 from totora import Address, Client, Compacted, ConfigurationError, Node, NodeId, Replicated, command
 from totora.aio.system.disk import RealDisk
 from totora.core import versions
-from totora.machines.objects import Handle
+from totora.machines.classes.listing import Handle
 from totora.objects import Dict, Locks, Queue
 from totora.storage.rescue import rescue
 

@@ -125,7 +125,7 @@ class Ledgers:
                     [span for store in stores_of(ledger).values() for span in _flat(store.rows)],
                     Ledger.paid.events(ledger),
                     queue.machine.jobs,
-                    ledger.__totora__.group.timers.dues,
+                    ledger.__totora__.group.objects["(timers)"].dues,
                 )
             )
             for ledger, queue, _ in self.objects.values()

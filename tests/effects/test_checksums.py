@@ -95,10 +95,10 @@ class Shops:
         return stores_of(self.shops[id])[name].rows
 
     def extents(self, id):
-        return self.shops[id].__totora__.group.equal_rows.extents
+        return self.shops[id].__totora__.group.database.equal_rows.extents
 
     def checksums(self, id):
-        return self.shops[id].__totora__.group.capture().verify_all().checksums
+        return probe.objects(self.shops[id].caller).capture().verify_all().checksums
 
     @property
     def versions(self):
@@ -331,7 +331,10 @@ def test_restored_backup_keeps_it():
         DECODED.clear()
         await cluster.start(1)
         assert await cluster.shops[1].count() == 2
-        assert (cluster.are_equal, cluster.shops[1].__totora__.group.equal_rows.end_count) == (True, 0)
+        assert (cluster.are_equal, cluster.shops[1].__totora__.group.database.equal_rows.end_count) == (
+            True,
+            0,
+        )
         assert DECODED["items"] == 0
 
     Shops(size=1).run(scenario)

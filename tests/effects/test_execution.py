@@ -45,7 +45,7 @@ def test_jobs_of_clients_and_of_commands_in_one_request_get_different_ids():
         await asyncio.gather(*calls, mails.put.using(key="k")("c"), ledger.pay(1))
         ledger, mails, _ = await cluster.settled()
         assert sorted(mails.machine.jobs) == list(range(1, 8))
-        assert len(ledger.__totora__.group.timers.dues) == 5
+        assert len(ledger.__totora__.group.objects["(timers)"].dues) == 5
 
     Ledgers().run(scenario)
 

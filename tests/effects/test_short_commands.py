@@ -171,8 +171,8 @@ class Signalled(BaseException):
 def test_error_from_outside_is_no_outcome(monkeypatch, owner, name, error):
     """The leader's state could lack a row that the effects have, and the next command would overwrite it."""
     objects = Objects([Stock()])
-    call = objects.stored.commands["Stock.add"].message("pear")
-    recorder = Recorder(LeaderState(objects, RULES), roles_of(objects), lambda _: call)
+    call = objects.program.stored.commands["Stock.add"].message("pear")
+    recorder = Recorder(LeaderState(objects.program, RULES), roles_of(objects.program), lambda _: call)
 
     def record():
         with CurrentCall():

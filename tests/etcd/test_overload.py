@@ -79,7 +79,7 @@ def native(*messages):
 def query(method, message):
     store = Etcd()
     encoded = Client({1: ("127.0.0.1", 1)}, objects=[store])._queries.encode
-    return AskMachine(1, TIMEOUT_NS, encoded(store.machine.__totora__.kinds[method](encode(message))))
+    return AskMachine(1, TIMEOUT_NS, encoded(store.machine.__totora__.binding.kinds[method](encode(message))))
 
 
 def batches(count):

@@ -105,7 +105,7 @@ def test_loop_in_a_command_reads_only_the_entries_that_it_reaches(monkeypatch, o
 
 def test_query_reads_the_index_of_its_version():
     machine = Machine(users := filled())
-    version = StateVersion.of(machine.objects)
+    version = StateVersion.of(machine.objects.group)
     machine.call(users.promote)
     with reading(version):
         assert machine.call(users.ranked, 3) == THREE[3]

@@ -116,7 +116,7 @@ class World(Machine):
                     lambda: timers.cancel(one(timers.dues)),
                     lambda: (
                         timers.dues
-                        and finish(self.objects.stored.execute(timers.begin_firing(one(timers.dues))))
+                        and finish(self.objects.program.stored.execute(timers.begin_firing(one(timers.dues))))
                     ),
                 ]
             )()

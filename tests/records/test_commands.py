@@ -124,7 +124,7 @@ def test_export_has_one_state_while_commands_continue(shop, file, monkeypatch):
 
     monkeypatch.setattr(LineFormat, "write", write_after_a_change)
     assert shop.records() == before != shop.records()
-    assert not shop.ledger.__totora__.group.records.exports
+    assert not shop.ledger.__totora__.group.objects["(records)"].exports
 
 
 def with_other_prices():

@@ -64,7 +64,7 @@ def run(execute_on, scenario):
             machine = Objects(objects := [Ledger(), Dict(int, "prices")])
             world.machine = lambda machine=machine: machine
             machine.bind(await host.start())
-            nodes.append((machine.records, *objects))
+            nodes.append((machine.program.records, *objects))
         await world.elected()
         await scenario(*nodes)
         assert not any(host.running.status().diverged for host in world.hosts.values())

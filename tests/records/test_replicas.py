@@ -64,7 +64,7 @@ def change(key, value, expected=None):
 def write(whole, *changes, version=1, rules=RULES, names=NAMES):
     batch = Batch.build(Kind.ENTRIES, 1, 1, 1, b"", leader_time_ns=0, machine_version=1, rules=rules)
     with marked(rules, Moment(batch, 0)):
-        return whole.records.write.direct(version, names, changes, False)
+        return whole.program.records.write.direct(version, names, changes, False)
 
 
 @pytest.mark.parametrize(
@@ -126,7 +126,7 @@ def test_an_import_waits_where_the_previous_version_may_differ(kind, row, versio
 
 def test_a_page_can_be_asked_for_again_and_exports_are_bounded():
     whole = replica(First, {"cents": 5})
-    records = whole.records
+    records = whole.program.records
     for id in range(EXPORTS_MAX + 1):
         assert records.begin_export.direct(bytes([id]), NAMES) == 1
     with pytest.raises(InvalidRequest, match="start the export again"):

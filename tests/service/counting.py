@@ -44,7 +44,7 @@ class Worker:
         self._folder, self._records, self._is_interruptible = folder, [], False
 
     def _begin(self):
-        link = getattr(counter.__totora__.caller, "_link", None)
+        link = getattr(counter.__totora__.binding.caller, "_link", None)
         record = Record(
             random.random() < 0.7, time.monotonic_ns(), link is not None and link.loan is not None
         )

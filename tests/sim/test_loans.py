@@ -159,7 +159,7 @@ class Callers:
             await self.expected[-1][1]
             return
         self.count += changes
-        kinds, future = self.journal.__totora__.kinds, self.world.loop.create_future()
+        kinds, future = self.journal.__totora__.binding.kinds, self.world.loop.create_future()
         payload = self.client._encode_call(
             kinds["write"](self.count) if changes else kinds["size"](), changes, None
         )

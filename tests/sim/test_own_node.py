@@ -251,7 +251,7 @@ def test_export_survives_a_stalled_node(stalled, monkeypatch):
 
     async def scenario(site):
         await site.add(10)
-        description = await site.objects.records.describe()
+        description = await site.objects.program.records.describe()
         cluster = Cluster(None, site.client, site.objects, description, [site.own.running.status()])
         async with cluster.export(cluster.sources) as (total, pages):
             if stalled == "own node":

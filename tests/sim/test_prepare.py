@@ -152,14 +152,14 @@ def test_each_difference_that_stays_is_reported(body):
     for _ in range(2):  # The second snapshot names the attributes that are not compared.
         replica = restored(original)
         is_same = state(replica) == state(original) and replica.jobs[0] is replica.by_due[1]
-        assert bool(replica.__totora__.changed_by_prepare) == (body in ALTERS or not is_same)
-        original.__totora__.uncompared = replica.__totora__.uncompared
+        assert bool(replica.__totora__.saved.changed_by_prepare) == (body in ALTERS or not is_same)
+        original.__totora__.saved.uncompared = replica.__totora__.saved.uncompared
 
 
 def test_only_the_attribute_that_prepare_changes_is_reported():
     original = filled(timers("self.jobs.sort(); self.at = list(self.jobs)"))
     original.total = 1  # An integer in a float needs a correction, like the shared jobs.
-    assert restored(original).__totora__.changed_by_prepare == ["jobs"]
+    assert restored(original).__totora__.saved.changed_by_prepare == ["jobs"]
 
 
 def test_constant_that_prepare_assigns_is_unchanged():
@@ -175,7 +175,7 @@ def test_prepare_may_convert_a_snapshot_of_an_earlier_release():
     )
     assert replica.heap == [-1, -3, -2]
     assert "Timers.heap" not in Objects([replica]).checksums()
-    assert replica.__totora__.changed_by_prepare == ["heap"]
+    assert replica.__totora__.saved.changed_by_prepare == ["heap"]
 
 
 def test_new_attribute_that_prepare_fills_is_compared():

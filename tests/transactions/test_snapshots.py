@@ -294,9 +294,9 @@ def test_failed_command_keeps_its_changes_while_members_have_the_plain_class(rul
 @pytest.mark.parametrize(("keywords", "count"), [({}, 1), ({"converted": 2}, 0)])
 def test_conversion_without_a_version_is_reported(keywords, count):
     after = Running(holder(keywords=keywords, rows=Table[str, int], other=list[Item]))
-    found = after.restore(plain(dict[str, int], {})).objects.unmarked_conversions
+    found = after.restore(plain(dict[str, int], {})).objects.saving.unmarked_conversions
     assert ["Transactional, converted=2" in each for each in found] == [True] * count
-    assert not after.restore(after).objects.unmarked_conversions
+    assert not after.restore(after).objects.saving.unmarked_conversions
 
 
 @pytest.mark.parametrize("returns", [int, None, list[int], Any])

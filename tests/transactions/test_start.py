@@ -12,6 +12,7 @@ import pytest
 
 from support.ports import free_addresses
 from support.waiting import eventually, run
+from tests import probe
 from tests.aio.backups import copied
 from tests.aio.backups import restored as restored_backup
 from tests.released.release import programs, python
@@ -181,7 +182,7 @@ def test_checksums_of_release_0_4_are_adopted(tmp_path, request):
         machine = Running(*program("all"))
         machine.call(machine.replica.fill, 0, 1_000, 8)
         machine.call(machine.replica.fill, 7, 1, 12)
-        found = objects[0].__totora__.group.checksums()
+        found = probe.objects(started).checksums()
         assert nonzero(found).items() >= machine.all_checksums().items()
         return decoded["orders"]
 

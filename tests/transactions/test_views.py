@@ -81,7 +81,7 @@ def test_query_on_a_version_runs_beside_commands(monkeypatch):
     monkeypatch.setattr(rows, "CHUNK_MAX", 4)
     machine = Running(holder(members={"changes": Events(int)}, rows=Table[int, Item], total=int))
     machine.change(lambda self: self.rows.update({key: Item(key) for key in range(20)}))
-    version, has_begun, has_changed = StateVersion.of(machine.objects), Event(), Event()
+    version, has_begun, has_changed = StateVersion.of(machine.objects.group), Event(), Event()
     replica = machine.replica
 
     def scan():
@@ -116,9 +116,9 @@ def test_query_on_a_version_runs_beside_commands(monkeypatch):
 def test_class_in_conversion_has_no_version():
     machine = Running(holder(keywords={"converted": 2}, rows=Table[int, int]))
     machine.objects.use_version(1)
-    assert StateVersion.of(machine.objects) is None
+    assert StateVersion.of(machine.objects.group) is None
     machine.objects.use_version(2)
-    assert StateVersion.of(machine.objects) is not None
+    assert StateVersion.of(machine.objects.group) is not None
 
 
 READS = {

@@ -4,6 +4,7 @@ import json
 from contextlib import suppress
 from dataclasses import replace
 
+from tests import probe
 from tests.upgrades.deployment import SETTINGS, Deployment
 from totora import ConfigurationError, SnapshotFailed, VersionTooNew
 from totora.aio.remote.diagnosis import describe_release
@@ -51,8 +52,8 @@ class Held(Deployment):
 
     async def import_line(self, owner, attribute, key, value):
         """Do what `totora import --force` does. False: it has refused the line."""
-        whole = self.objects[1][0].__totora__.group
-        cluster = Cluster(None, None, whole, await whole.records.describe(), self.statuses())
+        whole = probe.objects(self.hosts[1].running)
+        cluster = Cluster(None, None, whole, await whole.program.records.describe(), self.statuses())
         line = {"object": owner, "key": key, "value": value} | ({"attribute": attribute} if attribute else {})
         with new_plan(cluster.sources) as plan:
             work = Import(cluster, plan, Choices(is_forced=True, only_edited=False, entry_max_bytes=1 << 20))

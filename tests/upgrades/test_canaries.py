@@ -248,7 +248,7 @@ def test_first_default_is_recorded_while_writes_are_in_flight():
             cluster.world.network.set_distance(one.name, other.name, 10_000_000)
         await cluster.start(with_field("note: str = 'a'"), 3)
         calls = []
-        while cluster.shop().__totora__.group.agreed["Shop", "rows"].common is None:
+        while cluster.shop().__totora__.group.database.agreed["Shop", "rows"].common is None:
             assert len(calls) < 400
             calls.append(cluster.shop().double(0))
             await cluster.world.sleep(0.01)

@@ -143,7 +143,7 @@ class Cluster(Site):
     def expect_others(self, *, jobs, events, notes):
         for users, mails, *_ in self.objects.values():
             assert (len(mails.machine.jobs), type(users).changed.events(users)) == (jobs, events)
-            assert len(users.old.notes) == len(users.__totora__.group.timers.dues) == notes
+            assert len(users.old.notes) == len(users.__totora__.group.objects["(timers)"].dues) == notes
 
     def batches(self, id):
         return probe.raft(self.hosts[id].running).log.batches_from(1, 1 << 30)

@@ -11,6 +11,7 @@ from msgspec.structs import asdict
 
 from ..core.version_numbers import program_of
 from ..errors import ConfigurationError
+from ..machines.classes.metadata import lifetime_of, value_types_of
 from ..machines.classes.migrations import migrations_of, table_of
 from ..machines.classes.replicated import Method, Replicated
 from ..machines.objects import Objects
@@ -147,7 +148,7 @@ class _Code:
     def __init__(self, codec: EntryCodec[Any], whole: Objects | None, version: int) -> None:
         self._version: Final = version
         self._objects: Final[Mapping[str, Replicated]] = {} if whole is None else whole.objects
-        hints = [codec.entry_type, *(each.__totora__.value_hint for each in self._objects.values())]
+        hints = [codec.entry_type, *(value_types_of(each).hint for each in self._objects.values())]
         classes = [kind for hint in hints for kind in classes_in(hint)]
         self._classes: Final = dict.fromkeys((*classes, *(() if whole is None else whole.signature.classes)))
         self._lines: Final[dict[str, _Line]] = {}
@@ -211,7 +212,7 @@ class _Code:
 
     def _migrations(self, replica: Replicated, declared: object) -> Iterable[tuple[str, _Line]]:
         kind = type(replica)
-        for name, version in migrations_of(kind, program_of(replica.__totora__.since)).items():
+        for name, version in migrations_of(kind, program_of(lifetime_of(replica).since)).items():
             if version == declared:
                 line = _Line("@migration", str(self._version), table=table_of(getattr(kind, name)) or 0)
                 yield f"above {_base_with(kind, name).__name__}.{name}", line

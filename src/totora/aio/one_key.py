@@ -12,8 +12,8 @@ from ..machines.classes.tables.attribute import RowAttribute
 from ..machines.objects import Objects
 from ..machines.saving.footer import without_checksums
 from ..machines.snapshots.sorted_tables import SortedTables
-from ..machines.snapshots.tables import head_of
-from ..machines.store.equal_rows import Name
+from ..machines.store.changes import Name
+from ..machines.store.parts import head_of
 from ..machines.store.pieces import first_key
 from ..storage.snapshot_format import UnreadPart
 from .server.apply.parts import PIECE_BYTES, is_continued, parts_of

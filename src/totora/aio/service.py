@@ -19,9 +19,11 @@ from ..core.version_numbers import program_of
 from ..environment import DEV_NODES, ClusterConfig
 from ..errors import ConfigurationError, NodeStopped
 from ..machines.classes.context import delay_ns_of
+from ..machines.classes.listing import Handle, replicas_of
+from ..machines.classes.metadata import as_owner, binding_of, object_name
 from ..machines.classes.replicated import Replicated
 from ..machines.classes.state_guard import guard
-from ..machines.objects import Handle, Objects, replicas_of
+from ..machines.objects import Objects
 from ..ports import Ports
 from ..types import Address, NodeId, format_address
 from .api.cleanups import finish_cleanups
@@ -99,7 +101,7 @@ class Service:
         _services.add(self)
 
     def __repr__(self) -> str:
-        return f"<Service of {', '.join(replica.__totora__.name for replica in self._replicas)}>"
+        return f"<Service of {', '.join(object_name(replica) for replica in self._replicas)}>"
 
     def testing(self, *, version: int | None = None) -> AbstractContextManager[None]:
         """Run an empty cluster of one node, in memory and on a free port, and use it within the block::
@@ -155,12 +157,10 @@ class Service:
 
     def _attach(self) -> None:
         for replica in self._replicas:
-            replica.__totora__.portal = self._portal
+            binding_of(replica).portal = self._portal
             guard(replica, _refuse_access)
             if replica.__totora_transactional__:
-                replica.__totora__.helpers = HelperThreads(
-                    replica.__totora__, self.settings.request_timeout_s
-                )
+                as_owner(replica).helpers = HelperThreads(replica, self.settings.request_timeout_s)
 
     def _portal(self) -> Portal:
         """The event loop of this process's client, which is started if necessary."""

@@ -24,10 +24,9 @@ from ..config import Settings
 from ..core.batch import Batch, Kind
 from ..core.version_numbers import program_of
 from ..errors import ConfigurationError, NodeStopped, ReplayMismatch, SnapshotFailed, StorageError
+from ..machines.classes.listing import Handle
 from ..machines.classes.replicated import Replicated
 from ..machines.effects.recorder import may_run_commands
-from ..machines.effects.tables import tables_of
-from ..machines.objects import Handle
 from ..machines.store.effects import EffectsReader
 from ..machines.transactions.indexes.unique import problems_in
 from ..ports import Ports, StateMachine, StreamHandler
@@ -41,7 +40,7 @@ from .host.user_code.program import LIBRARY_ONLY
 from .missing_declarations import find_conflicts
 from .node import Node
 from .server.apply.checksum_entries import checksum_entry_in
-from .server.apply.local_machine import LocalMachine
+from .server.apply.local_machine import LocalMachine, LocalObjects
 from .service import Service
 from .system.disk import RealDisk
 from .system.real import real_ports
@@ -136,8 +135,8 @@ def check_upgrade(
         warnings += (
             node._local_machine.state.values.problems() + node._local_machine.state.unmarked_conversions
         )
-        if (group := node._local_machine.group) is not None:
-            for store in tables_of(group).values():
+        if isinstance(local := node._local_machine, LocalObjects):
+            for store in local.objects.program.stores.values():
                 warnings += tuple(problems_in(store.label, store.rows))
     if why_not_back is not None:
         warnings += (f"going back is not possible, even under a hold: {why_not_back}",)
@@ -149,14 +148,15 @@ def check_upgrade(
 def _way_back(found: Frozen, node: _Node, execute_on: str | None) -> tuple[str | None, str | None]:
     """`why_not_back` and `back_unless` of the status under a hold. The node of the check puts its version in force instead."""
     local = node._local_machine
-    if local is None or (objects := local.group) is None:
+    if not isinstance(local, LocalObjects):
         return None, None
+    objects = local.objects
     summary = found.recovered.summary
     version = program_of(summary.machine_version) or 1
     catalog = node._codec.types.catalog.after(found.identity.catalog, version)
     releases = local.state.values.completed(catalog.releases, summary, execute_on)
-    why = releases[version].obstacle if version < objects.previous.latest else None
-    return why, None if why else objects.previous.condition(version)
+    why = releases[version].obstacle if version < objects.versions.previous.latest else None
+    return why, None if why else objects.versions.previous.condition(version)
 
 
 def _copy(source: Path, copy: Path) -> tuple[NodeId, LogIndex]:
@@ -215,7 +215,11 @@ def _executed_again(batches: Iterable[Batch], local: LocalMachine) -> Iterator[L
     for batch in batches:
         if reader.read(batch) is not None or batch.kind != Kind.ENTRIES:
             continue
-        if local.group is None or local.group.plain_classes or may_run_commands(local.group, batch):
+        if (
+            not isinstance(local, LocalObjects)
+            or local.objects.program.plain_classes
+            or may_run_commands(local.objects.program, batch)
+        ):
             yield batch.first_index
 
 

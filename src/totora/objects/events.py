@@ -8,6 +8,7 @@ from typing import Final, Generic, Self, TypeVar, overload
 
 from ..errors import DecodeFailed, InvalidRequest
 from ..machines.classes.events import EventLog
+from ..machines.classes.metadata import object_name
 from ..machines.classes.replicated import Replicated
 from .feed import feed_of
 from .requests import Stream
@@ -66,7 +67,7 @@ class EventSource(Generic[E]):
         self._replica: Final = replica
 
     def __repr__(self) -> str:
-        return f"<events {self._replica.__totora__.name}.{self._log.name}>"
+        return f"<events {object_name(self._replica)}.{self._log.name}>"
 
     def emit(self, event: E) -> int:
         """In a command: send a copy of the event to all listeners. Returns its position.

@@ -10,7 +10,7 @@ from itertools import islice
 from typing import Final, TypeAlias
 
 from ..machines.classes.events import EVENTS, EventLog, EventReader
-from ..machines.classes.metadata import group_of
+from ..machines.classes.metadata import binding_of, group_of, object_name
 from ..machines.classes.replicated import Replicated
 from ..machines.values.attributes import state_of
 from .holding import until_answered
@@ -26,9 +26,9 @@ Page: TypeAlias = tuple[int, tuple[bytes, ...]]
 def feed_of(replica: Replicated, log: EventLog) -> Feed:
     """The feed of these events. Only for the event loop of the object's node or client."""
     # In the simulator, one caller stands for all nodes. Each start of a node has its own clock.
-    own, key = replica.__totora__, (replica.caller.clock, log)
+    own, key = binding_of(replica), (replica.caller.clock, log)
     if key not in own.feeds:
-        own.feeds[key] = Feed(own.name, state_of(type(replica)).attributes[log.attribute].stored)
+        own.feeds[key] = Feed(object_name(replica), state_of(type(replica)).attributes[log.attribute].stored)
     feed: Feed = own.feeds[key]
     return feed
 

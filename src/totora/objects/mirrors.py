@@ -36,7 +36,8 @@ from ..errors import (
     Unavailable,
 )
 from ..machines.builtin.dictionary import Dictionary, Item
-from ..machines.classes.metadata import Caller
+from ..machines.classes.binding import Caller
+from ..machines.classes.metadata import binding_of, object_name
 from ..machines.classes.wrapper import Options
 from ..session.requests import timeout_ns_of
 from .holding import alarm
@@ -106,7 +107,7 @@ class Mirror(Mapping[str, V]):
         """The items that the last `copy` could not decode. Each is reported once."""
 
     def __repr__(self) -> str:
-        return f"<Mirror of {self._prefix!r} in {self._replica.__totora__.name!r}>"
+        return f"<Mirror of {self._prefix!r} in {object_name(self._replica)!r}>"
 
     def __getitem__(self, key: str) -> V:
         return self._value(self._items()[key])
@@ -254,7 +255,7 @@ class _Follower:
         mirror: Callable[[], object | None],
         former: _Follower | None,
     ) -> None:
-        self._own, self._prefix, self._mirror = machine.__totora__, prefix, mirror
+        self._own, self._prefix, self._mirror = binding_of(machine), prefix, mirror
         self.caller: Final = caller
         self.clock: Final = caller.clock
         self._process: Final = this_process()

@@ -11,7 +11,7 @@ from totora.aio.server.replica.every_node.tentative_migration import TentativeMi
 from totora.aio.server.upgrader import Upgrader
 from totora.core import proposals, reads, replication, versions
 from totora.core.raft import Raft
-from totora.machines.objects import Objects
+from totora.machines.saving.saving import Saving
 
 __all__ = ["BUGS"]
 
@@ -158,7 +158,7 @@ BUGS: Final = (
         "failed_migration_not_in_snapshots",
         "A failure is still known when its entry is compacted.",
         "design/rules.md",
-        [(Objects.restore, "next(iter(failures), None)", "None")],
+        [(Saving.restore, "headers.failed_migration", "None")],
         tests=["test_only_an_operator_repeats_a_failed_migration"],
         unlikely=ONE,
     ),

@@ -63,7 +63,11 @@ BUGS: Final = (
     _bug(
         "table_cleared_at_once",
         "A failed command clears no table.",
-        (Draft.clear, "self.is_cleared = True", "self.is_cleared = True; self.store.rows = self.rows.copy()"),
+        (
+            Draft.clear,
+            "self.is_cleared = True",
+            "self.is_cleared = True; self.store.table.rows = self.rows.copy()",
+        ),
         _has("accounts"),
         MODEL,
     ),

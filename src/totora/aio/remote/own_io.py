@@ -14,7 +14,7 @@ from threading import get_ident
 from typing import Any, Final, Protocol, cast
 
 from ...errors import InvalidRequest, NodeStopped, RaftError
-from ...machines.classes.metadata import NOT_SENT
+from ...machines.classes.binding import NOT_SENT
 from ...session.requests import LINEARIZABLE, level_of, timeout_ns_of
 from ...types import FAR_NS
 from ..api.futures import own_copy, settle

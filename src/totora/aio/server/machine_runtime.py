@@ -85,7 +85,7 @@ class ObjectsRuntime(MachineRuntime):
             )
         super().__init__(local, replace(around, read_time=self._query_time_ns), node, links)
         context, replica = self.context, self.replica
-        objects.previous.releases = (Catalog.decode(node.opened.types.schemas) or Catalog()).releases
+        objects.versions.previous.releases = (Catalog.decode(node.opened.types.schemas) or Catalog()).releases
         if threads is not None and local.runs_once(node.settings):
             confirmation = Confirmation(context, replica.auditor, replica.checkpoints)
             self.executor = Executor(

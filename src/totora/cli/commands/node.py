@@ -13,8 +13,9 @@ from ...aio.node import Node
 from ...aio.system.descriptors import raise_limit
 from ...config import Settings
 from ...errors import ConfigurationError
+from ...machines.classes.listing import Handle, Since
 from ...machines.classes.replicated import Replicated
-from ...machines.objects import Handle, Objects, Since
+from ...machines.objects import Objects
 from ..support.children import first_of
 from ..support.exits import Failed
 from ..support.listeners import ListenerOptions

@@ -172,7 +172,7 @@ class AttributeReader:
 
     def _result_reader(self, schema: bytes) -> Callable[[bytes], Any]:
         """An outcome names the schema of its result, not its command."""
-        stored = self._whole.stored
+        stored = self._whole.program.stored
         for name, kind in stored.commands.items() if schema else ():
             if stored.result_type(name) == schema:
                 translate = FromStored(msgspec.msgpack.decode(schema, type=Schema))

@@ -13,9 +13,9 @@ from ...machines.classes.idempotency import KEYS
 from ...machines.classes.metadata import name_of_call
 from ...machines.classes.timers import TIMERS
 from ...machines.objects import Objects
-from ...machines.program.records.records import RECORDS, Name
+from ...machines.program.records.records import RECORDS
 from ...machines.program.records.sources import Source, sources_of
-from ...machines.store.changes import RecordChange
+from ...machines.store.changes import Name, RecordChange
 from ..support.text import escape, to_json
 from .values import WantedKey, decode_untyped, shown_as, values_of
 

@@ -107,7 +107,7 @@ class EffectsFormat:
                 yield {"kind": "write", **where, "value": reader.value(row)}
 
     def _result_reader(self, command: str | None) -> Callable[[bytes], Any]:
-        kind = None if self._whole is None else self._whole.stored.commands.get(command or "")
+        kind = None if self._whole is None else self._whole.program.stored.commands.get(command or "")
         if kind is None:
             return decode_untyped
         decoder = ValueDecoder(are_stored=True)

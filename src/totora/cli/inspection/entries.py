@@ -42,7 +42,7 @@ class EntryPrinter:
     ) -> None:
         if whole is not None:
             require_known("--object", owners, whole.objects)
-            tags = (tag.rpartition(".") for tag in whole.stored.commands)
+            tags = (tag.rpartition(".") for tag in whole.program.stored.commands)
             require_known(
                 "--command", commands, {name: None for owner, _, name in tags if is_selected(owner, owners)}
             )

@@ -11,6 +11,7 @@ import msgspec
 
 from ...machines.builtin.dead_letters import DeadLetters
 from ...machines.builtin.delays import Delays
+from ...machines.classes.metadata import value_types_of
 from ...machines.classes.replicated import Replicated
 from ...schema.json_scalars import dump, write_bytes
 from ...schema.json_values import JsonForm
@@ -55,8 +56,8 @@ decode_untyped: Final = decoded_by(msgspec.msgpack.decode, Any)
 
 def values_of(replica: Replicated) -> Callable[[bytes], Any] | None:
     """Returns a function that decodes the values of a dictionary, a set or a queue; None: the object is none of these."""
-    own = (replica.queue if isinstance(replica, DeadLetters | Delays) else replica).__totora__
-    return None if own.values is None else decoded_by(EntryCodec(own.value_hint).decode, own.value_hint)
+    own = value_types_of(replica.queue if isinstance(replica, DeadLetters | Delays) else replica)
+    return None if own.stored is None else decoded_by(EntryCodec(own.hint).decode, own.hint)
 
 
 def time_of(utc_ns: int) -> object:

@@ -50,7 +50,7 @@ async def connected(options: ClusterOptions, whole: Objects) -> AsyncGenerator[C
     """Raises Failed like `client_of`."""
     async with client_of(options, whole) as client:
         try:
-            description = await whole.records.describe()
+            description = await whole.program.records.describe()
         except InvalidRequest as error:
             raise Failed(
                 "this node runs an older totora, which cannot export or import: upgrade it"
@@ -78,7 +78,7 @@ class Cluster:
         statuses: Sequence[NodeStatus],
     ) -> None:
         self._options, self._statuses = options, {each.id: each for each in statuses}
-        self._client, self._records = client, whole.records
+        self._client, self._records = client, whole.program.records
         self._releases = sorted({each.upgrade.version for each in statuses if each.upgrade is not None})
         self._described = {each.name: each for each in description.sources}
         self._latest = description.latest

@@ -11,10 +11,11 @@ import msgspec
 
 from ...machines.builtin.plain import Counter
 from ...machines.classes.call_types import CallType
-from ...machines.classes.metadata import is_ready_made
+from ...machines.classes.listing import Handle
+from ...machines.classes.metadata import is_ready_made, object_name, value_types_of
 from ...machines.classes.parameters import function_signature
 from ...machines.classes.replicated import Method, Replicated, methods_of
-from ...machines.objects import Handle, Objects
+from ...machines.objects import Objects
 from ...objects import Dict, Queue, Set
 from ...schema.json_scalars import parse
 from ...schema.json_values import JsonForm
@@ -59,7 +60,7 @@ def callees(objects: Iterable[Replicated | Handle], whole: Objects) -> dict[str,
                 found[f"{name}.{method.name}"] = partial(_of_class, replica, method)
     for handle, kind in _handles(objects):
         for name in _READY_MADE[kind]:
-            found[f"{handle.machine.__totora__.name}.{name}"] = partial(_of_handle, handle, kind, name)
+            found[f"{object_name(handle.machine)}.{name}"] = partial(_of_handle, handle, kind, name)
     return found
 
 
@@ -83,7 +84,7 @@ def _of_class(replica: Replicated, method: Method[..., Any]) -> Callee:
 
 def _of_handle(handle: Any, kind: type, name: str) -> Callee:
     declared, returns = _READY_MADE[kind][name]
-    value_hint = handle.machine.__totora__.value_hint
+    value_hint = value_types_of(handle.machine).hint
     parameters = [
         Parameter(each, Parameter.KEYWORD_ONLY, default=0)
         if each.endswith("_s")

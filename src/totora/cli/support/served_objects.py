@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from ...core.rules import Rule
 from ...core.version_numbers import library_version
-from ...machines.objects import Handle, Since
+from ...machines.classes.listing import Handle, Since
 from ...objects import Batteries
 
 

@@ -11,6 +11,7 @@ import msgspec
 from ...core.skipping import unknown_position
 from ...errors import Compacted, NotYet
 from ...schema.value_forms import Form
+from ..classes.metadata import as_waiting
 from ..classes.replicated import Replicated, command, query
 from ..store.containers.buckets import Buckets
 from ..store.containers.deadlines import Deadlines
@@ -67,7 +68,7 @@ class Dictionary(Replicated):
         self._deadlines = Deadlines(ends)
         self._keys = SortedKeys(self.items)
         self._changes_bytes = sum(map(_size, self.changes))
-        self._idle = IdlePrefixes(self.__totora__)
+        self._idle = IdlePrefixes(as_waiting(self))
         self._plan_review()
 
     # -- changes

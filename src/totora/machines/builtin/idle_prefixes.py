@@ -7,7 +7,7 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from ...errors import NotYet
-from ..classes.metadata import Metadata
+from ..classes.metadata import Waiting
 from ..classes.waiters import Topic
 from ..store.steps import STEP_ITEMS
 
@@ -51,7 +51,7 @@ class IdlePrefixes:
     reported: a watch with an earlier revision must get a new one instead of waiting.
     """
 
-    def __init__(self, own: Metadata) -> None:
+    def __init__(self, own: Waiting) -> None:
         self._own = own
         self.prefixes = OrderedDict[str, _Prefix]()
         self._size_bytes = self._revision = self.reported = 0

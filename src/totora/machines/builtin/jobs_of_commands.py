@@ -7,8 +7,10 @@ from typing import Final
 
 from ...errors import ConfigurationError, EntryTooLarge
 from ..classes.context import Context
-from ..classes.metadata import Group
+from ..classes.metadata import object_name
+from ..classes.names import job_id_in_test
 from ..store.changes import JobAdded
+from ..transactions.group import Group
 from ..transactions.transaction import at_commit, staged, writing
 from .delays import Delays
 from .queues import Job
@@ -22,7 +24,7 @@ def put_in_transaction(delays: Delays, encode: Callable[[], bytes], delay_ns: in
     delays: those of the queue that the command names. The job goes to the queue with that name on the executing node, which is
         another object if a test runs several nodes in one process.
     """
-    name = delays.queue.__totora__.name
+    name = object_name(delays.queue)
     transaction = writing(f"{name}.put")
     if transaction is None:
         raise ConfigurationError(
@@ -33,24 +35,22 @@ def put_in_transaction(delays: Delays, encode: Callable[[], bytes], delay_ns: in
     queue, value = delays.queue, encode()
     if len(value) > JOB_BYTES_MAX:
         raise EntryTooLarge(len(value), JOB_BYTES_MAX, "the job of a command")
-    own = transaction.own
-    if own is not None and not own.is_adopted and queue.__totora__.is_adopted:
-        # No worker can take the job of a unit test, and the queue of a service must not keep it.
-        return next(own.test_jobs)
+    if (id := job_id_in_test(transaction, queue)) is not None:
+        return id
     counter = staged(queue, ("last",))
     job = Job(counter.last + 1, value)
     if delay_ns:
         Context(delays).after(delay_ns / 1e9, delays.release, job.id)
     counter.last = job.id
-    at_commit(JobAdded(queue.__totora__.name, job.id, value, delay_ns > 0), queue.insert, job, delay_ns > 0)
+    at_commit(JobAdded(object_name(queue), job.id, value, delay_ns > 0), queue.insert, job, delay_ns > 0)
     return job.id
 
 
 def _in_group(group: Group, delays: Delays) -> Delays:
     """Raises ConfigurationError, InvalidRequest or VersionTooNew if the queue does not exist there now."""
-    found = group.objects.get(delays.__totora__.name)
+    found = group.objects.get(object_name(delays))
     if not isinstance(found, Delays):
-        name = delays.queue.__totora__.name
+        name = object_name(delays.queue)
         raise ConfigurationError(f"this node has no queue {name!r}: add it to the objects of the service")
-    group.stored.require_available(f"{found.queue.__totora__.name}.put")
+    group.stored.require_available(f"{object_name(found.queue)}.put")
     return found

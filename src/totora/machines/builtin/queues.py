@@ -9,6 +9,7 @@ from typing import Protocol
 import msgspec
 
 from ...schema.value_forms import Form
+from ..classes.metadata import object_name
 from ..classes.replicated import command, query
 from ..classes.waiting import not_yet, wake
 from ..store.containers.backlog import Backlog
@@ -110,7 +111,7 @@ class Queue(LeaseHolder):
     def insert(self, job: Job, is_delayed: bool) -> None:
         """Add a job to which a transaction has given the next ID, or a higher one."""
         if job.id in self.jobs:
-            raise AssertionError(f"{self.__totora__.name} has a job {job.id} already, which would be lost")
+            raise AssertionError(f"{object_name(self)} has a job {job.id} already, which would be lost")
         self.last = job.id
         (self.keep if is_delayed else self.add)(job)
 

@@ -75,9 +75,9 @@ class CallType:
 
     def __init__(self, replica: Replicated, method: Method[..., Any]) -> None:
         self.replica, self.method = replica, method
-        self.since = joined(replica.__totora__.since, method.since)
-        self.version = joined(replica.__totora__.since, method.version)
-        self.removed = min(filter(None, (replica.__totora__.removed, method.removed)), default=0)
+        self.since = joined(replica.__totora__.lifetime.since, method.since)
+        self.version = joined(replica.__totora__.lifetime.since, method.version)
+        self.removed = min(filter(None, (replica.__totora__.lifetime.removed, method.removed)), default=0)
         kind = type(replica)
         hints = resolved(method.function, f"{kind.__name__}.{method.name}")
         owner = next(base for base in kind.__mro__ if vars(base).get(method.name) is method)

@@ -6,10 +6,11 @@ from collections.abc import Callable, Iterator, Mapping, MutableMapping
 from typing import Any, Final, Self
 
 from ...core.rules import Rule
+from ..store.database import ONLY_KEY
 from ..transactions.running import follows
 from ..transactions.transaction import current
 from .replicated import Replicated
-from .tables.store import ONLY_KEY, STORES, stores_of
+from .tables.store import STORES, stores_of
 
 _NO_DEFAULT: Final = object()
 

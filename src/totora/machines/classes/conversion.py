@@ -43,9 +43,9 @@ def follow_conversion(replica: Replicated, version: int) -> None:
             store.end_set_up()
             if is_wanted:
                 order = {key: next(_POSITIONS) for keys, _ in store.rows.spans() for key in keys}
-                store.rows, store.new_draft = _OrderedRows(order, store.rows), _OrderedDraft
+                store.table.rows, store.new_draft = _OrderedRows(order, store.rows), _OrderedDraft
             else:
-                store.rows, store.new_draft = Rows(store.rows), Draft
+                store.table.rows, store.new_draft = Rows(store.rows), Draft
 
 
 def is_converting(store: Store) -> bool:

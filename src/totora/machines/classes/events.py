@@ -10,7 +10,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 from functools import cached_property
-from itertools import takewhile
 from types import GenericAlias
 from typing import Any, Final, cast
 
@@ -24,6 +23,7 @@ from ...schema.schema import Schema
 from ...wire.entries import EntryCodec
 from ..store.changes import EventEmitted
 from ..store.containers.pages import page_of
+from ..store.history import History
 from ..transactions.nesting import require_depth
 from ..transactions.running import HERE, running_here
 from ..transactions.transaction import Transaction, at_commit, current, refuse_helper, staged, writing
@@ -31,7 +31,7 @@ from ..values.attributes import PART, Declaration, declarations_of, state_of
 from ..values.written import before_rules_7
 from ..values.written.check import Checks
 from ..values.written.messages import MessageCodec
-from .metadata import group_of
+from .metadata import group_of, require_present
 from .names import object_here, object_to_change
 from .replicated import Replicated, moment_of, query
 from .waiting import not_yet, wake
@@ -42,51 +42,8 @@ EVENTS: Final = "(events)"
 EVENT_BYTES_MAX: Final = 64 << 10
 HISTORY_MAX: Final = 100_000
 """A snapshot checks and copies the list of the events while commands wait, which takes a few milliseconds for this many."""
-HISTORY_BYTES_MAX: Final = 64 << 20
-"""A history keeps no more events than needed to reach this size, apart from an eighth that is removed at once."""
 
 COUNTERS: Final = ("last", "next_position")
-
-
-class History(msgspec.Struct):
-    """The positions of the latest events, which are consecutive except for one jump at each restore from a backup.
-
-    last: the position of the latest event; 0: there was none.
-    dropped: the position of the latest event that is no longer kept; 0: all are kept.
-    sizes, size_bytes: the size of each kept event when it was emitted, and their sum. `sizes` begins with the
-        `jumps`, as negative numbers. Another field would change the stored schemas of users' classes, and the checksums that
-        members of earlier releases compare.
-    """
-
-    last: int = 0
-    dropped: int = 0
-    sizes: list[int] = []
-    size_bytes: int = 0
-
-    @property
-    def jumps(self) -> list[tuple[int, int]]:
-        """The position before each jump and the one after it, the oldest first. The last one may have no event yet."""
-        positions = [-number for number in takewhile(lambda number: number < 0, self.sizes)]
-        return list(zip(positions[::2], positions[1::2], strict=True))
-
-    def set_jumps(self, jumps: list[tuple[int, int]]) -> None:
-        self.sizes[: 2 * len(self.jumps)] = [-position for jump in jumps for position in jump]
-
-    @property
-    def next_position(self) -> int:
-        if self.sizes and self.sizes[0] < 0 and (jump := self.jumps[-1])[0] == self.last:
-            return jump[1]
-        return self.last + 1
-
-    def runs(self, count: int) -> list[tuple[range, int]]:
-        """The consecutive positions of the latest `count` events, the oldest first, each with the index of its first event."""
-        found, last = [], self.last
-        for before, first in reversed([(0, 0), *self.jumps]):
-            if positions := range(max(first, last + 1 - count), last + 1):
-                count -= len(positions)
-                found.append((positions, count))
-            last = before
-        return found[::-1]
 
 
 _DECODE_STORED: Final = msgspec.msgpack.Decoder(tuple[list[msgspec.Raw], History]).decode
@@ -216,7 +173,7 @@ class EventLog(Declaration):
         return replica.__totora__.name, state_of(type(replica)).attributes[self.attribute].stored
 
     def _forget_equal(self, replica: Replicated) -> None:
-        group_of(replica).equal_rows.forget(self._name_in(replica))
+        group_of(replica).database.equal_rows.forget(self._name_in(replica))
 
     def position(self, replica: Replicated) -> int:
         """The position of the latest event, as the current call sees it."""
@@ -252,7 +209,7 @@ class EventLog(Declaration):
             return
         self.keep_encoded(replica)
         self._add(replica, encoded, len(encoded), position)
-        equal, name = group_of(replica).equal_rows, self._name_in(replica)
+        equal, name = group_of(replica).database.equal_rows, self._name_in(replica)
         if name not in equal.extents:
             equal.extend(name, encode(position))
 
@@ -263,27 +220,8 @@ class EventLog(Declaration):
         self._add(replica, event, len(encoded), position)
 
     def _add(self, replica: Replicated, event: object, size_bytes: int, position: int) -> None:
-        events, history = self.kept(replica), self.history(replica)
-        events.append(event)
-        history.last = position
-        history.sizes.append(size_bytes)
-        history.size_bytes += size_bytes
-        self._shorten(events, history)
+        self.history(replica).add(self.kept(replica), event, size_bytes, position, self._limit)
         wake(replica, self)
-
-    def _shorten(self, events: list[Any], history: History) -> None:
-        """Remove the oldest events, as long as the others reach one of the limits."""
-        # Removing several at once makes the cost of each event independent of the limits.
-        if len(events) <= self._limit * 9 // 8 and history.size_bytes <= HISTORY_BYTES_MAX * 9 // 8:
-            return
-        count, start = max(0, len(events) - self._limit), 2 * len(history.jumps)
-        history.size_bytes -= sum(history.sizes[start : start + count])
-        while history.size_bytes - history.sizes[start + count] >= HISTORY_BYTES_MAX:
-            history.size_bytes -= history.sizes[start + count]
-            count += 1
-        del events[:count], history.sizes[start : start + count]
-        history.dropped = history.runs(len(events) + 1)[0][0].start
-        history.set_jumps([jump for jump in history.jumps if jump[0] >= history.dropped])
 
     def page(self, replica: Replicated, after: int) -> tuple[int, tuple[bytes, ...]]:
         """The position of the next event, and some encoded events from there on. Raises NotYet, Compacted."""
@@ -361,7 +299,7 @@ class EventReader(Replicated):
         log = None if replica is None else event_log_at(replica, stream)
         if replica is None or log is None:
             raise InvalidRequest(f"the program of this node has no events {owner}.{stream}")
-        group_of(self).require_present(replica)
+        require_present(replica, group_of(self).version)
         return log, replica
 
     @query

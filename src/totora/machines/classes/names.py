@@ -9,9 +9,10 @@ from typing import Any, TypeVar, cast
 
 from ...core.rules import Rule
 from ...errors import ConfigurationError
+from ..transactions.group import Group
 from ..transactions.running import running_here
-from ..transactions.transaction import current
-from .metadata import Group, Metadata
+from ..transactions.transaction import Transaction, current
+from .metadata import Metadata
 
 T = TypeVar("T")
 
@@ -33,9 +34,10 @@ def object_here(replica: T) -> T:
         return replica
     if transaction.group is not None:
         return _in_group(transaction.group, replica)
-    if transaction.own.is_adopted or not own.is_adopted:
+    tested = cast(Metadata, transaction.own)
+    if tested.is_adopted or not own.is_adopted:
         return replica
-    copies = transaction.own.test_copies
+    copies = tested.test_copies
     if own.name not in copies:
         copies[own.name] = found.__totora_test_copy__()
     return cast(T, copies[own.name])
@@ -62,3 +64,11 @@ def object_to_change(replica: T, what: str) -> T:
             f"{what} uses {own.name}, an object that this node does not have: add that object to objects="
         )
     return here
+
+
+def job_id_in_test(transaction: Transaction, queue: Any) -> int | None:
+    """A new ID if a unit test puts a job into the queue of a service, which must not keep it. None: it is a real job."""
+    tested = cast("Metadata | None", transaction.own)
+    if tested is None or tested.is_adopted or not queue.__totora__.is_adopted:
+        return None
+    return next(tested.test_jobs)

@@ -51,7 +51,8 @@ from ..transactions.running import HERE, RUNNING, Moment, Running, require_momen
 from ..transactions.transaction import current, writing
 from ..values.attributes import NOTHING_CHANGED, AttributeChanges, state_of
 from ..values.hints import shortened
-from .metadata import NOT_SENT, Caller, Metadata, is_ready_made, own_io_of
+from .binding import NOT_SENT, Caller, own_io_of
+from .metadata import Metadata, is_ready_made
 from .migrations import migrations_of, table_of
 from .names import object_here
 from .parameters import own_annotations, require_arguments, require_parameters
@@ -72,7 +73,7 @@ BLOCKING: Final[ContextVar[Replicated | None]] = ContextVar("totora_blocking", d
 
 
 class Replicated:
-    """Base class of replicated objects. `totora.machines.classes.replicated` has an example.
+    """Base class of replicated objects. The docstring of its module has an example.
 
     The state is the set of annotated attributes. Each starts with its value in the class, or with an empty value of its type. Use
     types that msgspec supports; for large mappings `Buckets`, which snapshots do not copy. Only commands may change the state,
@@ -216,21 +217,28 @@ class Replicated:
 
         kinds: the message types of the calls, by method.
         """
-        self.__totora__.kinds = kinds  # First, because other threads use them as soon as there is a caller.
-        self.__totora__.caller = caller
+        self.__totora__.binding.kinds = (
+            kinds  # First, because other threads use them as soon as there is a caller.
+        )
+        self.__totora__.binding.caller = caller
 
     @property
     def caller(self) -> Caller:
         """The node or client that sends the calls. Raises ConfigurationError if there is none."""
         own = self.__totora__
-        if own.portal is not None:
-            own.portal()
-        if own.caller is None:
+        if own.binding.portal is not None:
+            own.binding.portal()
+        if own.binding.caller is None:
             raise ConfigurationError(
                 f"{own.name} is not attached to a node or client: pass it to Node(..., objects=[...]) or "
                 "Client(..., objects=[...]); a method that calls another, or a test, uses .direct()"
             )
-        return own.caller
+        return own.binding.caller
+
+
+def is_plain(replica: Replicated) -> bool:
+    """Whether this is an object of the user that is not transactional."""
+    return not (replica.__totora_transactional__ or is_ready_made(type(replica)))
 
 
 def prepare(replica: Replicated) -> None:
@@ -242,7 +250,7 @@ def prepare(replica: Replicated) -> None:
         return
     before = dict(vars(replica))
     replica.prepare()
-    replica.__totora__.derived.update(
+    replica.__totora__.saved.derived.update(
         name for name, value in vars(replica).items() if name not in before or before[name] is not value
     )
 
@@ -250,7 +258,7 @@ def prepare(replica: Replicated) -> None:
 def moment_of(replica: Replicated, what: str) -> Moment:
     """The moment of the current command, or a new one in a unit test. Raises ConfigurationError elsewhere."""
     own = replica.__totora__
-    if running_here() is None and own.caller is None and own.portal is None:
+    if running_here() is None and own.binding.caller is None and own.binding.portal is None:
         time_ns = UNIT_TEST_NS + own.log_age_ns
         return Moment(
             Batch.build(
@@ -271,9 +279,9 @@ def moment_of(replica: Replicated, what: str) -> Moment:
 def send(replica: Replicated, name: str, options: Options, *arguments: Any) -> Awaitable[Any]:
     """Send a command: the same as `replica.name.using(**options)(*arguments)`, but faster."""
     own = replica.__totora__
-    if RUNNING or options or (own.portal is not None and own.relay() is not None):
+    if RUNNING or options or (own.binding.portal is not None and own.binding.relay() is not None):
         return cast("Awaitable[Any]", getattr(replica, name).using(**options)(*arguments))
-    return (own.caller or replica.caller).apply(own.kinds[name](*arguments))
+    return (own.binding.caller or replica.caller).apply(own.binding.kinds[name](*arguments))
 
 
 _unguarded: Final = object.__getattribute__
@@ -305,10 +313,10 @@ class Call(Wrapper[P, Awaitable[R]], Generic[P, R]):
             return self._made_by(running, *args, **kwargs)
         replica, method, options = self._owner, self._method, self._options
         own: Metadata = _unguarded(replica, "__totora__")
-        own_io = None if own.portal is None else own_io_of(own.caller)
+        own_io = None if own.binding.portal is None else own_io_of(own.binding.caller)
         if own_io is not None:
             try:
-                message = own.kinds[method.name](*args, **kwargs)
+                message = own.binding.kinds[method.name](*args, **kwargs)
             except TypeError:
                 pass  # It is explained below.
             else:
@@ -317,10 +325,10 @@ class Call(Wrapper[P, Awaitable[R]], Generic[P, R]):
                         return sent
                 elif (result := own_io.wait(message, method.changes, options)) is not NOT_SENT:
                     return _Returned(result)
-        relay = None if own.portal is None else own.relay()
-        caller = own.caller or replica.caller
+        relay = None if own.binding.portal is None else own.binding.relay()
+        caller = own.binding.caller or replica.caller
         try:
-            message = own.kinds[method.name](*args, **kwargs)
+            message = own.binding.kinds[method.name](*args, **kwargs)
         except TypeError:
             require_arguments(f"{own.name}.{method.name}", method.function, replica, *args, **kwargs)
             raise
@@ -334,10 +342,10 @@ class Call(Wrapper[P, Awaitable[R]], Generic[P, R]):
     def wait(self, *args: P.args, **kwargs: P.kwargs) -> R:
         """Call the method from a thread and return the result. Not for the thread of the event loop."""
         own: Metadata = _unguarded(self._owner, "__totora__")
-        method, own_io = self._method, own_io_of(own.caller)
+        method, own_io = self._method, own_io_of(own.binding.caller)
         if not (RUNNING and self._running_here()) and own_io is not None:
             try:
-                message = own.kinds[method.name](*args, **kwargs)
+                message = own.binding.kinds[method.name](*args, **kwargs)
             except TypeError:
                 pass  # The call below explains it.
             else:
@@ -361,7 +369,7 @@ class Call(Wrapper[P, Awaitable[R]], Generic[P, R]):
         replica, name = self._owner, self._method.name
         # With rules 0, only a missing caller and wrong arguments raise errors.
         _ = replica.caller
-        replica.__totora__.kinds[name](*args, **kwargs)
+        replica.__totora__.binding.kinds[name](*args, **kwargs)
         return running.ignored(f"{replica.__totora__.name}.{name}")
 
     def _refuse(self, running: Running) -> None:

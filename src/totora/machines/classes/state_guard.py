@@ -34,7 +34,9 @@ def guard(replica: Replicated, report: Callable[[str], None]) -> None:
         return
     if not own.guards:
         _guarded[kind] += 1
-    own.guards = dict.fromkeys((*state_of(kind).attributes, *declarations_in(kind), *own.derived), report)
+    own.guards = dict.fromkeys(
+        (*state_of(kind).attributes, *declarations_in(kind), *own.saved.derived), report
+    )
     for method in _ADVICE:
         if method not in vars(kind):
             setattr(kind, method, _checked(kind, method))

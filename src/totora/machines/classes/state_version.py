@@ -6,12 +6,12 @@ from collections.abc import Generator, Mapping
 from contextlib import contextmanager
 from typing import Final
 
-from ..store.containers.rows import Rows
+from ..store.database import Version
+from ..transactions.group import Group
 from ..transactions.running import HERE
 from .conversion import is_converting
 from .events import event_logs_of
-from .metadata import Group
-from .tables.store import Store, stores_of
+from .tables.store import stores_of
 
 
 class StateVersion:
@@ -20,7 +20,7 @@ class StateVersion:
     positions: that of the latest event of each history, by the `id` of its object and the name of its events.
     """
 
-    def __init__(self, rows: Mapping[Store, Rows], positions: Mapping[tuple[int, str], int]) -> None:
+    def __init__(self, rows: Version, positions: Mapping[tuple[int, str], int]) -> None:
         self.rows: Final = rows
         self.positions: Final = positions
 
@@ -30,7 +30,6 @@ class StateVersion:
 
         None: a class is being converted. Its tables then have the order of a dictionary, which has no cheap copy.
         """
-        rows: dict[Store, Rows] = {}
         positions: dict[tuple[int, str], int] = {}
         for replica in group.objects.values():
             if replica.__totora_transactional__:
@@ -38,10 +37,9 @@ class StateVersion:
                     if is_converting(store):
                         return None
                     store.end_set_up()
-                    rows[store] = store.rows.copy()
                 for log in event_logs_of(replica):
                     positions[id(replica), log.name] = log.history(replica).last
-        return cls(rows, positions)
+        return cls(group.database.version(), positions)
 
 
 @contextmanager

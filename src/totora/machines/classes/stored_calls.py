@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, Final
 
 import msgspec
+from msgspec.structs import astuple
 
 from ...core.rules import Rule
 from ...core.version_numbers import includes, joined, library_of, library_version, program_of
@@ -13,6 +14,7 @@ from ...errors import CommandFailed, ConfigurationError, InvalidRequest, Version
 from ...schema.depth import CALL_DEPTH_MAX
 from ...wire.entries import EntryCodec, EntryReader
 from ..store.steps import Steps, Unfinished
+from ..transactions.group import Group
 from ..transactions.nesting import require_depth
 from ..transactions.running import HERE, follows, require_moment, running_here
 from ..transactions.transaction import current
@@ -22,7 +24,7 @@ from ..values.written.check import Checks
 from ..values.written.messages import MessageCodec
 from .call_types import CallType, result_schema
 from .idempotency import KEYS
-from .metadata import Group, name_of_call
+from .metadata import name_of_call
 from .parameters import require_arguments
 from .timers import TIMERS
 
@@ -30,18 +32,16 @@ from .timers import TIMERS
 class StoredCalls:
     """Encodes and executes the calls of these commands.
 
-    start: executes a command, and raises `steps.Unfinished` if it needs further steps.
-    version: the one in force.
+    run: the function for each type of message.
     on_timer_error: also gets the name and the error of a timer's command, apart from the log of the node.
     """
 
     def __init__(
-        self, group: Group, commands: Iterable[CallType], start: Callable[[Any], Any], version: int
+        self, group: Group, commands: Iterable[CallType], run: Mapping[type, Callable[..., Any]]
     ) -> None:
         self.commands: Final = {kind.message.__name__: kind for kind in commands}
         self._group: Final = group
-        self._start: Final = start
-        self.version = version
+        self._run: Final = run
         self.on_timer_error: Callable[[str, Exception], None] | None = None
         self._codecs: Final[dict[tuple[type, int], tuple[EntryCodec[Any], EntryReader[Any]]]] = {}
         self._messages: Final[dict[EntryCodec[Any], MessageCodec]] = {}
@@ -50,7 +50,11 @@ class StoredCalls:
 
     @property
     def _version(self) -> int:
-        return HERE.call.migrating_to or self.version
+        return HERE.call.migrating_to or self._group.version
+
+    def start(self, command: Any) -> Any:
+        """Execute a decoded command. Raises `steps.Unfinished` if it needs further steps."""
+        return self._run[type(command)](*astuple(command))
 
     def encode(self, replica: Any, method: str, args: Sequence[Any], kwargs: Mapping[str, Any]) -> bytes:
         """Encode a call that a command makes. Raises TypeError, InvalidRequest and VersionTooNew as for other callers."""
@@ -94,7 +98,7 @@ class StoredCalls:
         """Execute a call that has no caller, and report its error."""
         try:
             try:
-                self._start(self.decoded_timer(call))
+                self.start(self.decoded_timer(call))
                 return
             except Unfinished as unfinished:
                 steps = unfinished.steps
@@ -137,7 +141,7 @@ class StoredCalls:
 
     def _steps(self, message: Any) -> Steps[Any]:
         try:
-            return self._start(message)
+            return self.start(message)
         except Unfinished as unfinished:
             steps = unfinished.steps
         except StopIteration as error:  # A generator would raise RuntimeError in its place.

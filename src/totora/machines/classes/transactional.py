@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, Final, Self, TypeVar, cast
 from ...core.rules import RULES, Rule
 from ...errors import ConfigurationError
 from ...schema.evolution import require_version
+from ..store.database import ONLY_KEY
 from ..transactions.indexes.index import Index
 from ..transactions.running import HERE, follows, running_here
 from ..transactions.transaction import Transaction, current, refuse_helper
@@ -23,7 +24,7 @@ from .migrations import migrations_of, table_of
 from .parameters import own_annotations
 from .replicated import Call, Replicated
 from .tables.attribute import RowAttribute, require_valid_indexes, row_attributes
-from .tables.store import ONLY_KEY, STORES, is_in_use, stores_of
+from .tables.store import STORES, stores_of
 from .tables.table import Table
 
 R = TypeVar("R")
@@ -171,7 +172,7 @@ class Transactional(Replicated):
             raise ConfigurationError(f"a query cannot change the state, so it cannot call the command {name}")
         if outer is None:
             refuse_helper(self.__totora__, f"{name}.direct")
-            if changes and running is None and is_in_use(self.__totora__):
+            if changes and running is None and self.__totora__.binding.is_in_use:
                 raise ConfigurationError(
                     f"{name}.direct would change only the state in this process: call {name} without .direct"
                 )

@@ -10,8 +10,9 @@ from ...core.rules import Rule
 from ...errors import ConfigurationError, InvalidRequest
 from ...schema.copies import with_copies
 from ...session.requests import Leased, Stale, level_of, timeout_ns_of
+from ..transactions.group import Group
 from ..transactions.running import running_here
-from .metadata import Caller, Group
+from .binding import Caller
 from .parameters import function_signature
 
 P = ParamSpec("P")

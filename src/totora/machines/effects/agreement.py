@@ -9,17 +9,19 @@ from msgspec.structs import replace
 
 from ...core.version_numbers import includes, program_of
 from ...errors import InvalidRequest, VersionTooNew
+from ...schema.catalog import VALUES
 from ...schema.compatibility import SchemaComparison, Use
 from ...schema.fitting import Fitting, Unfit
 from ...schema.reading import LEFT_OUT, Reading, with_first_defaults
 from ...schema.schema import Schema
 from ..classes.events import event_schema
-from ..objects import Objects
-from ..snapshots.agreed_types import JOBS, Place, reads_all_of
-from ..store.changes import Agreed, Change, EventEmitted, JobAdded, TypeAgreed
+from ..classes.metadata import lifetime_of
+from ..program.program import Program
+from ..snapshots.agreed_values import reads_all_of
+from ..store.changes import Agreed, Change, EventEmitted, JobAdded, Name, TypeAgreed
 from ..store.containers.rows import Rows
+from ..store.database import Version
 from ..transactions.draft import Draft, Encoded
-from .tables import tables_of
 
 EARLIER_MAX: Final = 16
 """See `Agreed.earlier`. The latest ones are kept."""
@@ -43,19 +45,19 @@ class Agreement:
 
     def __init__(
         self,
-        objects: Objects,
+        program: Program,
         version: int,
         do_members_agree: Callable[[], bool | None],
-        rows: Mapping[Any, Rows],
+        rows: Version,
     ) -> None:
         self._version: Final = program_of(version) or 1
-        self._latest: Final = program_of(objects.signature.version)
+        self._latest: Final = program_of(program.signature.version)
         self._do_members_agree, self._rows = do_members_agree, rows
-        self._stores: Final = tables_of(objects)
-        self._own: Final = dict(_schemas_of(objects))
-        self._present: Final = list(_places_at(objects, version))
-        self._agreed: Final = dict(objects.agreed)
-        self._checks: Final[dict[Place, _Check | None]] = {}
+        self._stores: Final = program.stores
+        self._own: Final = dict(_schemas_of(program))
+        self._present: Final = list(_places_at(program, version))
+        self._agreed: Final = dict(program.database.agreed)
+        self._checks: Final[dict[Name, _Check | None]] = {}
         self.pending: Final[list[TypeAgreed]] = []
         """The changes of the agreed types that no call has taken yet."""
         self.adopt_version()
@@ -82,11 +84,11 @@ class Agreement:
             for place, agreed in list(_with_common_types(self._own, self._agreed)):
                 self._record(place, agreed)
 
-    def rows(self, place: Place, draft: Draft, encoded: Encoded) -> Encoded:
+    def rows(self, place: Name, draft: Draft, encoded: Encoded) -> Encoded:
         """The rows of a transaction as they are to be stored. Raises VersionTooNew."""
         if place in self._checks and self._checks[place] is None:
             return encoded
-        former = self._rows[draft.store]
+        former = self._rows[draft.store.table]
         if place not in self._agreed and not draft.is_cleared:
             is_changed = (not _is_only_read(draft, former.get(key), row) for key, row in encoded)
             if draft.count == former.count and not any(is_changed):
@@ -101,12 +103,12 @@ class Agreement:
             if type(change) is EventEmitted:
                 change.event = self._message((change.owner, change.stream), change.event)
             elif type(change) is JobAdded:
-                change.value = self._message((change.queue, JOBS), change.value)
+                change.value = self._message((change.queue, VALUES), change.value)
 
-    def _message(self, place: Place, data: bytes) -> bytes:
+    def _message(self, place: Name, data: bytes) -> bytes:
         return self._fitted(place, lambda check: check.value(data, ".".join(filter(None, place)))) or data
 
-    def _fitted(self, place: Place, use: Callable[[_Check], Any]) -> Any:
+    def _fitted(self, place: Name, use: Callable[[_Check], Any]) -> Any:
         """None: the values need no check."""
         try:
             return self._use_check(place, use)
@@ -120,7 +122,7 @@ class Agreement:
         self._adopt(place)
         return self._use_check(place, use)
 
-    def _use_check(self, place: Place, use: Callable[[_Check], Any]) -> Any:
+    def _use_check(self, place: Name, use: Callable[[_Check], Any]) -> Any:
         if place not in self._own:  # A queue of values without a schema.
             return None
         if place not in self._checks:
@@ -130,10 +132,10 @@ class Agreement:
             self._checks[place] = check if check.is_needed else None
         return None if (found := self._checks[place]) is None else use(found)
 
-    def _is_table(self, place: Place) -> bool:
+    def _is_table(self, place: Name) -> bool:
         return place in self._stores and self._stores[place].keys is not None
 
-    def _adopt_common(self, place: Place) -> bool:
+    def _adopt_common(self, place: Name) -> bool:
         """Take the type that all members have had, if this is a later release that builds on it.
 
         The release before that type is then two releases back, and need not return.
@@ -146,7 +148,7 @@ class Agreement:
         self._record(place, self._following(agreed, agreed.common, None))
         return True
 
-    def _adopt(self, place: Place) -> None:
+    def _adopt(self, place: Name) -> None:
         own, is_table = self._own[place], self._is_table(place)
         agreed = Agreed(own.at(self._version), self._version, place in self._stores, is_table)
         if (before := self._agreed.get(place)) is not None:
@@ -162,7 +164,7 @@ class Agreement:
         earlier = tuple(each for each in former if _loses_fields(each, schema, self._version))
         return replace(before, schema=schema, earlier=earlier[-EARLIER_MAX:], common=common)
 
-    def _record(self, place: Place, agreed: Agreed) -> None:
+    def _record(self, place: Name, agreed: Agreed) -> None:
         self._agreed[place] = agreed
         self._checks.pop(place, None)
         self.pending.append(TypeAgreed(*place, agreed))
@@ -171,11 +173,11 @@ class Agreement:
 class _Check:
     """The checks for one place, whose agreed type differs from that of this program."""
 
-    def __init__(self, place: Place, own: Schema, agreed: Agreed, version: int) -> None:
+    def __init__(self, place: Name, own: Schema, agreed: Agreed, version: int) -> None:
         def of_values(schema: Schema) -> Schema:
             if agreed.is_table:
                 return schema.parameter(1)
-            return schema if agreed.has_rows or place[1] == JOBS else event_schema(schema)
+            return schema if agreed.has_rows or place[1] == VALUES else event_schema(schema)
 
         values = of_values(own)
         # A field that is left out is read with its first default, so only that value may be left out.
@@ -253,22 +255,22 @@ def _is_only_read(draft: Draft, old: bytes | None, new: bytes) -> bool:
         return False
 
 
-def _schemas_of(objects: Objects) -> Iterator[tuple[Place, Schema]]:
-    for name, types in objects.signature.objects.items():
+def _schemas_of(program: Program) -> Iterator[tuple[Name, Schema]]:
+    for name, types in program.signature.objects.items():
         yield from (((name, stored), schema) for stored, schema in types.attributes.items())
-        yield from (((name, JOBS), each.schema) for each in types.values if each.is_compared)
+        yield from (((name, VALUES), each.schema) for each in types.values if each.is_compared)
 
 
-def _places_at(objects: Objects, version: int) -> Iterator[Place]:
-    places = (place for place, _ in _schemas_of(objects))
-    return (place for place in places if includes(version, objects.objects[place[0]].__totora__.since))
+def _places_at(program: Program, version: int) -> Iterator[Name]:
+    places = (place for place, _ in _schemas_of(program))
+    return (place for place in places if includes(version, lifetime_of(program.objects[place[0]]).since))
 
 
-def _is_earlier(agreed: Mapping[Place, Agreed], version: int) -> bool:
+def _is_earlier(agreed: Mapping[Name, Agreed], version: int) -> bool:
     return all(each.version < version for each in agreed.values())
 
 
-def _do_enough_agree(agreed: Mapping[Place, Agreed], do_members_agree: Callable[[], bool | None]) -> bool:
+def _do_enough_agree(agreed: Mapping[Name, Agreed], do_members_agree: Callable[[], bool | None]) -> bool:
     """Without an earlier type, no command could run. So the first types do not wait for a member that was not seen."""
     return bool(do_members_agree()) if agreed else do_members_agree() is not False
 
@@ -278,11 +280,11 @@ def _has_further_fields(own: Schema, agreed: Schema) -> bool:
 
 
 def _with_common_types(
-    own: Mapping[Place, Schema], agreed: Mapping[Place, Agreed]
-) -> Iterator[tuple[Place, Agreed]]:
+    own: Mapping[Name, Schema], agreed: Mapping[Name, Agreed]
+) -> Iterator[tuple[Name, Agreed]]:
     """The agreed types that change if all members have the types `own`."""
     for place, each in agreed.items():
-        if place in own and place[1] != JOBS:
+        if place in own and place[1] != VALUES:
             has_further = _has_further_fields(own[place], each.schema)
             common = with_first_defaults(own[place], each.schema, each.common) if has_further else None
             if common != each.common:
@@ -292,25 +294,25 @@ def _with_common_types(
 class DueTypes:
     """Tells whether `LeaderState.take_types` would change the applied state. That is cheap while the agreed types stay."""
 
-    def __init__(self, objects: Objects, do_members_agree: Callable[[], bool | None]) -> None:
-        self._objects, self._do_members_agree = objects, do_members_agree
-        self._agreed: Mapping[Place, Agreed] | None = None
+    def __init__(self, program: Program, do_members_agree: Callable[[], bool | None]) -> None:
+        self._program, self._do_members_agree = program, do_members_agree
+        self._agreed: Mapping[Name, Agreed] | None = None
         self._version = 0
         self._are_due = False
         """If all members have the types of this program, for those agreed types and that version."""
 
     def are_due(self, version: int) -> bool:
-        agreed = self._objects.agreed
+        agreed = self._program.database.agreed
         if agreed is not self._agreed or version != self._version:
             self._agreed, self._version, self._are_due = agreed, version, self._would_change(agreed, version)
         return self._are_due and _do_enough_agree(agreed, self._do_members_agree)
 
-    def _would_change(self, agreed: Mapping[Place, Agreed], version: int) -> bool:
-        objects, program = self._objects, program_of(version) or 1
-        if _is_earlier(agreed, program):
-            return any(_places_at(objects, version))
-        is_in_force = program >= program_of(objects.signature.version)
-        return is_in_force and any(_with_common_types(dict(_schemas_of(objects)), agreed))
+    def _would_change(self, agreed: Mapping[Name, Agreed], version: int) -> bool:
+        program, in_force = self._program, program_of(version) or 1
+        if _is_earlier(agreed, in_force):
+            return any(_places_at(program, version))
+        is_in_force = in_force >= program_of(program.signature.version)
+        return is_in_force and any(_with_common_types(dict(_schemas_of(program)), agreed))
 
 
 def _pending_removals(schema: Schema, version: int) -> dict[str, int]:

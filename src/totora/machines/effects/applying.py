@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Iterable
-from itertools import chain
 from typing import Any, Final, assert_never, cast
 
 import msgspec
@@ -13,12 +12,12 @@ from ...core.rules import Rule
 from ...errors import ConfigurationError
 from ...schema.fitting import Fitting, Unfit
 from ...schema.schema import Schema
-from ...schema.translation import keys_and_values
 from ...wire.results import RecordedFailure, Results, TypedResult, listed
 from ..builtin.queues import Job, Queue
 from ..classes.events import event_log_at, event_schema
-from ..classes.tables.store import ONLY_KEY, Store
-from ..objects import Objects
+from ..classes.metadata import waiters_of
+from ..program.program import Program
+from ..snapshots.agreed_values import agree
 from ..store.changes import (
     Change,
     EventEmitted,
@@ -35,17 +34,12 @@ from ..store.changes import (
     TypeAgreed,
 )
 from ..store.effects import Effects, decode_items
-from ..store.equal_rows import ALL
-from ..store.pieces import collection_head
 from ..store.steps import Steps, advance, drain, finish
 from ..transactions.local_failures import is_local
 from ..values.attributes import state_of
 from .agreement import without_removed
 from .imports import apply_import
-from .tables import tables_of
 
-_DECODE_ROWS: Final = msgspec.msgpack.Decoder(list[bytes | None]).decode
-_DECODE_KEYS: Final = msgspec.msgpack.Decoder(list[msgspec.Raw]).decode
 _ENCODE: Final = msgspec.msgpack.Encoder().encode
 _DECIDING: Final = frozenset((KeyUsed, RecordsImported))
 """The changes that decide the outcome of a call when they are applied."""
@@ -54,9 +48,9 @@ _DECIDING: Final = frozenset((KeyUsed, RecordsImported))
 class EffectsApplier:
     """Any error means that this node cannot follow the others. It must never become the outcome of a call."""
 
-    def __init__(self, objects: Objects) -> None:
-        self._objects: Final = objects
-        self._tables: Final = tables_of(objects)
+    def __init__(self, program: Program) -> None:
+        self._program: Final = program
+        self._tables: Final = program.stores
         self._readers: Final[dict[tuple[str, str], tuple[Schema, Fitting]]] = {}
 
     def start(self, effects: Effects) -> object:
@@ -66,7 +60,7 @@ class EffectsApplier:
             self._write(changes[0])
             return _outcome_of(effects)
         if changes and type(changes[0]) is RecordsImported:
-            return advance(apply_import(self._objects, changes[0], changes[1:], self._apply_all))
+            return advance(apply_import(self._program, changes[0], changes[1:], self._apply_all))
         return advance(self._steps(effects))
 
     def _steps(self, effects: Effects) -> Steps[object]:
@@ -75,15 +69,15 @@ class EffectsApplier:
             if type(change) is KeyUsed:
                 key = change
             elif type(change) is TypeAgreed:
-                yield from self._objects.agree(change)
+                yield from agree(self._program.group, change)
             else:
                 yield self._apply(change)
-        self._objects.timers.end_firing()
+        self._program.timers.end_firing()
         if key is None:
             return _outcome_of(effects)
         if key.is_new:
-            return self._objects.keys.keep(key, _results_of(effects))
-        return self._objects.keys.repeated(key)
+            return self._program.keys.keep(key, _results_of(effects))
+        return self._program.keys.repeated(key)
 
     def migrate(self, items: list[Effects]) -> Steps[None]:
         """Apply the effects of migrations."""
@@ -93,20 +87,20 @@ class EffectsApplier:
     def _apply_all(self, changes: Iterable[Change]) -> Steps[None]:
         for change in changes:
             if type(change) is TypeAgreed:
-                yield from self._objects.agree(change)
+                yield from agree(self._program.group, change)
             else:
                 yield self._apply(change)
 
     def _apply(self, change: Change) -> int:
         """Make one change. Returns the number of items for `steps`."""
-        objects, timers = self._objects.objects, self._objects.timers
+        replicas, timers = self._program.objects, self._program.timers
         match change:
             case RowsWritten():
                 return self._write(change)
             case TimeRead():
                 timers.reach_time(change.now_ns, change.age_ns)
             case JobAdded():
-                queue = cast(Queue, objects[change.queue])
+                queue = cast(Queue, replicas[change.queue])
                 queue.insert(Job(change.id, change.value), change.is_delayed)
             case EventEmitted():
                 self._emit(change)
@@ -121,9 +115,11 @@ class EffectsApplier:
                 if not change.is_executed:
                     self._execute_timer(call)
             case QueriesWoken():
-                objects[change.owner].__totora__.waiters.wake(change.woken)
+                waiters_of(replicas[change.owner]).wake(change.woken)
+            case TableCleared() if (change.owner, change.attribute) in self._tables:
+                self._program.database.clear(change)
             case TableCleared():
-                self._clear(change)
+                self._pass_over(change.owner, change.attribute)
             case KeyUsed() | RecordsImported():
                 raise AssertionError("it decides the outcome of a call")
             case _:
@@ -134,49 +130,27 @@ class EffectsApplier:
         """A call of totora's own objects may fail, equally on all nodes. It has no caller, and its error is logged already."""
         outer = sys.exception()
         try:
-            finish(self._objects.stored.execute_timer(call))
+            finish(self._program.stored.execute_timer(call))
         except Exception as error:
             if is_local(error, Rule.EFFECTS, outer):
                 raise
 
     def _write(self, change: RowsWritten) -> int:
-        place = change.owner, change.attribute
-        if (store := self._tables.get(place)) is None:
-            return self._pass_over(*place)
-        agreed = self._objects.agreed.get(place)
+        if (store := self._tables.get((change.owner, change.attribute))) is None:
+            return self._pass_over(change.owner, change.attribute)
         try:
-            if agreed is not None and agreed.is_table is (store.keys is None):
-                self._objects.equal_rows.forget(place)
-                return _write_other_form(store, change)
-            rows, keys = store.rows, store.decode_keys(change.keys)
+            return self._program.database.write(change)
         except ValueError as error:
             raise _unreadable(f"a key of {store.label}") from error
-        for key, row in zip(keys, _DECODE_ROWS(change.rows), strict=True):
-            if row is not None:
-                rows.put(key, row)
-            elif rows.get(key) is not None:
-                rows.remove(key)
-        if store.keys is None:  # All nodes now have the leader's bytes of its only row.
-            self._objects.equal_rows.extend((change.owner, change.attribute), ALL)
-        return len(keys)
-
-    def _clear(self, change: TableCleared) -> None:
-        if (store := self._tables.get((change.owner, change.attribute))) is None:
-            self._pass_over(change.owner, change.attribute)
-        elif store.keys is None:
-            self._objects.equal_rows.forget((change.owner, change.attribute))
-            store.rows.put(ONLY_KEY, _ENCODE({}))
-        else:
-            store.rows = store.rows.emptied()
 
     def _emit(self, change: EventEmitted) -> None:
         """Snapshots describe events with the type of this program. So all of one must fit that type, unlike of a row."""
-        replica, place = self._objects.objects[change.owner], (change.owner, change.stream)
+        replica, place = self._program.objects[change.owner], (change.owner, change.stream)
         if (log := event_log_at(replica, change.stream)) is None:
             self._pass_over(*place)
             return
         try:
-            if (agreed := self._objects.agreed.get(place)) is not None:
+            if (agreed := self._program.database.agreed.get(place)) is not None:
                 if place not in self._readers or self._readers[place][0] is not agreed.schema:
                     own = event_schema(state_of(type(replica)).stored[change.stream].schema)
                     source = without_removed(event_schema(agreed.schema), own)
@@ -189,7 +163,7 @@ class EffectsApplier:
 
     def _pass_over(self, owner: str, attribute: str) -> int:
         """This program lacks an attribute. Raises ConfigurationError unless it declares it as removed."""
-        if attribute not in state_of(type(self._objects.objects[owner])).removed:
+        if attribute not in state_of(type(self._program.objects[owner])).removed:
             raise _unreadable(f"a value of {owner}.{attribute}")
         return 1
 
@@ -199,28 +173,6 @@ def _unreadable(what: str) -> ConfigurationError:
         f"the log holds {what} that this program would lose: start the release that has stored it, or declare what "
         "this one lacks with removed="
     )
-
-
-def _write_other_form(store: Store, change: RowsWritten) -> int:
-    """The attribute is a table in one of the two releases, and a dictionary in the other."""
-    rows = _DECODE_ROWS(change.rows)
-    if store.keys is not None:
-        items = keys_and_values(rows[0] or b"")
-        store.rows = store.rows.emptied()
-        for key, row in zip(store.decode_keys(_ENCODE(items[::2])), items[1::2], strict=True):
-            store.rows.put(key, bytes(row))
-        return len(items)
-    items = list(keys_and_values(store.rows.get(ONLY_KEY) or b""))
-    whole = dict(zip(map(bytes, items[::2]), map(bytes, items[1::2]), strict=True))
-    for key, new in zip(map(bytes, _DECODE_KEYS(change.keys)), rows, strict=True):
-        if new is None:
-            whole.pop(key, None)
-        else:
-            whole[key] = new
-    store.rows.put(
-        ONLY_KEY, b"".join((collection_head(True, len(whole)), *chain.from_iterable(whole.items())))
-    )
-    return len(whole)
 
 
 def known_outcomes(items: list[bytes]) -> list[object] | None:

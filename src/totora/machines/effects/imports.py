@@ -10,10 +10,10 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 from ...errors import CommandFailed
-from ..objects import Objects
-from ..program.records.records import Name, compare
+from ..program.program import Program
+from ..program.records.records import compare
 from ..program.records.sources import RowSource
-from ..store.changes import Change, QueriesWoken, RecordChange, RecordsImported
+from ..store.changes import Change, Name, QueriesWoken, RecordChange, RecordsImported
 from ..store.steps import Steps, finish
 from ..transactions.draft import Draft
 from ..transactions.local_failures import is_local
@@ -25,17 +25,17 @@ def record_import(
     state: LeaderState, version: int, names: Sequence[Name], changes: Sequence[RecordChange], is_forced: bool
 ) -> list[int] | None:
     """Like `Records.write`, on the leader's state. None: the entry has no rows, so every node executes it."""
-    objects = state.objects
-    objects.records.require_valid(version, changes)
+    program = state.program
+    program.records.require_valid(version, changes)
     rows: list[tuple[int, RecordChange]] = []
     others: list[tuple[int, RecordChange]] = []
     for position, change in enumerate(changes):
-        replica = objects.objects.get(names[change.source][0])
+        replica = program.objects.get(names[change.source][0])
         is_row = replica is not None and replica.__totora_transactional__
         (rows if is_row else others).append((position, change))
     if not rows:
         return None
-    sources = objects.records.sources_for(names, rows)
+    sources = program.records.sources_for(names, rows)
     conflicts, accepted = finish(compare(sources, rows, version, is_forced))
     written: dict[RowSource, dict[Any, bytes]] = {}
     for source, record in accepted:
@@ -44,7 +44,7 @@ def record_import(
         written.setdefault(source, {})[key] = row
     if not conflicts:
         encoded = [
-            (Draft(source.store, state.rows[source.store], True, None), list(new.items()))
+            (Draft(source.store, state.rows[source.store.table], True, None), list(new.items()))
             for source, new in written.items()
         ]
         owners = sorted({source.owner for source in written})
@@ -56,7 +56,7 @@ def record_import(
 
 
 def apply_import(
-    objects: Objects,
+    program: Program,
     imported: RecordsImported,
     rows: Sequence[Change],
     apply: Callable[[Sequence[Change]], Steps[None]],
@@ -64,7 +64,7 @@ def apply_import(
     """Check the records of ready-made objects, and then write those and the rows, or nothing. Returns the outcome."""
     version, changes = imported.version, imported.changes
     try:
-        sources = objects.records.sources_for(imported.names, changes)
+        sources = program.records.sources_for(imported.names, changes)
         conflicts, accepted = yield from compare(sources, changes, version, imported.is_forced)
         writes = [source.prepared(record, version) for source, record in accepted]
     except Exception as error:

@@ -16,17 +16,16 @@ from ...errors import EntryTooLarge
 from ..builtin.queues import Queue
 from ..classes.events import COUNTERS as EVENT_COUNTERS
 from ..classes.events import event_logs_of
-from ..classes.metadata import Metadata
 from ..classes.timers import COUNTERS as TIMER_COUNTERS
-from ..objects import Objects
+from ..program.program import Program
 from ..store.changes import Change, RowsWritten, TableCleared, TimerCancelled, TimerSet, TypeAgreed
-from ..store.containers.rows import CHUNK_MAX, Rows
+from ..store.containers.rows import CHUNK_MAX
 from ..store.effects import Effects, checked_item
 from ..transactions.draft import Draft, Encoded, RowStore
+from ..transactions.group import Owner
 from ..transactions.indexes.unique import require_unique
 from ..transactions.transaction import Transaction
 from .agreement import Agreement
-from .tables import tables_of
 
 EFFECTS_BYTES_MAX: Final = 1 << 30
 """The limit for the effects of one request. Every node keeps them in memory until they are complete."""
@@ -39,7 +38,7 @@ class LeaderState:
 
     That is safe, because it has its own copy of all that later entries change, or notes each such change before it is applied.
 
-    rows: a copy of each table, which shares the unchanged chunks.
+    rows: its own version of the database.
     counters: the latest IDs, positions and time, by the `id` of their owner.
     timers: those that were set (with their time and call) or removed (None) since `settle`.
     keys: the idempotency keys that were used since then.
@@ -50,19 +49,18 @@ class LeaderState:
     is_changing: it has only a part of a transaction, which its `changes` may contain completely. An error now stops the node.
     """
 
-    def __init__(self, objects: Objects, rules: int) -> None:
-        self.objects: Final = objects
+    def __init__(self, program: Program, rules: int) -> None:
+        self.program: Final = program
         self._rules: Final = rules
         self._names: Final[Mapping[RowStore, tuple[str, str]]] = {
-            store: name for name, store in tables_of(objects).items()
+            store: name for name, store in program.stores.items()
         }
-        self.rows: Final[dict[Any, Rows]] = {}
-        for store in tables_of(objects).values():
+        for store in program.stores.values():
             store.end_set_up()
-            self.rows[store] = store.rows.copy()
+        self.rows: Final = program.database.version()
         self.counters: Final = {
             id(owner): SimpleNamespace(**{name: getattr(owner, name) for name in names})
-            for owner, names in _counted(objects)
+            for owner, names in _counted(program)
         }
         self.timers: Final[dict[int, tuple[int, bytes] | None]] = {}
         self._candidates: Final[list[tuple[int, int]]] = []
@@ -74,7 +72,7 @@ class LeaderState:
 
     def check_types(self, version: int, do_members_agree: Callable[[], bool | None]) -> None:
         """Store only values of the agreed types from now on. See `Agreement`."""
-        self._agreement = Agreement(self.objects, version, do_members_agree, self.rows)
+        self._agreement = Agreement(self.program, version, do_members_agree, self.rows)
 
     def take_types(self) -> list[TypeAgreed]:
         """The changes of the agreed types that are due without a command. The caller must append them."""
@@ -91,14 +89,14 @@ class LeaderState:
         self._candidates.clear()
         self.keys.clear()
 
-    def new_transaction(self, own: Metadata) -> Transaction:
+    def new_transaction(self, own: Owner) -> Transaction:
         return RecordedTransaction(self, own, self._rules)
 
     def timer(self, id: int) -> tuple[int, bytes] | None:
         """The time and the call of a pending timer."""
         if id in self.timers:
             return self.timers[id]
-        applied = self.objects.timers
+        applied = self.program.timers
         due_ns, call = applied.dues.get(id), applied.calls.get(id)
         return None if due_ns is None or call is None else (due_ns, call)
 
@@ -135,7 +133,7 @@ class LeaderState:
             agreement.check(changes)
         encoded = [(draft, self._changed(draft, rows)) for draft, rows in encoded]
         for draft, rows in encoded:
-            require_unique(self.rows[draft.store], draft, rows)
+            require_unique(self.rows[draft.store.table], draft, rows)
             size_bytes += self._describe(draft, rows, written)
         if size_bytes > self.room_bytes:
             raise EntryTooLarge(size_bytes, max(0, self.room_bytes), "what the command changes")
@@ -153,7 +151,7 @@ class LeaderState:
     ) -> None:
         """Let later transactions see this one."""
         for draft, rows in encoded:
-            self.rows[draft.store] = draft.applied_to(self.rows[draft.store], rows)
+            self.rows[draft.store.table] = draft.applied_to(self.rows[draft.store.table], rows)
         for change in changes:
             if type(change) is TimerSet:
                 self.timers[change.id] = change.due_ns, change.call
@@ -168,7 +166,7 @@ class LeaderState:
         """The rows without those that were only read. A key that was removed and added again must be written."""
         if draft.is_cleared:
             return encoded
-        former, removed = self.rows[draft.store].get, set(draft.removed)
+        former, removed = self.rows[draft.store.table].get, set(draft.removed)
         return [each for each in encoded if former(each[0]) != each[1] or each[0] in removed]
 
     def _describe(self, draft: Draft, encoded: Encoded, changes: list[Change]) -> int:
@@ -199,7 +197,7 @@ class RecordedTransaction(Transaction):
 
     is_recorded = True
 
-    def __init__(self, state: LeaderState, own: Metadata, rules: int) -> None:
+    def __init__(self, state: LeaderState, own: Owner, rules: int) -> None:
         super().__init__(own, True, rules)
         self._state: Final = state
 
@@ -216,10 +214,10 @@ class RecordedTransaction(Transaction):
         self._state.commit(self._added, encoded, self.staged)
 
 
-def _counted(objects: Objects) -> Iterator[tuple[object, tuple[str, ...]]]:
+def _counted(program: Program) -> Iterator[tuple[object, tuple[str, ...]]]:
     """Everything for which a transaction may call `staged`."""
-    yield objects.timers, TIMER_COUNTERS
-    for replica in objects.listed.values():
+    yield program.timers, TIMER_COUNTERS
+    for replica in program.listed.values():
         if isinstance(replica, Queue):
             yield replica, ("last",)
         for log in event_logs_of(replica):

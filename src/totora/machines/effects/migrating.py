@@ -11,10 +11,12 @@ from typing import Any, Final
 
 from ...core.version_numbers import joined, program_of
 from ...errors import EntryTooLarge, NotUnique, VersionTooNew
+from ..classes.metadata import lifetime_of, object_name
 from ..classes.migrations import MigrationFailed
 from ..classes.tables.attribute import row_attributes
 from ..classes.tables.store import stores_of
-from ..objects import Objects, run_migration
+from ..program.program import Program
+from ..program.versions import run_migration
 from ..store.changes import Change, TimeRead
 from ..store.containers.rows import Rows
 from ..store.effects import Effects, encode_effects
@@ -24,7 +26,6 @@ from ..transactions.indexes.unique import require_no_new_duplicates
 from ..transactions.running import HERE
 from ..values.attributes import state_of
 from .leader_state import EFFECTS_BYTES_MAX, LeaderState
-from .tables import tables_of
 
 _TOO_LARGE: Final = (
     f"exceed the limit of {EFFECTS_BYTES_MAX:,} bytes: "
@@ -38,8 +39,8 @@ class _MigratedState(LeaderState):
     used: the tables that a migration has used, each with whether one has cleared it.
     """
 
-    def __init__(self, objects: Objects, rules: int) -> None:
-        super().__init__(objects, rules)
+    def __init__(self, program: Program, rules: int) -> None:
+        super().__init__(program, rules)
         self.used: Final[dict[RowStore, bool]] = {}
 
     def commit(
@@ -58,15 +59,15 @@ class MigrationRecorder:
     """
 
     def __init__(
-        self, objects: Objects, rules: int, before: int, now: int, do_members_agree: Callable[[], bool | None]
+        self, program: Program, rules: int, before: int, now: int, do_members_agree: Callable[[], bool | None]
     ) -> None:
-        self._objects, self._before, self._now = objects, before, now
-        self._state: Final = _MigratedState(objects, rules)
-        self._state.rows.update((store, rows.unshared()) for store, rows in list(self._state.rows.items()))
-        self._written: Final = LeaderState(objects, rules)
+        self._program, self._before, self._now = program, before, now
+        self._state: Final = _MigratedState(program, rules)
+        self._state.rows.update((table, rows.unshared()) for table, rows in list(self._state.rows.items()))
+        self._written: Final = LeaderState(program, rules)
         """Gets the outcome of all migrations, and checks and describes it like that of a command."""
-        self._written.rows.update((store, Rows(rows)) for store, rows in list(self._written.rows.items()))
-        self._before_rows: Final = {store: Rows(rows) for store, rows in self._written.rows.items()}
+        self._written.rows.update((table, Rows(rows)) for table, rows in list(self._written.rows.items()))
+        self._before_rows: Final = {table: Rows(rows) for table, rows in self._written.rows.items()}
         for rows in self._written.rows.values():
             rows.derived = (
                 None  # It gets the rows in portions, between which a unique index may have duplicates.
@@ -78,16 +79,16 @@ class MigrationRecorder:
         """The items for `pieces_of`. Raises MigrationFailed. Call it within a new `CurrentCall`."""
         HERE.call.rows = self._state.rows
         HERE.call.new_command = self._state.new_transaction
-        for version, migrations in self._objects.migrations_between(self._before, self._now):
+        for version, migrations in self._program.migrations_between(self._before, self._now):
             HERE.call.migrating_to = joined(self._before, version)
             self._convert(version)
             for replica, name in migrations:
-                self.name = f"the migration {replica.__totora__.name}.{name}"
-                finish(run_migration(replica, name, version, is_trial=True))
+                self.name = f"the migration {object_name(replica)}.{name}"
+                finish(run_migration(replica, name, version, is_tentative=True))
             self._remove(version)
         try:
-            for store in (each for each in self._before_rows if each in self._state.used):
-                require_no_new_duplicates(self._before_rows[store], self._state.rows[store])
+            for store in (each for each in self._program.stores.values() if each in self._state.used):
+                require_no_new_duplicates(self._before_rows[store.table], self._state.rows[store.table])
             return list(self._items())
         except (EntryTooLarge, NotUnique, VersionTooNew) as error:
             cause = _TOO_LARGE if isinstance(error, EntryTooLarge) else f"cannot be stored: {error}"
@@ -98,17 +99,17 @@ class MigrationRecorder:
     def _convert(self, version: int) -> None:
         """From the version that converts a class on, its tables are in the order of their keys."""
         rows = self._state.rows
-        for store in rows:
+        for store in self._program.stores.values():
             if store.replica.__totora_converted__ <= version:
-                rows[store] = Rows(rows[store])
+                rows[store.table] = Rows(rows[store.table])
 
     def _remove(self, version: int) -> None:
         """Later migrations see the initial state of a removed object. Each node discards the real one itself."""
-        for replica in self._objects.objects.values():
-            if replica.__totora_transactional__ and replica.__totora__.removed == version:
+        for replica in self._program.objects.values():
+            if replica.__totora_transactional__ and lifetime_of(replica).removed == version:
                 for attribute in row_attributes(state_of(type(replica)).attributes):
                     store = stores_of(replica)[attribute.name]
-                    self._state.rows[store] = attribute.initial_rows(store)
+                    self._state.rows[store.table] = attribute.initial_rows(store)
 
     def _items(self) -> Iterator[bytes]:
         """There is at least one, so that no node runs the migrations itself."""
@@ -126,14 +127,14 @@ class MigrationRecorder:
     def _drafts(self) -> Iterator[tuple[Draft, Encoded]]:
         """The changed rows in portions. Each must be committed before the next one is taken."""
         state, written = self._state, self._written.rows
-        for store in tables_of(self._objects).values():
-            if store not in state.used or 0 < store.replica.__totora__.removed <= program_of(self._now):
+        for store in self._program.stores.values():
+            if store not in state.used or 0 < lifetime_of(store.replica).removed <= program_of(self._now):
                 continue
             if state.used[store]:
-                (draft := Draft(store, written[store], True, None)).clear()
+                (draft := Draft(store, written[store.table], True, None)).clear()
                 yield draft, []
-            for changed in _differences(written[store].copy(), state.rows[store]):
-                draft = Draft(store, written[store], True, None)
+            for changed in _differences(written[store.table].copy(), state.rows[store.table]):
+                draft = Draft(store, written[store.table], True, None)
                 for key in (key for key, row in changed.items() if row is None):
                     draft.remove(key)
                 yield draft, [(key, row) for key, row in changed.items() if row is not None]

@@ -18,9 +18,9 @@ from ..builtin.leases import RENEWAL
 from ..builtin.queues import Queue
 from ..classes.call_types import CallType
 from ..classes.idempotency import KEYS, full_fingerprint
-from ..classes.metadata import name_of_call
+from ..classes.metadata import as_owner, name_of_call, object_name
 from ..classes.timers import POSTPONE_NS, TIMERS
-from ..objects import Objects
+from ..program.program import Program
 from ..program.records.records import RECORDS
 from ..store.changes import Change, KeyUsed, TimerFired
 from ..store.effects import EVERYWHERE, Effects, checked_item
@@ -52,19 +52,19 @@ class Role(enum.Enum):
     """Nothing: every node executes it, and it changes nothing that a command can read."""
 
 
-def roles_of(objects: Objects) -> dict[str, Role]:
+def roles_of(program: Program) -> dict[str, Role]:
     """The role of each command, by its name."""
-    return {kind.message.__name__: _role_of(kind) for kind in objects.command_types}
+    return {kind.message.__name__: _role_of(kind) for kind in program.commands.values()}
 
 
-def may_run_commands(objects: Objects, batch: Batch) -> bool:
+def may_run_commands(program: Program, batch: Batch) -> bool:
     """Whether a batch without effects may run a command of the user. A leader that runs commands once appends no such batch."""
     for call in batch.each_payload():
         try:
             name = name_of_call(bytes(call))
         except ValueError:
             continue
-        kind = objects.stored.commands.get(name)
+        kind = program.stored.commands.get(name)
         if name.rpartition(".")[0] in (KEYS, TIMERS) or (kind is not None and kind.schema is not None):
             return True
     return False
@@ -76,7 +76,7 @@ def _role_of(kind: CallType) -> Role:
     if isinstance(kind.replica, Queue | Delays) and kind.method.name == "put":
         return Role.JOB
     return {KEYS: Role.KEYED, TIMERS: Role.TIMER, RECORDS: Role.IMPORT}.get(
-        kind.replica.__totora__.name, Role.OTHER
+        object_name(kind.replica), Role.OTHER
     )
 
 
@@ -114,7 +114,7 @@ class Recorder:
 
     def __init__(self, state: LeaderState, roles: dict[str, Role], read: Callable[[bytes], Any]) -> None:
         self.state: Final = state
-        self._objects: Final = state.objects
+        self._program: Final = state.program
         self._roles, self._read = roles, read
         self._name = ""
         self.interrupted = 0
@@ -237,9 +237,9 @@ class Recorder:
 
     def _execute(self, call: bytes) -> Effects:
         self._begin(self._name, 0)
-        result = self._objects.start_command(self._decoded(call))
+        result = self._program.stored.start(self._decoded(call))
         effects = self._with_result(result)
-        if result is not None and self._objects.stored.commands[self._name].returns is Any:
+        if result is not None and self._program.stored.commands[self._name].returns is Any:
             effects.typed = encode_typed(result)
         return effects
 
@@ -256,17 +256,17 @@ class Recorder:
     def _count_job(self, role: Role) -> None:
         """No later command may give its job the ID that this call takes."""
         if role is Role.JOB:
-            replica = self._objects.stored.commands[self._name].replica
+            replica = self._program.stored.commands[self._name].replica
             self.state.counters[id(replica.queue if isinstance(replica, Delays) else replica)].last += 1
 
     def _once(self, once: Any) -> Effects | None:
         fingerprint = full_fingerprint(once.key, once.fingerprint, once.digest, self._moment.batch.rules)
-        state, stored = self.state, self._objects.stored
+        state, stored = self.state, self._program.stored
         try:
             role = self._role(once.call)
         except _Undecodable as error:
             raise InvalidRequest(f"this is not a command of the objects: {error}") from None
-        is_new = once.key not in state.keys and once.key not in self._objects.keys.keys
+        is_new = once.key not in state.keys and once.key not in self._program.keys.keys
         if not is_new:
             state.changes.append(KeyUsed(once.key, fingerprint, self._name, is_new=False))
             return Effects(state.changes)
@@ -279,7 +279,7 @@ class Recorder:
             return None
         state.changes.append(used := KeyUsed(once.key, fingerprint, self._name, is_new=True))
         try:
-            return self._with_result(self._objects.start_command(message))
+            return self._with_result(self._program.stored.start(message))
         except VersionTooNew:  # The same call will succeed later.
             state.keys.remove(once.key)
             state.changes.remove(used)
@@ -287,10 +287,10 @@ class Recorder:
 
     def _fire(self, id: int) -> Effects:
         """Like `Timers.fire`."""
-        state, timers = self.state, self._objects.timers
+        state, timers = self.state, self._program.timers
         if self.interrupted or not self._may_fire() or (found := state.timer(id)) is None:
             return Effects(state.changes)
-        reading = state.new_transaction(timers.__totora__)
+        reading = state.new_transaction(as_owner(timers))
         if found[0] > (now_ns := reading.run(timers.read_time, (self._moment,))):
             return Effects(state.changes)
         id = state.earliest_timer(id, found[0])
@@ -310,10 +310,10 @@ class Recorder:
         return Effects(state.changes)
 
     def _execute_timer(self, id: int, call: bytes) -> None:
-        stored = self._objects.stored
+        stored = self._program.stored
         try:
             self._begin(self._name, id)
-            self._objects.start_command(stored.decoded_timer(call))
+            self._program.stored.start(stored.decoded_timer(call))
         except CallInterrupted:
             raise
         except BaseException as error:

@@ -19,6 +19,9 @@ import msgspec
 
 from ...errors import ConfigurationError
 from ..classes.replicated import Replicated
+from ..classes.tables.attribute import RowAttribute
+from ..snapshots.findings import Path
+from ..snapshots.headers import header_part
 from ..store.containers.buckets import Buckets
 from ..values.attributes import state_of
 from ..values.builder import Members, set_field
@@ -29,10 +32,6 @@ PREFIX: Final = "#"
 corrections ignore such a part."""
 
 PART_CORRECTIONS_MAX: Final = 1_024
-
-Path: TypeAlias = tuple[Any, ...]
-"""The names of an object and an attribute, then stored names of fields and positions of items. The step into
-a bucket is its first key."""
 
 
 class Shared(msgspec.Struct, tag=0, array_like=True, gc=False):
@@ -130,7 +129,7 @@ def encode_corrections(corrections: Sequence[Correction]) -> Iterator[bytes]:
     """The parts of a snapshot with these corrections."""
     for start in range(0, len(corrections), PART_CORRECTIONS_MAX):
         text = msgspec.json.encode(corrections[start : start + PART_CORRECTIONS_MAX]).decode()
-        yield msgspec.msgpack.encode((corrections[start].path[0], PREFIX + text, None))
+        yield header_part(corrections[start].path[0], PREFIX, text)
 
 
 def decode_corrections(stored: str) -> list[Correction]:
@@ -277,3 +276,27 @@ def replaced(value: Any, key: Any, new: Any) -> Any:
     else:
         set_field(value, key, new)
     return value
+
+
+def applies(objects: Mapping[str, Replicated], correction: Correction) -> bool:
+    """Whether a correction concerns only plain attributes. Raises ConfigurationError if rows would lose what it restores."""
+    for path in (correction.path, correction.first) if isinstance(correction, Shared) else (correction.path,):
+        attribute = state_of(type(objects[path[0]])).stored.get(path[1]) if path[0] in objects else None
+        if not isinstance(attribute, RowAttribute):
+            continue
+        if not isinstance(correction, Converted):
+            raise attribute.not_convertible("an object that is also in another place of the state")
+        is_mapping_of_table = len(path) == 2 and attribute.keys is not None
+        if not is_mapping_of_table and not _is_equal_without(correction):
+            raise attribute.not_convertible(
+                f"a value of type {correction.kind} that its annotation does not name"
+            )
+        return False
+    return True
+
+
+def _is_equal_without(correction: Converted) -> bool:
+    """Whether the decoded value equals the original and behaves like it, as 1.0 does in place of 1."""
+    return correction.kind == "Enum" or (
+        correction.kind == "int" and float(correction.data) == correction.data
+    )

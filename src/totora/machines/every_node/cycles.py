@@ -17,14 +17,12 @@ import msgspec
 from ...errors import SnapshotFailed
 from ...schema.models import encode
 from ...schema.wide_values import encode_each, encode_wide
+from ..snapshots.findings import Path
 from ..values.attributes import Attribute
 from ..values.builder import Members
 from ..values.hints import in_order, too_deep
 from ..values.layout import Access, Branch, Layout, Variant
-from .corrections import Link, Path, replaced, variant_for
-
-MARKER: Final = encode(("with cycles, which only a later release of totora can read", "", None))
-"""The part before a tree. Earlier releases would skip the links, but they refuse an unknown object."""
+from .corrections import Link, replaced, variant_for
 
 DEPTH_MAX: Final = 200
 STEP_VALUES_MAX: Final = 1_024

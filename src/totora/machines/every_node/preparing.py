@@ -9,35 +9,16 @@ from __future__ import annotations
 import sys
 from collections.abc import Collection, Mapping, Set
 from itertools import pairwise
-from typing import Final
-
-import msgspec
 
 from ...errors import SnapshotFailed
-from ..classes.metadata import is_ready_made
+from ..classes.metadata import saved_of
 from ..classes.replicated import Replicated, prepare
 from ..snapshots.capture import Capture
+from ..snapshots.headers import MARKER
 from ..values.attributes import PART, state_of
 from .corrections import PREFIX, decode_corrections
-from .cycles import MARKER
+from .plain_values import PlainValues
 from .undo import Undo
-
-UNCOMPARED: Final = "~"
-"""The prefix of the part with `Metadata.uncompared`. It is stored like `corrections`, so that earlier releases ignore it."""
-
-
-def add_uncompared(capture: Capture) -> Capture:
-    """Add that part for each object of the user. It also shows that no earlier release wrote the snapshot."""
-    for name, replica in capture.objects.items():
-        if not is_ready_made(type(replica)):
-            text = msgspec.json.encode(sorted(replica.__totora__.uncompared)).decode()
-            capture.prepend(msgspec.msgpack.encode((name, UNCOMPARED + text, None)))
-    return capture
-
-
-def decode_uncompared(stored: str) -> set[str]:
-    """The names in the part with this attribute name."""
-    return msgspec.json.decode(stored.removeprefix(UNCOMPARED), type=set[str])
 
 
 def prepare_restored(name: str, replica: Replicated, stored: Set[str], uncompared: Set[str] | None) -> None:
@@ -46,12 +27,8 @@ def prepare_restored(name: str, replica: Replicated, stored: Set[str], uncompare
     stored: the stored names of the attributes that the snapshot contains.
     uncompared: as in the snapshot; None: it has no such part.
     """
-    own, kind = replica.__totora__, type(replica)
-    own.uncompared, own.changed_by_prepare = set(uncompared or ()), []
-    original = None if kind.prepare is Replicated.prepare or is_ready_made(kind) else Undo(replica)
+    own, kind, original = saved_of(replica), type(replica), Undo(replica)
     prepare(replica)
-    if original is None:
-        return
     attributes = state_of(kind).attributes.values()
     if uncompared is not None:
         original.unset_fields(each.name for each in attributes if each.stored in stored)
@@ -61,7 +38,7 @@ def prepare_restored(name: str, replica: Replicated, stored: Set[str], uncompare
 
     def encoded(state: Undo, *, sort_sets: bool) -> tuple[list[bytes], Capture]:
         state.apply()
-        capture = Capture(objects, sort_sets=sort_sets)
+        capture = Capture(objects, PlainValues, sort_sets=sort_sets)
         return _parts(capture), capture
 
     if encoded(original, sort_sets=False)[0] == encoded(prepared, sort_sets=False)[0]:
@@ -89,7 +66,7 @@ def prepare_restored(name: str, replica: Replicated, stored: Set[str], uncompare
 
 def _may_hold_positions(replica: Replicated) -> bool:
     """Whether `prepare()` sets an attribute without an annotation that is more than a number, a text, a logger or the like."""
-    names = replica.__totora__.derived.difference(state_of(type(replica)).attributes)
+    names = saved_of(replica).derived.difference(state_of(type(replica)).attributes)
     return any(
         callable(value)
         or (isinstance(value, Collection) and not isinstance(value, str | bytes))

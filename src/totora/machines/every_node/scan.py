@@ -24,12 +24,13 @@ from ...errors import SnapshotFailed
 from ...schema.decoding import decoder_of
 from ...schema.models import encode, is_model
 from ...schema.wide_values import encode_each, encode_wide, is_wide
+from ..snapshots.findings import Findings, Path
 from ..values.attributes import wide_refused
 from ..values.builder import Builder, Members
 from ..values.hints import in_order
 from ..values.layout import Access, Branch, Layout, Variant, positions_by_class
 from ..values.stand_ins import with_stand_ins
-from .corrections import FACTORIES, Correction, Path, Shared, conversion, has_fixed_offset, variant_for
+from .corrections import FACTORIES, Correction, Shared, conversion, has_fixed_offset, variant_for
 
 CHUNK_VALUES_MAX: Final = 1_024
 LOSSES_MAX: Final = 16
@@ -111,26 +112,15 @@ def _label(parent: str, branch: Branch) -> str:
 class Scan:
     """The scan of the states in one snapshot.
 
-    losses: a sentence for each kind of value that no correction restores.
-    lost: the objects and attributes that have such values.
-    changes: a sentence for each kind of value of which a restore drops a detail, such as the `fold` of a time.
-    incomparable: the objects and attributes whose decoded values may differ between equal replicas.
-    with_defaults: those with a `defaultdict` to which a query may have added a key on one replica.
-    has_models: whether a value is a pydantic model. has_rejected: whether the code of a record rejects it.
     originals: for the ID of each copy in the value that is being scanned, the object that it stands for.
     unshared: a copy, within that value, of a list for which `are_unshared` was true. The copy raises the counts of its items.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, found: Findings) -> None:
+        self._found: Final = found
         self.corrections: Final[list[Correction]] = []
-        self.losses: Final[list[str]] = []
-        self.changes: Final[list[str]] = []
-        self.lost: Final[set[Path]] = set()
-        self.incomparable: Final[set[Path]] = set()
-        self.with_defaults: Final[set[Path]] = set()
         self.originals: dict[int, object] = {}
         self.unshared: list[Any] | None = None
-        self.has_models = self.has_rejected = False
         self._seen: dict[int, tuple[Path | None, str]] = {}
         self._alive: list[object] = []
         """The objects in `_seen`, whose IDs must not be used again."""
@@ -161,8 +151,8 @@ class Scan:
             # `__post_init__` runs before the corrections.
             for (records, name), ids in self._indexed.items():
                 if id(value) in ids and label.startswith(f"{records}."):
-                    self.lost.add(path[:2])
-                    self.incomparable.add(path[:2])
+                    self._found.lost.add(path[:2])
+                    self._found.incomparable.add(path[:2])
                     self._report(
                         f"{first_label} and {label} are one object, of which {records}.{name} would have a copy "
                         "after a restart: make that a property or a field"
@@ -176,14 +166,14 @@ class Scan:
     def check_defaults(self, values: Iterable[defaultdict[Any, Any]], path: Path) -> None:
         """A query that reads a missing key adds it on one node only. Do not compare what may have such a key."""
         if not all(each.default_factory in FACTORIES.values() and all(each.values()) for each in values):
-            self.with_defaults.add(path[:2])
+            self._found.with_defaults.add(path[:2])
 
     def _check(self, chunk: _Chunk) -> Sequence[Branch]:
         """Check the values themselves. Returns the branches to the values inside them."""
         kind = type(chunk.values[0])
         if kind is msgspec.UnsetType:
             return ()
-        self.has_models |= is_model(kind)
+        self._found.has_models |= is_model(kind)
         if kind is defaultdict:
             self.check_defaults(chunk.values, chunk.root)
         elif kind in (time, datetime):
@@ -191,7 +181,7 @@ class Scan:
                 self._report_change(chunk, detail)
         variant = variant_for(chunk.layout, kind)
         if kind is Members:  # Their order decides the shape of the tree.
-            self.incomparable.add(chunk.root[:2])
+            self._found.incomparable.add(chunk.root[:2])
         elif kind not in chunk.layout:
             self._convert(chunk, range(len(chunk.values)))
         elif kind is datetime:
@@ -201,7 +191,7 @@ class Scan:
         if variant is None or not variant.fits(chunk.values):
             return ()
         if kind in (set, frozenset) and variant.kind is list:
-            self.incomparable.add(chunk.root[:2])
+            self._found.incomparable.add(chunk.root[:2])
         if variant.record is not None and (field := self._lost_field(chunk, variant)) is not None:
             self._lose(
                 chunk,
@@ -250,7 +240,9 @@ class Scan:
             builder, encoded = Builder(), encode_each(records, encode)
             copies = [builder.value(each, layout) for each in encoded]
             # The builder does not notice the rejection by a validator or a constraint.
-            self.has_rejected |= builder.has_rejected or _rejects(variant, map(with_stand_ins, encoded))
+            self._found.has_rejected |= builder.has_rejected or _rejects(
+                variant, map(with_stand_ins, encoded)
+            )
             return copies
         return None
 
@@ -278,18 +270,18 @@ class Scan:
             self.corrections.append(correction)
 
     def _lose(self, chunk: _Chunk, what: str) -> None:
-        self.lost.add(chunk.root[:2])
-        self.incomparable.add(chunk.root[:2])
+        self._found.lost.add(chunk.root[:2])
+        self._found.incomparable.add(chunk.root[:2])
         self._report(f"{chunk.label} {what}")
 
     def _report_change(self, chunk: _Chunk, what: str) -> None:
         change = f"{chunk.label} has {what}"
-        if change not in self.changes and len(self.changes) < LOSSES_MAX:
-            self.changes.append(change)
+        if change not in self._found.changes and len(self._found.changes) < LOSSES_MAX:
+            self._found.changes.append(change)
 
     def _report(self, loss: str) -> None:
-        if loss not in self.losses and len(self.losses) < LOSSES_MAX:
-            self.losses.append(loss)
+        if loss not in self._found.losses and len(self._found.losses) < LOSSES_MAX:
+            self._found.losses.append(loss)
 
 
 def _rejects(variant: Variant, encoded: Iterable[bytes]) -> bool:

@@ -27,6 +27,7 @@ from zlib import crc32
 import msgspec
 
 from ...errors import SnapshotFailed
+from ..classes.metadata import saved_of
 from ..classes.replicated import Call, Method, Replicated, methods_of
 from ..transactions.bytecode import instructions
 from ..transactions.running import running_here
@@ -108,7 +109,7 @@ def _as_data(seen: set[int], value: Any) -> object:
 
 def require_saved(replica: Replicated) -> None:
     """Raises SnapshotFailed if commands have changed attributes of this object that no snapshot contains."""
-    for name in replica.__totora__.unsaved:
+    for name in saved_of(replica).unsaved:
         raise SnapshotFailed(
             f"{type(replica).__name__}.{name} is changed by a command, and no snapshot contains it: annotate it in the class, "
             f"as in `{name}: dict[str, int]`, or assign it in prepare() if it follows from the state"
@@ -139,7 +140,7 @@ class Watched:
 
     def _checksums(self) -> dict[str, int | None]:
         """The checksums of the attributes that commands can change, and that a restart does not restore."""
-        restored = self._known | self._replica.__totora__.derived
+        restored = self._known | saved_of(self._replica).derived
         names = sorted(self._used.keys() - restored)
         values = {
             name: getattr_static(self._replica, name, None) for name in names if not self._is_cached(name)
@@ -177,7 +178,7 @@ class Watched:
         """The content of all attributes that no snapshot contains. Other replicated objects are left out, because they are
         checked separately.
         """
-        known, derived = self._known, self._replica.__totora__.derived
+        known, derived = self._known, saved_of(self._replica).derived
         return {
             name: observe(value, self._package)
             for name, value in vars(self._replica).items()
@@ -185,7 +186,7 @@ class Watched:
         }
 
     def _compare(self, before: Mapping[str, list[object]]) -> None:
-        unsaved = self._replica.__totora__.unsaved
+        unsaved = saved_of(self._replica).unsaved
         for name, seen in self._observe().items():
             if name in unsaved or seen == before.get(name) or self._is_cached(name):
                 continue

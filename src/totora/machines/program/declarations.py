@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 
 from ...core.version_numbers import program_of
 from ...schema.declarations import Declarations, Fact, facts_of
-from ..classes.metadata import is_ready_made
+from ..classes.metadata import is_ready_made, lifetime_of, value_types_of
 from ..classes.migrations import migrations_of, table_of
 from ..classes.replicated import Replicated
 from ..values.attributes import state_of
@@ -17,14 +17,14 @@ def declarations_of(objects: Mapping[str, Replicated]) -> Declarations:
 
 
 def _facts_of(name: str, replica: Replicated) -> Iterator[Fact]:
-    kind, own = type(replica), replica.__totora__
+    kind, own = type(replica), lifetime_of(replica)
     since = program_of(own.since)
     marks = {"added": since, "removed": own.removed, "converted": replica.__totora_converted__}
     yield from (Fact(version, (name, what)) for what, version in marks.items() if version > 1)
     for method, version in migrations_of(kind, since).items():
         yield Fact(version, (name, "migration", method, table_of(getattr(kind, method))))
-    if own.values is not None:
-        yield from facts_of(own.values.schema, (name,))
+    if (values := value_types_of(replica).stored) is not None:
+        yield from facts_of(values.schema, (name,))
     if not is_ready_made(kind):
         yield Fact(1, (name, replica.__totora_transactional__))
         for attribute in state_of(kind).attributes.values():

@@ -20,12 +20,13 @@ from ...schema.fitting import Fitting, Unfit, unreadable_additions
 from ...schema.schema import Schema
 from ...schema.translation import ToStored
 from ..classes.events import event_schema
+from ..classes.metadata import lifetime_of, object_name
 from ..classes.replicated import Replicated
 from ..classes.tables.attribute import RowAttribute
 from ..classes.tables.store import stores_of
-from ..every_node.cycles import MARKER
-from ..snapshots.agreed_types import Place, described
-from ..store.changes import Agreed, Change, EventEmitted
+from ..snapshots.agreed_values import described
+from ..snapshots.headers import MARKER
+from ..store.changes import Agreed, Change, EventEmitted, Name
 from ..transactions.draft import Draft, Encoded
 from ..values.attributes import read_part, state_of
 
@@ -47,13 +48,13 @@ class PreviousRelease:
         self._objects, self._types, self._saves_since = objects, types, saves_since
         self.latest: Final = latest
         self.releases: Mapping[int, Release] = {}
-        self._fittings: Final[dict[tuple[Place, int], Fitting | None]] = {}
-        self._watched: Final[dict[int, dict[Place, Fitting]]] = {}
+        self._fittings: Final[dict[tuple[Name, int], Fitting | None]] = {}
+        self._watched: Final[dict[int, dict[Name, Fitting]]] = {}
         self._found: Final[dict[int, str]] = {}
         self._conditions: Final[dict[int, str | None]] = {}
         self._compared: tuple[object, str | None] = None, None
 
-    def type_of(self, place: Place, version: int, agreed: Mapping[Place, Agreed]) -> Schema | None:
+    def type_of(self, place: Name, version: int, agreed: Mapping[Name, Agreed]) -> Schema | None:
         """The type that a new value must fit; None: only the marks of this program say what it must leave out."""
         if version >= self.latest:
             return None
@@ -63,7 +64,7 @@ class PreviousRelease:
 
     # -- transactions that every node executes
 
-    def fit(self, encoded: list[tuple[Draft, Encoded]], changes: Iterable[Change], version: int) -> None:
+    def restrict(self, encoded: list[tuple[Draft, Encoded]], changes: Iterable[Change], version: int) -> None:
         """Give the rows the form of this version. Raises VersionTooNew if a row or an event has a marked addition.
 
         Only marks count, because they are the same on all nodes with this program, whatever those have run before.
@@ -92,19 +93,19 @@ class PreviousRelease:
             return fitting(row)
         except Unfit as unfit:
             # Commands must be able to use a row that has such a value already, for example as its initial one.
-            if (former := draft.store.rows.get(key)) and not _fits(fitting, former):
+            if (former := draft.store.table.rows.get(key)) and not _fits(fitting, former):
                 return row
             raise self._refusal(draft.store.name_of(key) + unfit.path) from None
 
     def _fitting_for_rows(self, store: Any, version: int) -> Fitting | None:
-        replica = self._objects.get(name := store.replica.__totora__.name)
+        replica = self._objects.get(name := object_name(store.replica))
         if replica is None or store not in stores_of(replica).values():  # A copy is not stored.
             return None
         attribute = state_of(type(replica)).attributes[store.name]
         schema = attribute.schema if store.keys is None else attribute.schema.parameter(1)
         return self._fitting((name, attribute.stored), schema, version)
 
-    def _fitting(self, place: Place, schema: Schema, version: int) -> Fitting | None:
+    def _fitting(self, place: Name, schema: Schema, version: int) -> Fitting | None:
         if (place, version) not in self._fittings:
             is_marked = max(schema.versions) > version and schema.at(version) != schema
             self._fittings[place, version] = Fitting(schema, schema.at(version)) if is_marked else None
@@ -138,7 +139,7 @@ class PreviousRelease:
         """The state is replaced."""
         self._found.clear()
 
-    def _is_read(self, place: Place, version: int) -> bool:
+    def _is_read(self, place: Name, version: int) -> bool:
         """Whether the release of this version may have this attribute."""
         known = self._release(version)
         return known.is_partial or place[1] in known.objects.get(place[0], {})
@@ -173,7 +174,7 @@ class PreviousRelease:
             for each in sorted({version, *self.releases})
         }
 
-    def obstacle(self, version: int, rules: int, agreed: Mapping[Place, Agreed] | None) -> str | None:
+    def obstacle(self, version: int, rules: int, agreed: Mapping[Name, Agreed] | None) -> str | None:
         """Why the release of this version may be unable to read what is stored now or later; None: it can.
 
         rules: those in force.
@@ -200,7 +201,7 @@ class PreviousRelease:
             )
         return self._conditions.get(version)
 
-    def _expected(self, version: int, rules: int, agreed: Mapping[Place, Agreed] | None) -> str | None:
+    def _expected(self, version: int, rules: int, agreed: Mapping[Name, Agreed] | None) -> str | None:
         """The first obstacle that the types and the code show."""
         if version >= self.latest:
             return None
@@ -214,10 +215,10 @@ class PreviousRelease:
 
     def _types_in(self, version: int) -> Iterator[tuple[str, ObjectTypes]]:
         for name, types in self._types.items():
-            if program_of(self._objects[name].__totora__.since) <= version:
+            if program_of(lifetime_of(self._objects[name]).since) <= version:
                 yield name, types
 
-    def _attributes_in(self, version: int) -> Iterator[tuple[Place, Schema]]:
+    def _attributes_in(self, version: int) -> Iterator[tuple[Name, Schema]]:
         for name, types in self._types_in(version):
             for stored, schema in types.attributes.items():
                 if self._is_read((name, stored), version):
@@ -251,7 +252,7 @@ class PreviousRelease:
                 if field.default and _is_addition(own, ToStored(own)(field.default), version):
                     yield f"{name}.{stored} gets {what}, because it is the default of {record.label}.{field.attribute}"
 
-    def _changed_types(self, version: int, agreed: Mapping[Place, Agreed] | None) -> Iterator[str]:
+    def _changed_types(self, version: int, agreed: Mapping[Name, Agreed] | None) -> Iterator[str]:
         known = self._release(version).objects
         if (
             agreed is not None and not agreed
@@ -263,7 +264,7 @@ class PreviousRelease:
             }
         for name, types in self._types.items():
             former = known.get(name, {})
-            if types.values and program_of(self._objects[name].__totora__.since) <= version:
+            if types.values and program_of(lifetime_of(self._objects[name]).since) <= version:
                 own = types.values[-1].schema
                 for found in SchemaComparison(
                     own, former.get(VALUES) or own.at(version), Use.DECODED
@@ -289,7 +290,7 @@ class PreviousRelease:
                 yield f"version {version} may reject new {what}, because a __post_init__ or a validator {change}"
 
     def _differences(
-        self, place: Place, former: Schema, version: int, agreed: Mapping[Place, Agreed] | None
+        self, place: Name, former: Schema, version: int, agreed: Mapping[Name, Agreed] | None
     ) -> list[Difference]:
         """Those for which a command can store a value that the former type lacks, and that has no mark."""
         own = self._types[place[0]].attributes[place[1]].at(version)

@@ -8,8 +8,8 @@ from itertools import zip_longest
 from zlib import crc32
 
 from ..classes.replicated import Replicated
-from ..every_node.cycles import MARKER
 from ..snapshots.capture import Capture
+from ..snapshots.headers import MARKER
 from ..values.attributes import PART, state_of
 from ..values.checksums import STRICT
 from .footer import read_footer

@@ -13,12 +13,13 @@ from typing import Final
 import msgspec
 
 from ...errors import ConfigurationError, SnapshotFailed
-from ..classes.metadata import is_ready_made
+from ..classes.metadata import is_ready_made, saved_of
 from ..classes.replicated import Replicated
 from ..classes.tables.attribute import row_attributes
 from ..classes.tables.store import stores_of
+from ..every_node.plain_values import PlainValues
 from ..snapshots.capture import Capture
-from ..snapshots.equal_part import extents_of
+from ..snapshots.headers import extents_of, header_part
 from ..snapshots.stored_types import formerly_recursive
 from ..store.equal_rows import ALL
 from ..values.attributes import read_part, state_of
@@ -41,7 +42,7 @@ def footer_of(capture: Capture, program: int) -> list[bytes]:
 
 def _encoded(owner: str, program: int, checksums: Mapping[str, int]) -> bytes:
     text = msgspec.json.encode((program, checksums), order="sorted").decode()
-    return msgspec.msgpack.encode((owner, _PREFIX + text, None))
+    return header_part(owner, _PREFIX, text)
 
 
 def read_footer(last_part: bytes) -> tuple[int, dict[str, int]]:
@@ -67,7 +68,7 @@ def heading_of(part: bytes) -> bytes:
 
 
 def _captured(objects: Mapping[str, Replicated]) -> Capture:
-    return Capture(objects, equal=extents_of(objects)).verify_all()
+    return Capture(objects, PlainValues, equal=extents_of(objects)).verify_all()
 
 
 def changed_since(objects: Mapping[str, Replicated], last_part: bytes) -> list[str]:
@@ -121,7 +122,7 @@ def check_restored(
 def changed_by_prepare(objects: Mapping[str, Replicated]) -> list[str]:
     """The attributes whose stored values `prepare()` changed at the last restore (`preparing`)."""
     return [
-        f"{name}.{stored}" for name, each in objects.items() for stored in each.__totora__.changed_by_prepare
+        f"{name}.{stored}" for name, each in objects.items() for stored in saved_of(each).changed_by_prepare
     ]
 
 

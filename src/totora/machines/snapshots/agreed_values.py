@@ -4,20 +4,24 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+import msgspec
+
 from ...errors import ConfigurationError
+from ...schema.catalog import ObjectTypes
+from ...schema.compatibility import SchemaComparison, Use
 from ...schema.reading import Reading, lost_first_default
 from ...schema.schema import Schema
 from ..classes.events import EncodedEvents, event_log_at, event_schema
 from ..classes.replicated import Replicated
 from ..classes.tables.attribute import RowAttribute
 from ..classes.tables.store import stores_of
-from ..store.changes import Agreed
+from ..store.changes import Agreed, Name, TypeAgreed
 from ..store.steps import Steps, collect
+from ..transactions.group import Group
 from ..values.attributes import state_of
-from .agreed_types import Place
 
 
-def require_first_defaults(objects: Mapping[str, Replicated], agreed: Mapping[Place, Agreed]) -> None:
+def require_first_defaults(objects: Mapping[str, Replicated], agreed: Mapping[Name, Agreed]) -> None:
     """Raises ConfigurationError if this program would change the values that lack a field."""
     for (name, stored), each in agreed.items():
         attribute = state_of(type(objects[name])).stored.get(stored) if name in objects else None
@@ -58,3 +62,36 @@ def write_out(replica: Replicated, stored: str) -> Steps[None]:
         if isinstance(events, EncodedEvents) and events.reading is not None:
             rewritten = yield from collect(map(events.reading, events))
             events[:], events.reading = rewritten, None
+
+
+def agree(group: Group, change: TypeAgreed) -> Steps[None]:
+    """Take a type from the log. If it changes an indexed field, the indexes of that table are built again."""
+    group.database.agree(change)
+    if (replica := group.objects.get(change.owner)) is not None:
+        yield from read_as(replica, change.attribute, change.agreed)
+
+
+def end_agreement(group: Group) -> Steps[None]:
+    """This node may execute a command of the user, so the stored values may get other types."""
+    for owner, stored in group.database.agreed:
+        if owner in group.objects:
+            yield from write_out(group.objects[owner], stored)
+    group.database.agreed = {}
+
+
+def described(name: str, types: ObjectTypes, agreed: Mapping[Name, Agreed]) -> ObjectTypes:
+    """The types for the catalog of a snapshot. Rows and events have the agreed ones, unless this program lacks a part of them.
+
+    types: those of the object in this program.
+    """
+    attributes = dict(types.attributes)
+    for stored, own in types.attributes.items():
+        found = agreed.get((name, stored))
+        if found is not None and reads_all_of(own, found.schema):
+            attributes[stored] = found.schema
+    return msgspec.structs.replace(types, attributes=attributes)
+
+
+def reads_all_of(own: Schema, other: Schema) -> bool:
+    comparison = SchemaComparison(other, own, Use.STATE)
+    return not (comparison.conflicts or comparison.dropped or comparison.lost)

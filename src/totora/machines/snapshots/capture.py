@@ -7,38 +7,37 @@ verify(), in another thread        decodes each part, and computes the checksums
 
 from __future__ import annotations
 
-from collections import defaultdict, deque
+from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import partial
 from typing import Any, Final, Self
 from zlib import crc32
 
-import msgspec
-
 from ...errors import SnapshotFailed
-from ...schema.models import encode, is_model
+from ...schema.models import is_model
 from ..classes.events import EncodedEvents, EventLog, event_log_at
-from ..classes.metadata import is_ready_made
-from ..classes.replicated import Replicated
+from ..classes.metadata import is_ready_made, saved_of
+from ..classes.replicated import Replicated, is_plain
 from ..classes.tables.attribute import RowAttribute
-from ..classes.tables.store import ONLY_KEY, Store, stores_of
-from ..every_node.corrections import FACTORIES, Path, encode_corrections
-from ..every_node.cycles import MARKER, SpanningTree, has_cycle, tree_suffix
-from ..every_node.scan import Scan, are_unshared
+from ..classes.tables.store import Store, stores_of
 from ..store.containers.buckets import Buckets
 from ..store.equal_rows import ALL, Extents
+from ..store.parts import EncodedParts, head_of
 from ..values.attributes import PART, Attribute, BacklogAttribute, state_of
-from ..values.checksums import OF_ROW, STRICT, Checksums, add_checksums
+from ..values.checksums import STRICT, Checksums, add_checksums
 from ..values.large_dicts import PIECE_ITEMS, dict_pieces, large_part
 from .backlogs import BacklogCapture
+from .findings import Findings, Inspector, Path
 from .fragments import Fragment, whole_parts, without_data
+from .headers import MARKER
 from .histories import HistoryCapture, Totals
-from .tables import EqualTableCapture, TableCapture
+from .tables import TableCapture
 
 
 class Capture:
     """A snapshot that is being taken. All methods raise SnapshotFailed if a value does not fit its annotation.
 
+    new_inspector: called for the first value of the user that is not kept as bytes.
     sort_sets: the parts must not depend on the hash seed. This is much slower.
     is_ordered: the order of lists counts in the checksums.
     equal: these rows keep their bytes. If all rows of an attribute do, its checksum covers the bytes, and they are not decoded.
@@ -47,6 +46,7 @@ class Capture:
     def __init__(
         self,
         objects: Mapping[str, Replicated],
+        new_inspector: Callable[[Findings], Inspector] | None = None,
         *,
         sort_sets: bool = False,
         is_ordered: bool = True,
@@ -57,15 +57,14 @@ class Capture:
         self._equal: Final = dict(equal or {})
         self._head: list[bytes] = []
         self._parts = deque[Iterable[bytes | Fragment]]([self._head])
-        self._scan = Scan()
+        self._found, self._new_inspector = Findings(), new_inspector
+        self._made_inspector: Inspector | None = None
         self.sums: Final[dict[Path, dict[str, int]]] = {}
         """The checksums of each attribute, after all parts were verified."""
         self._former_sums: dict[Path, dict[str, int]] = {}
         """See `add_checksums`."""
         self._strict_sums = {"corrections": 0}
         """The checksums of what `sums` lacks: corrections, the order of dictionaries, and the calls of timers."""
-        self._trees: dict[Path, str] = {}
-        """The attributes with cycles, each with the suffix of its checksums."""
         self._uncompared: set[Path] = set()
         """The attributes that differ between replicas (`preparing`)."""
         self._table_parts: dict[int, tuple[bytes, Callable[[], None]]] = {}
@@ -74,11 +73,11 @@ class Capture:
         """The checksum function of each attribute with such events."""
         self._has_tables = self._is_after_marker = False
         self._steps = self._capture()
-        self.losses: Final = self._scan.losses
+        self.losses: Final = self._found.losses
         """A sentence for each kind of value that a restart would change. Complete after the last part."""
-        self.changes: Final = self._scan.changes
+        self.changes: Final = self._found.changes
         """The same for small changes, which do not prevent checkpoints."""
-        self.lost: Final = self._scan.lost
+        self.lost: Final = self._found.lost
         """The attributes that have losses."""
         self.wide_label: str | None = None
         """An attribute with `wide_values`; None: there is none. Known after the last part."""
@@ -92,9 +91,9 @@ class Capture:
         if self.watch is not None:
             self.watch(part)
 
-    def prepend(self, part: bytes) -> None:
-        """Put a part that is no state before all others. `verify` skips it."""
-        self._head.insert(0, part)
+    def prepend(self, *parts: bytes) -> None:
+        """Put each of these parts before all others. They are no state, so `verify` skips them."""
+        self._head[:0] = reversed(parts)
 
     def step(self) -> bool:
         """Do a short piece of the work during which the state must not change. False: it is done."""
@@ -141,7 +140,7 @@ class Capture:
         if attribute is None or stored in getattr(kind, "__totora_uncompared__", ()):
             return
         sums, orders = self.sums.setdefault((name, stored), {}), {} if is_ready_made(kind) else strict
-        label += self._trees.get((name, stored), "")
+        label += self._found.trees.get((name, stored), "")
         by_bytes = (
             is_ready_made(kind) and attribute.has_one_encoding and not isinstance(attribute, RowAttribute)
         )
@@ -163,25 +162,27 @@ class Capture:
     @property
     def needs_new_release(self) -> bool:
         """Whether earlier releases refuse the state. Events may show that only with the last part."""
-        return self._has_cycle_or_rejected or self._scan.has_models or self._has_tables
+        return self._has_cycle_or_rejected or self._found.has_models or self._has_tables
 
     @property
     def _has_cycle_or_rejected(self) -> bool:
-        return bool(self._trees) or self._scan.has_rejected
+        return bool(self._found.trees) or self._found.has_rejected
 
     @property
     def checksums(self) -> Checksums:
         """The checksums by the stored names of attributes and fields, after all parts were verified."""
-        return self._checksums_without(self._scan.incomparable | self._scan.with_defaults | self._uncompared)
+        return self._checksums_without(
+            self._found.incomparable | self._found.with_defaults | self._uncompared
+        )
 
     @property
     def saved_checksums(self) -> dict[str, int]:
         """The same for the footer. They include what only differs between replicas, because an edit must not change it."""
-        return self._checksums_without(self._scan.incomparable)
+        return self._checksums_without(self._found.incomparable)
 
     @property
     def all_checksums(self) -> Checksums:
-        """The same, including those that may differ between equal replicas (`Scan.incomparable`)."""
+        """The same, including those that may differ between equal replicas (`Findings.incomparable`)."""
         return self._checksums_without(set())
 
     @property
@@ -211,13 +212,14 @@ class Capture:
         # Earlier releases keep the log of such a state, which is exact.
         if self._has_cycle_or_rejected and self.losses:
             raise SnapshotFailed(self.losses[0])
-        yield from encode_corrections(self._scan.corrections)
+        if self._made_inspector is not None:
+            yield from self._made_inspector.corrections()
 
     def _capture(self) -> Iterator[None]:
         for name, replica in self.objects.items():
             for attribute in state_of(type(replica)).attributes.values():
                 path = name, attribute.stored
-                if attribute.stored in replica.__totora__.uncompared:
+                if attribute.stored in saved_of(replica).uncompared:
                     self._uncompared.add(path)
                 if isinstance(attribute, RowAttribute):
                     self._capture_rows(attribute, path, stores_of(replica)[attribute.name])
@@ -245,12 +247,16 @@ class Capture:
         totals = Totals(
             self.sums.setdefault(path, {}), self._strict_sums, self._former_sums.setdefault(path, {})
         )
-        is_unshared = not is_encoded and are_unshared(value[0])  # Before the list is copied.
+        is_scanned = not is_encoded and (is_plain(replica) or bool(kept and log.may_keep_encoded))
+        is_unshared = is_scanned and self._inspector().are_unshared(value[0])  # Before the list is copied.
         history = HistoryCapture(owner, attribute, value, totals, self._watch, is_ordered=self._is_ordered)
-        if not is_encoded:
+        if is_scanned:
             self._parts.append(self._each_decoded(attribute, path, log, history, is_unshared=is_unshared))
             return
-        self._scan.has_models |= attribute.has_models
+        if not is_encoded:  # Texts, or no events at all.
+            self._parts.append(history.of_decoded(log, self._on_wide, sort_sets=self._sort_sets))
+            return
+        self._found.has_models |= attribute.has_models
         extent = self._equal.get((owner, attribute.stored))
         add = partial(history.add_encoded, [] if extent is None else log.equal_events(replica, extent))
         self._encoded_events[path] = add
@@ -260,43 +266,37 @@ class Capture:
         self, attribute: Attribute, path: Path, log: EventLog, history: HistoryCapture, *, is_unshared: bool
     ) -> Iterator[Fragment]:
         layout, value = attribute.layout, history.value
-        if layout.is_recursive and (yield from without_data(has_cycle([value], layout))):
+        if layout.is_recursive and (yield from without_data(self._inspector().has_cycle([value], layout))):
             yield from without_data(self._capture_tree(attribute, path, value))
         else:
             yield from history.of_decoded(log, self._on_wide, sort_sets=self._sort_sets)
-            self._scan.unshared = value[0] if is_unshared else None
-            yield from without_data(self._scanned(attribute, path, value))
-            self._scan.unshared = None
+            yield from without_data(self._scanned(attribute, path, value, value[0] if is_unshared else None))
 
     def _capture_rows(self, attribute: RowAttribute, path: Path, store: Store) -> None:
         """Rows were checked when they were written, and cannot change. So they need no scan, and nothing can fail."""
-        self._scan.has_models |= attribute.has_models
+        self._found.has_models |= attribute.has_models
         extent = self._equal.get((str(path[0]), attribute.stored))
         sort_sets = self._sort_sets and extent is None
-        if attribute.keys is None:
-            row = store.settled().get(ONLY_KEY)
-            assert row is not None, "an attribute always has its row"
+        self._has_tables |= store.table.is_table
+        table: TableCapture | EncodedParts
+        if extent == ALL:
+            table = EncodedParts(path, store.settled(), is_table=store.table.is_table)
+            store.forget_checksums()
+        elif store.table.is_table:
+            table = TableCapture(path[0], attribute, store, sort_sets=sort_sets)
+        else:
+            row = store.settled().first()
             if sort_sets and not attribute.has_one_encoding:
                 row = store.codec.with_sorted_sets(row)
-            label, part = ".".join(path), encode((*path, msgspec.Raw(row)))
-            self._parts.append([part])
-            if extent == ALL:
-                self.sums[path] = {label + OF_ROW: crc32(row)}
-                self._table_parts[id(part)] = part, lambda: None
-            else:
-                self.sums[path] = {label: 0}
-        else:
-            table = (
-                EqualTableCapture(path[0], attribute, store)
-                if extent == ALL
-                else TableCapture(path[0], attribute, store, sort_sets=sort_sets)
-            )
-            self.sums[path], self._has_tables = table.checksums, True
-            self._parts.append(self._each_table_part(table, self._table_parts))
+            self._parts.append([head_of(*path) + row])
+            self.sums[path] = {".".join(path): 0}
+            return
+        self.sums[path] = table.checksums
+        self._parts.append(self._each_table_part(table, self._table_parts))
 
     @staticmethod
     def _each_table_part(
-        table: TableCapture | EqualTableCapture, waiting: dict[int, tuple[bytes, Callable[[], None]]]
+        table: TableCapture | EncodedParts, waiting: dict[int, tuple[bytes, Callable[[], None]]]
     ) -> Iterator[bytes]:
         """It does not refer to the capture, so an abandoned one frees the rows without a garbage collection."""
         for part, add_to_checksums in table.parts():
@@ -305,11 +305,13 @@ class Capture:
 
     def _capture_attribute(self, attribute: Attribute, path: Path, value: Any) -> Iterator[None]:
         is_buckets = isinstance(value, Buckets)
-        if is_buckets:
-            self._scan.reached(value, attribute.label, path)
+        if is_buckets and any(map(is_plain, self.objects.values())):
+            self._inspector().reached(attribute, path, value)
         may_have_cycle = attribute.layout.is_recursive and attribute.has_mutable_items
         if may_have_cycle and (
-            yield from has_cycle(list(value.frozen()) if is_buckets else [value], attribute.layout)
+            yield from self._inspector().has_cycle(
+                list(value.frozen()) if is_buckets else [value], attribute.layout
+            )
         ):
             yield from self._capture_tree(attribute, path, dict(value) if is_buckets else value)
         else:
@@ -317,14 +319,9 @@ class Capture:
             yield from (self._capture_buckets if is_buckets else self._capture_value)(attribute, path, value)
 
     def _capture_tree(self, attribute: Attribute, path: Path, value: Any) -> Iterator[None]:
-        tree = SpanningTree(attribute)
-        copy = yield from tree.build(value, path)
-        self._trees[path] = tree_suffix(attribute)
+        copy = yield from self._inspector().tree(attribute, path, value)
         self._parts.append([MARKER])
-        self._scan.corrections.extend(tree.links)
-        self._scan.originals = tree.originals
         yield from self._capture_value(attribute, path, copy)
-        self._scan.originals = {}
 
     def _capture_value(self, attribute: Attribute, path: Path, value: Any) -> Iterator[None]:
         is_large = type(value) is dict and len(value) > PIECE_ITEMS and attribute.has_one_encoding
@@ -351,7 +348,7 @@ class Capture:
                 yield from self._capture_value(attribute, (*path, next(iter(bucket))), bucket)
         else:
             # These values are scanned only after the last step.
-            self._scan.has_models |= any(is_model(each.kind) for each in attribute.layout.within())
+            self._found.has_models |= any(is_model(each.kind) for each in attribute.layout.within())
             self._parts.append(self._each_bucket(attribute, path, buckets.frozen()))
 
     def _each_bucket(
@@ -362,11 +359,11 @@ class Capture:
             deque(self._scanned(attribute, (*path, next(iter(bucket))), bucket), maxlen=0)
             yield part
 
-    def _scanned(self, attribute: Attribute, path: Path, value: Any) -> Iterator[None]:
-        replica = self.objects[path[0]]
-        is_prepared = type(value) is defaultdict and attribute.name in replica.__totora__.derived
-        if is_prepared and value.default_factory not in FACTORIES.values():
-            self._scan.check_defaults([value], path)
-            value = dict(value)  # `prepare()` supplies the factory again.
-        if not is_ready_made(type(replica)):
-            yield from self._scan.steps(value, attribute.layout, attribute.label, path)
+    def _scanned(self, attribute: Attribute, path: Path, value: Any, unshared: Any = None) -> Iterator[None]:
+        if not is_ready_made(type(replica := self.objects[path[0]])):
+            yield from self._inspector().scan(replica, attribute, path, value, unshared)
+
+    def _inspector(self) -> Inspector:
+        assert self._new_inspector is not None, "a capture without an inspector only verifies parts"
+        self._made_inspector = self._made_inspector or self._new_inspector(self._found)
+        return self._made_inspector

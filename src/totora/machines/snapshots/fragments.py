@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Generator, Iterable, Iterator
 from typing import Any, Final, NamedTuple, TypeVar
 
-from .tables import PART_BYTES
+from ..store.parts import PART_BYTES
 
 T = TypeVar("T")
 

@@ -12,9 +12,11 @@ import msgspec
 from msgspec.structs import replace
 
 from ...schema.models import encode
-from ..classes.events import EventLog, History
+from ..classes.events import EventLog
+from ..store.history import History
+from ..store.parts import OF_ROWS
 from ..values.attributes import Attribute, read_part
-from ..values.checksums import OF_ROWS, add_checksums, subtract_checksums
+from ..values.checksums import add_checksums, subtract_checksums
 from ..values.large_dicts import shortest_head
 from .fragments import Fragment, groups
 

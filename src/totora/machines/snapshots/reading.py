@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 
 from ..classes.replicated import Replicated
+from ..store.parts import head_of
 from ..store.pieces import split_stream
 from ..values.attributes import BacklogAttribute, state_of
 from .fragments import Fragment
-from .tables import head_of
 
 
 def short_parts(objects: Mapping[str, Replicated], fragments: Iterable[Fragment]) -> Iterator[bytes]:

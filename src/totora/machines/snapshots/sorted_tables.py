@@ -8,8 +8,9 @@ from typing import Final
 from ...schema.schema import Compound, Kind, Schema
 from ..classes.replicated import Replicated
 from ..classes.tables.attribute import RowAttribute
-from ..store.equal_rows import ALL, Name
-from .equal_part import without_equal_part
+from ..store.changes import Name
+from ..store.equal_rows import ALL
+from .headers import Headers
 from .stored_types import catalog_of
 from .table_sums import tables_in
 
@@ -40,9 +41,8 @@ class SortedTables:
                     self._with_same_keys[name, attribute.stored] = attribute
             if catalog.version <= max(version, 1):
                 self.found.update(self._with_same_keys)
-        extents: dict[Name, bytes] = {}
-        list(without_equal_part([part], self._objects, extents))
-        self.found.update(each for each in self._with_same_keys.items() if extents.get(each[0]) == ALL)
+        list((headers := Headers()).read([part], self._objects))
+        self.found.update(each for each in self._with_same_keys.items() if headers.equal.get(each[0]) == ALL)
 
 
 def _key_type(schema: Schema) -> Kind | None:

@@ -18,16 +18,16 @@ from ...schema.schema import Compound, Record, Schema
 from ...schema.translation import Rewriter, ToStored, is_default
 from ...schema.upgrade import Upgrade
 from ...schema.wide_values import exceeds_floats
-from ..classes.metadata import is_ready_made
+from ..classes.metadata import is_ready_made, lifetime_of, object_name, value_types_of
 from ..classes.migrations import migrations_of
 from ..classes.replicated import Replicated
-from ..every_node.cycles import MARKER
 from ..values.attributes import PART, Attribute, read_part, state_of
 from ..values.unset_fields import has_added_fields
 from .contents import Edits, attribute_gone, has_data
+from .headers import MARKER, header_part
 
 _PREFIX: Final = "$"
-"""The catalog is stored as the name of an attribute with this prefix and an empty value, which earlier releases ignore."""
+"""That of the catalog (`headers`)."""
 
 INITIAL_BYTES_MAX: Final = 1_024
 
@@ -41,7 +41,7 @@ def types_of(replica: Replicated, version: int, *, gets_jobs: bool = False) -> O
     version: the latest one of the program.
     gets_jobs: it is a queue to which commands can add jobs.
     """
-    kind, values = type(replica), replica.__totora__.values
+    kind, values = type(replica), value_types_of(replica).stored
     attributes = () if is_ready_made(kind) else state_of(kind).attributes.values()
     initial = {attribute.stored: attribute.encoded_initial for attribute in attributes}
     return ObjectTypes(
@@ -49,7 +49,7 @@ def types_of(replica: Replicated, version: int, *, gets_jobs: bool = False) -> O
         ()
         if values is None
         else (msgspec.structs.replace(values, version=program_of(version), is_compared=gets_jobs),),
-        tuple(migrations_of(kind, program_of(replica.__totora__.since)).values()),
+        tuple(migrations_of(kind, program_of(lifetime_of(replica).since)).values()),
         {name: value for name, value in initial.items() if 0 < len(value) <= INITIAL_BYTES_MAX},
         kind.__totora_transactional__,
     )
@@ -62,7 +62,7 @@ def schema_part(owner: str, catalog: Catalog, version: int) -> bytes:
     version: the version in force.
     """
     text = base64.b64encode(catalog.encode()).decode()
-    return _ENCODE((owner, f"{_PREFIX}{program_of(version)} {text}", None))
+    return header_part(owner, _PREFIX, f"{program_of(version)} {text}")
 
 
 def checked(
@@ -97,8 +97,8 @@ def checked(
             if adapter.has_added_fields:
                 edits.extended.add((name, adapter.attribute))
             # Only members that execute a command themselves can have values that no other member needs.
-            adapter.is_later &= (name, stored) not in edits.agreed
-            adapter.is_agreed = (name, stored) in edits.agreed
+            adapter.is_later &= (name, stored) not in edits.headers.agreed
+            adapter.is_agreed = (name, stored) in edits.headers.agreed
             if (adapted := adapter.adapt(bytes(value))) != bytes(value):
                 edits.rewritten.add((name, stored))
             yield _ENCODE((name, stored, msgspec.Raw(adapted)))
@@ -107,7 +107,7 @@ def checked(
         elif _may_be_renamed(objects[name], stored, value, former, own):
             raise attribute_gone(type(objects[name]).__name__, stored, max(version + 1, own.version))
         elif not _is_discarded(objects[name], stored, value, former):
-            if (name, stored) in edits.agreed and has_data(value):
+            if (name, stored) in edits.headers.agreed and has_data(value):
                 raise attribute_gone(type(objects[name]).__name__, stored, max(version + 1, own.version))
             yield part
 
@@ -155,7 +155,7 @@ def conflicts_in(
 
 def _gone(replica: Replicated, stored: str, successor: Attribute | None, next_version: int) -> Conflict:
     """successor: the attribute that it has probably become."""
-    kind, name = type(replica).__name__, replica.__totora__.name
+    kind, name = type(replica).__name__, object_name(replica)
     choices, missing = f"removed={ {stored: next_version} }", Missing("class", name, "removed", stored)
     if successor is not None:
         choices = f"renamed={ {successor.public: stored} } or {choices}"
@@ -208,13 +208,13 @@ def formerly_recursive(first_part: bytes, objects: Mapping[str, Replicated]) -> 
 
 def _is_gone(replica: Replicated, stored: str, former: Catalog) -> bool:
     """Whether this was an attribute, and the class lacks it without a declaration."""
-    state, types = state_of(type(replica)), former.objects.get(replica.__totora__.name)
+    state, types = state_of(type(replica)), former.objects.get(object_name(replica))
     is_known = stored in state.stored or stored in state.removed
     return not is_known and types is not None and stored in types.attributes
 
 
 def _new_attributes(replica: Replicated, former: Catalog) -> list[Attribute]:
-    known = former.objects[replica.__totora__.name].attributes
+    known = former.objects[object_name(replica)].attributes
     return [each for each in state_of(type(replica)).attributes.values() if each.stored not in known]
 
 
@@ -222,7 +222,7 @@ def _may_be_renamed(
     replica: Replicated, stored: str, value: msgspec.Raw, former: Catalog, own: Catalog
 ) -> bool:
     """Whether an attribute that is gone may have another name now, with which it would get another value."""
-    schema = former.objects[replica.__totora__.name].attributes[stored]
+    schema = former.objects[object_name(replica)].attributes[stored]
     initial = (
         each.encoded_initial for each in _new_attributes(replica, former) if _accepts(each.schema, schema)
     )
@@ -233,7 +233,7 @@ def _may_be_renamed(
 
 def _is_discarded(replica: Replicated, stored: str, value: msgspec.Raw, former: Catalog) -> bool:
     """Whether an attribute that is gone has its unchanged initial value, as after going back."""
-    initial = former.objects[replica.__totora__.name].initial.get(stored)
+    initial = former.objects[object_name(replica)].initial.get(stored)
     return not _new_attributes(replica, former) and are_equal(initial, bytes(value))
 
 

@@ -18,7 +18,7 @@ from ..store.equal_rows import ALL
 from ..values.attributes import state_of
 from ..values.checksums import are_of_layout, checksums_of
 from ..values.hashed_keys import hashes_records
-from .equal_part import extents_of
+from .headers import extents_of
 from .tables import TableCapture
 
 

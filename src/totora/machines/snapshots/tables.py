@@ -1,4 +1,4 @@
-"""`TableCapture` and `EqualTableCapture`: the parts and the checksums of one table in one snapshot."""
+"""`TableCapture`: the parts of one table in one snapshot, and the checksums of its decoded values."""
 
 from __future__ import annotations
 
@@ -7,48 +7,19 @@ from functools import partial
 from itertools import chain, compress, islice, pairwise
 from operator import is_not
 from typing import Any, Final, cast
-from zlib import crc32
 
 from ...errors import SnapshotFailed
-from ...schema.models import encode
 from ..classes.conversion import order_of
 from ..classes.tables.attribute import RowAttribute
 from ..classes.tables.store import Store
 from ..store.containers.rows import CHUNK_MAX, Rows, Span
-from ..store.pieces import collection_head
-from ..values.checksums import OF_ROWS, add_checksums, subtract_checksums
+from ..store.parts import PART_BYTES, head_of, part_of, short_spans
+from ..values.checksums import add_checksums, subtract_checksums
 from ..values.layout import Layout
 from ..values.row_codec import RowCodec
 
-PART_BYTES: Final = 128 << 10
-"""A part ends with the row that reaches this size."""
-
 DECODED_ROWS_MAX: Final = 1_024
 """Changed rows are collected up to this number or `PART_BYTES`, because each update of the checksums has a fixed cost."""
-
-
-class EqualTableCapture:
-    """Like `TableCapture`, for a table whose bytes are equal on all replicas. No row is decoded.
-
-    Its checksum covers all keys and rows in their order, however they are divided into parts. It is computed anew each time, so
-    it also shows damage to the memory of a row that no command has changed.
-    """
-
-    def __init__(self, owner: str, attribute: RowAttribute, store: Store) -> None:
-        self._name: Final = f"{owner}.{attribute.stored}{OF_ROWS}"
-        self._head: Final = head_of(owner, attribute.stored)
-        self._rows: Final = store.settled().copy()
-        self.checksums: Final = {self._name: 0}
-        store.forget_checksums()
-
-    def parts(self) -> Iterator[tuple[bytes, Callable[[], None]]]:
-        for keys, rows in _short_spans(self._rows.spans()) if self._rows.count else [([], [])]:
-            part = _part_of(self._head, keys, rows)
-            start = len(self._head) + len(collection_head(True, len(keys)))
-            yield part, partial(self._add, memoryview(part)[start:])
-
-    def _add(self, items: memoryview) -> None:
-        self.checksums[self._name] = crc32(items, self.checksums[self._name])
 
 
 class TableCapture:
@@ -79,7 +50,7 @@ class TableCapture:
     def parts(self) -> Iterator[tuple[bytes, Callable[[], None]]]:
         """Each part, with the function that adds it to the checksums. Another thread may call that."""
         if self._order:  # A plain class may read this. The checksums do not depend on the order.
-            for span, following in pairwise(chain(_short_spans(_in_order(self._rows, self._order)), [None])):
+            for span, following in pairwise(chain(short_spans(_in_order(self._rows, self._order)), [None])):
                 assert span is not None, "only the last item is None"
                 yield self._part(*span), self.compare_all if following is None else lambda: None
             return
@@ -94,7 +65,7 @@ class TableCapture:
     def _ranges(self) -> Iterator[tuple[Span, Any, Any]]:
         """Each span with the limits of its keys, which leave no gaps."""
         start = None
-        spans = _short_spans(self._rows.spans()) if self._rows.count else [([], [])]
+        spans = short_spans(self._rows.spans()) if self._rows.count else [([], [])]
         for span, following in pairwise(chain(spans, [None])):
             assert span is not None, "only the last item is None"
             stop = None if following is None else following[0][0]
@@ -104,7 +75,7 @@ class TableCapture:
     def _part(self, keys: list[Any], rows: list[bytes]) -> bytes:
         if self._sort_sets:
             rows = list(map(self._codec.with_sorted_sets, rows))
-        return _part_of(self._head, keys, rows)
+        return part_of(self._head, keys, rows)
 
     def _compare(self, span: Span, start: Any, stop: Any) -> None:
         """Update the checksums with the rows between two keys that differ from those of the base."""
@@ -177,32 +148,8 @@ class _Changed:
             self._update(rows)
 
 
-def head_of(owner: str, stored: str) -> bytes:
-    """The bytes before the value in each part of an attribute."""
-    return encode((owner, stored, None))[:-1]
-
-
-def _part_of(head: bytes, keys: list[Any], rows: list[bytes]) -> bytes:
-    items = [head, collection_head(True, len(keys))] * (len(keys) + 1)
-    items[2::2], items[3::2] = map(encode, keys), rows
-    return b"".join(items)
-
-
 def _in_order(table: Rows, order: Iterable[Any]) -> Iterator[Span]:
     """The rows of these keys."""
     rest = iter(order)
     while keys := list(islice(rest, CHUNK_MAX)):
         yield keys, cast("list[bytes]", list(map(table.get, keys)))
-
-
-def _short_spans(spans: Iterable[Span]) -> Iterator[Span]:
-    """The rows in spans that have at most `PART_BYTES` without their last row."""
-    for keys, rows in spans:
-        first = size_bytes = 0
-        for at, row in enumerate(rows if sum(map(len, rows)) > PART_BYTES else (), 1):
-            size_bytes += len(row)
-            if size_bytes >= PART_BYTES:
-                yield keys[first:at], rows[first:at]
-                first, size_bytes = at, 0
-        if first < len(keys):
-            yield (keys[first:], rows[first:]) if first else (keys, rows)

@@ -14,6 +14,9 @@ import msgspec
 
 from ...schema.schema import Schema
 
+Name: TypeAlias = tuple[str, str]
+"""The name of an object, and the stored name of its attribute."""
+
 TTL_NS_MAX: Final = 2**62
 
 KEY_DEPTH_MAX: Final = 32
@@ -163,7 +166,7 @@ class RecordsImported(_Change, tag=20):
 
 
 class Agreed(msgspec.Struct, frozen=True, array_like=True):
-    """An agreed type (`snapshots.agreed_types`).
+    """An agreed type (`Database.agreed`).
 
     schema: that of the attribute, which is a dictionary for a table. A field has the default with which it was first recorded,
         which is its value in the records that lack it.

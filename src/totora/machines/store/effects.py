@@ -42,8 +42,8 @@ class Effects(msgspec.Struct, array_like=True, gc=False):
     typed: bytes | None = None
 
 
-class Page(msgspec.Struct, array_like=True, gc=False, tag=0):
-    """All rows of an attribute between two keys (`pages`).
+class RowRange(msgspec.Struct, array_like=True, gc=False, tag=0):
+    """All rows of an attribute between two keys (`effects.row_ranges`).
 
     start, stop: each an encoded list with one key; empty: there is no limit. keys, rows: encoded lists.
     """
@@ -63,7 +63,7 @@ EVERYWHERE: Final = encode_effects(None)
 """The item for a call of totora's own objects, which every node executes itself."""
 
 decode_items: Final = msgspec.msgpack.Decoder(list[Effects | None]).decode
-_DECODE_PAGES: Final = msgspec.msgpack.Decoder(list[Page | TypeAgreed]).decode
+_DECODE_PAGES: Final = msgspec.msgpack.Decoder(list[RowRange | TypeAgreed]).decode
 _DECODE_ITEM: Final = msgspec.msgpack.Decoder(Effects).decode
 _RENEWAL: Final = encode_effects(("leases.keep", ()))[:-1]
 _IS_RECORDED: Final = partial(is_not, None)
@@ -121,7 +121,7 @@ class EffectsReader:
         self._items: deque[Effects | None] = deque()
         self._term = 0
         self.is_waiting = False
-        self.pages: Sequence[Page | TypeAgreed] = ()
+        self.pages: Sequence[RowRange | TypeAgreed] = ()
 
     def read(self, batch: Batch) -> list[Effects | None] | None:
         """The effects of the calls in this batch; None: every node executes all of them. Raises ValueError."""

@@ -5,8 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final, TypeAlias
 
-Name: TypeAlias = tuple[str, str]
-"""The name of an object, and the stored name of its attribute."""
+from .changes import Name
 
 Extents: TypeAlias = Mapping[Name, bytes]
 """How much of each attribute is equal: `ALL`, the rows before an encoded key, or the events from an encoded position on."""
@@ -35,6 +34,11 @@ class EqualRows:
         if self.extents.get(name) != extent:
             self.extents[name] = extent
             self.change_count += 1
+
+    def add_range(self, name: Name, start: bytes, stop: bytes) -> None:
+        """A command that every node has executed may have ended the earlier ranges. This one does not count then."""
+        if not start or self.extents.get(name) == start:
+            self.extend(name, stop)
 
     def forget(self, name: Name) -> None:
         """This node has other bytes of one attribute than the leader."""

@@ -8,6 +8,7 @@ from typing import Any, Final, Protocol, TypeAlias, cast
 
 from ...errors import ConfigurationError
 from ..store.containers.rows import Rows
+from ..store.database import StoredTable
 from ..values.written.check import Checks
 
 SCAN_KEPT_MAX: Final = 10_000
@@ -48,8 +49,10 @@ class Codec(Protocol):
 class RowStore(Protocol):
     """The stored rows of one attribute (`tables.store.Store`)."""
 
-    rows: Rows
     replica: Any
+
+    @property
+    def table(self) -> StoredTable: ...
 
     @property
     def label(self) -> str: ...
@@ -295,7 +298,7 @@ class Draft:
 
     def commit(self, encoded: Encoded) -> None:
         """Store the changes. The stored rows must still be those that the draft began with."""
-        self.store.rows = self.applied_to(self.store.rows, encoded)
+        self.store.table.rows = self.applied_to(self.store.table.rows, encoded)
 
     def applied_to(self, rows: Rows, encoded: Encoded) -> Rows:
         """Make the changes to the rows that the draft began with, or to the copy that it has taken. Returns those."""
@@ -313,7 +316,7 @@ class Draft:
 
     def resume(self) -> None:
         """Continue after a commit with the same values, and the rows that are stored now."""
-        self.rows, self._is_own, self.count = self.store.rows, False, self.store.rows.count
+        self.rows, self._is_own, self.count = self.store.table.rows, False, self.store.table.rows.count
         self.observer = None
 
     def drop(self) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from ...core.rules import Rule
 from ...errors import InvalidRequest
 from ...schema.depth import TOO_DEEP, is_too_deep
-from ..classes.metadata import Group
+from .group import Group
 from .running import running_here
 
 

@@ -12,6 +12,7 @@ from typing import Any, Final, Protocol, TypeVar
 
 from ...core.batch import Batch
 from ...errors import ConfigurationError
+from ..store.database import Version
 from ..store.steps import STEP_ITEMS, Steps, Unfinished, advance
 
 T = TypeVar("T")
@@ -43,7 +44,7 @@ class CurrentCall:
     It belongs to the thread and not to a context of `contextvars`, because users' code can keep a context, or pass it on.
 
     transaction: the `Transaction` that is being executed; None: there is none.
-    rows: the rows that new drafts begin with, by their `Store`; None: the stored ones.
+    rows: the rows that new drafts begin with, as a version of the database; None: the stored ones.
     positions: those of the events that a query reads (`StateVersion`); None: the current ones.
     view: the `QueryView` of a query that runs beside commands.
     new_command: makes the transaction of a command from the `Metadata` of its object, while the leader records effects.
@@ -66,7 +67,7 @@ class CurrentCall:
 
     def __init__(self, *, may_keep: bool = False) -> None:
         self.transaction: Any = None
-        self.rows: Mapping[Any, Any] | None = None
+        self.rows: Version | None = None
         self.positions: Mapping[tuple[int, str], int] | None = None
         self.view: Any = None
         self.new_command: Callable[[Any], Any] | None = None
@@ -97,7 +98,7 @@ class Running(Protocol):
 
     rules: the rules that it follows (`core.rules.RULES`).
     moment: None: it executes neither a command nor a migration.
-    group: its objects (`own.Group`); None: they are not known.
+    group: its objects (`Group`); None: they are not known.
     """
 
     @property

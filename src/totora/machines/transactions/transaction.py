@@ -12,10 +12,10 @@ from typing import Any, ClassVar, Final, TypeVar, cast
 from ...core.rules import RULES, Rule
 from ...errors import ConfigurationError
 from ...ports import CallInterrupted
-from ..classes.metadata import Metadata
 from ..store.changes import Change
 from ..values.written.check import Checks, checks_of
 from .draft import Draft, Encoded, Lent, RowStore
+from .group import Owner
 from .indexes.unique import require_unique
 from .kept import require_unchanged
 from .running import HERE, RUNNING, running_here
@@ -60,7 +60,7 @@ class Transaction:
     is_recorded: ClassVar[bool] = False
     """True if only the leader executes it (`effects`)."""
 
-    def __init__(self, own: Metadata | None, writes: bool = True, rules: int = RULES) -> None:
+    def __init__(self, own: Owner | None, writes: bool = True, rules: int = RULES) -> None:
         self.own, self.writes, self.rules = own, writes, rules
         self.group = None if own is None else own.group
         self.is_running = False
@@ -71,7 +71,7 @@ class Transaction:
         self._added: list[Change] = []
         self._failure: tuple[str, BaseException] | None = None
         if writes and self.group is not None and not self.is_recorded:
-            self.group.equal_rows.end()  # Also if it fails here, because it may succeed on another node.
+            self.group.database.equal_rows.end()  # Also if it fails here, because it may succeed on another node.
 
     @property
     def checks(self) -> Checks:
@@ -127,15 +127,15 @@ class Transaction:
         if count > 1:
             # A constructor also runs before old entries are replayed, so it gets no new refusal.
             require_unshared(encoded, looks_inside=self.rules >= Rule.OWN_VIEWS and self.own is not None)
-        if self.keeps_to_version and not self.is_recorded and self.group is not None:
-            self.group.fit(encoded, self._added)
+        if self.keeps_to_version and not self.is_recorded and self.group and self.group.restrict:
+            self.group.restrict(encoded, self._added)
         return encoded
 
     @property
     def keeps_to_version(self) -> bool:
         """Whether it must refuse the additions of this program, because their version is not in force."""
         group = self.group
-        return group is not None and group.is_ahead and self.is_atomic and self.rules >= Rule.MARKED_VALUES
+        return bool(group and group.restrict) and self.is_atomic and self.rules >= Rule.MARKED_VALUES
 
     def commit(self, encoded: list[tuple[Draft, Encoded]]) -> None:
         """Change the state. This runs no code of the user. It cannot fail, except with NotUnique outside of a log.
@@ -144,7 +144,7 @@ class Transaction:
         """
         for draft, rows in encoded:
             if draft.rows.derived is not None and running_here() is None:
-                require_unique(draft.store.rows, draft, rows)
+                require_unique(draft.store.table.rows, draft, rows)
         for draft, rows in encoded:
             draft.commit(rows)
         for effect in self.effects:
@@ -220,7 +220,7 @@ def current() -> Transaction | None:
     return transaction
 
 
-def refuse_helper(own: Metadata, what: str) -> None:
+def refuse_helper(own: Owner, what: str) -> None:
     """Call this before the state is used without a transaction. Raises ConfigurationError if this thread may work for one."""
     other = _INHERITED.get()
     if (other is None or not other.is_running) and (own.helpers is None or not own.helpers.is_here()):

@@ -24,6 +24,7 @@ from ...schema.field_types import as_text
 from ...schema.type_info import RecordInfo, children, types_in
 from ...schema.wide_values import encode_each
 from ...wire.results import canonical_number
+from ..store.parts import OF_ROW, OF_ROWS
 from .hashed_keys import as_decoded, encoded_keys, key_fields
 from .layout import Access, Branch, Layout, Variant, positions_by_class
 
@@ -40,9 +41,6 @@ _MASK: Final = 0xFFFF_FFFF
 STRICT: Final = "~"
 """The names of strict checksums begin with this. So they come last, and are cut off first."""
 
-OF_ROW: Final = "@row"
-OF_ROWS: Final = "@rows"
-"""The names of the checksums of bytes end with this, for an attribute and for a table (`equal_rows`)."""
 
 _ENCODE: Final = msgspec.msgpack.Encoder(enc_hook=as_text).encode
 

@@ -131,7 +131,7 @@ class NewCluster:
         for batch in self._batches:
             effects = reader.read(batch)
             if reader.pages:
-                finish(apply_pages(cast(Objects, machine), reader.pages))
+                finish(apply_pages(cast(Objects, machine).program, reader.pages))
             if batch.kind != Kind.EFFECTS:
                 _execute(machine, time, codec, batch, iter(effects or ()))
         return machine
@@ -160,7 +160,7 @@ def _execute(
     with marked(moment=Moment(batch, time.age_ns)):
         for payload in batch.payloads() if batch.kind == Kind.ENTRIES else ():
             if (recorded := next(effects, None)) is not None:
-                complete(EffectsApplier(cast(Objects, machine)).start, recorded)
+                complete(EffectsApplier(cast(Objects, machine).program).start, recorded)
                 continue
             with suppress(Exception):  # The error is the result of the command.
                 machine.apply(codec.decode(payload))

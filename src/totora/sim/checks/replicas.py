@@ -21,10 +21,12 @@ import msgspec
 from ...core.version_numbers import program_of
 from ...errors import SnapshotFailed
 from ...machines.classes.events import EncodedEvents
+from ...machines.classes.listing import Handle
 from ...machines.classes.metadata import is_ready_made
 from ...machines.classes.replicated import Call, Replicated
 from ...machines.classes.transactional import Transactional
-from ...machines.objects import Handle, Objects
+from ...machines.every_node.plain_values import PlainValues
+from ...machines.objects import Objects
 from ...machines.program.signature import signature_of
 from ...machines.snapshots.capture import Capture
 from ...machines.store.effects import Effects, encode_effects
@@ -294,7 +296,9 @@ class _Restorable(_Replica):
 def _loss(machine: object) -> str | None:
     """The first value of the user's objects that a snapshot does not restore."""
     objects = machine.objects if isinstance(machine, Objects) else {}
-    capture = Capture({name: each for name, each in objects.items() if not is_ready_made(type(each))})
+    capture = Capture(
+        {name: each for name, each in objects.items() if not is_ready_made(type(each))}, PlainValues
+    )
     with suppress(SnapshotFailed):  # A node keeps its log then, and loses nothing.
         list(capture.parts())
     return next(iter(capture.losses), None)

@@ -16,7 +16,7 @@ import msgspec
 
 from ...errors import ConfigurationError, InvalidRequest
 from ...machines.classes.context import Context
-from ...machines.classes.metadata import name_of_call
+from ...machines.classes.metadata import as_owner, name_of_call
 from ...machines.classes.replicated import Replicated, command, query
 from ...machines.classes.tables.table import Table
 from ...machines.classes.transactional import Transactional
@@ -250,7 +250,7 @@ class _Machine(Objects):
         assert len(calls) - len(timers) == len(queue.jobs) - len(queue.ready), (
             "each delayed job has one timer"
         )
-        reading = Transaction(self.bank.__totora__, writes=False)
+        reading = Transaction(as_owner(self.bank), writes=False)
         return _State(
             reading.run(lambda: dict(self.bank.accounts.items())),
             reading.run(lambda: self.bank.reserve),

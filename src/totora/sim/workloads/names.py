@@ -14,6 +14,7 @@ from typing import Any, Final, Literal, TypeAlias, cast
 import msgspec
 
 from ...errors import NotUnique
+from ...machines.classes.metadata import as_owner
 from ...machines.classes.replicated import command, query
 from ...machines.classes.tables.table import Table
 from ...machines.classes.transactional import Transactional
@@ -184,5 +185,5 @@ class NamesWorkload(CallersWorkload[Objects]):
     def check(self, log: Sequence[Entry[Any]], hosts: Sequence[Host]) -> None:
         for host in hosts:
             registry = cast(Registry, cast(Objects, host.machine).objects[NAME])
-            Transaction(registry.__totora__, writes=False).run(registry.verified_count)
+            Transaction(as_owner(registry), writes=False).run(registry.verified_count)
         check_equal_replicas(hosts)

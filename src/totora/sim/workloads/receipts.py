@@ -20,6 +20,7 @@ import msgspec
 
 from ...errors import CommandInterrupted, NotAppended, RaftError
 from ...machines.classes.context import Context
+from ...machines.classes.metadata import as_owner
 from ...machines.classes.replicated import command, query
 from ...machines.classes.tables.table import Table
 from ...machines.classes.transactional import Transactional
@@ -173,7 +174,7 @@ class _Machine(Objects):
         self._check(self)
 
     def read(self, function: Callable[[], Any]) -> Any:
-        return Transaction(self.till.__totora__, writes=False).run(function)
+        return Transaction(as_owner(self.till), writes=False).run(function)
 
     def job(self, id: int) -> str | None:
         job = self.mails.machine.jobs.get(id)

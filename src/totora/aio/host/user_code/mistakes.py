@@ -24,11 +24,12 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from ....errors import LocalFailure, describe_error
 from ....machines.classes.call_types import CallType
-from ....machines.classes.metadata import is_ready_made
+from ....machines.classes.listing import Handle
+from ....machines.classes.metadata import is_ready_made, object_name
 from ....machines.classes.replicated import Call, Replicated
 from ....machines.every_node.cycles import SpanningTree, has_cycle
 from ....machines.every_node.unsaved import observe
-from ....machines.objects import Handle, Objects
+from ....machines.objects import Objects
 from ....machines.store.containers.buckets import Buckets
 from ....machines.store.steps import finish
 from ....machines.transactions.running import HERE
@@ -94,7 +95,7 @@ def warning_of_mistakes(objects: Objects, execute_on: str | None) -> Generator[N
         warn(_mistake_at(line, cause) if line else _Mistake(cause, command, 0, ""))
 
     objects.wrap_calls(_Checks(objects, warn, execute_on).wrap)
-    objects.stored.on_timer_error = timer_failed
+    objects.program.stored.on_timer_error = timer_failed
     yield
     if errors:
         raise RuntimeWarning("\n".join(errors))
@@ -125,7 +126,7 @@ class _Checks:
         self._reported: Final[set[tuple[str, int]]] = set()
         self._found: Final[list[_Mistake]] = []
         self._budget_s, self._refilled_s = BUDGET_S, time.monotonic()
-        if objects.plain_classes or execute_on == "all":
+        if objects.program.plain_classes or execute_on == "all":
             from .every_node.interception import intercepted
 
             with intercepted(lambda source, frame: None):
@@ -219,7 +220,7 @@ class _Checks:
                 with suppress(Exception):  # Snapshots report values that cannot be encoded.
                     value = getattr(replica, name)
                     encoded = _encoded(attribute, dict(value) if isinstance(value, Buckets) else value)
-                    yield (f"{replica.__totora__.name}.{attribute.public}", attribute), encoded
+                    yield (f"{object_name(replica)}.{attribute.public}", attribute), encoded
 
 
 def _mistake_at(line: _Line, cause: str) -> _Mistake:
@@ -242,7 +243,7 @@ def _unstored(replica: Replicated) -> dict[str, list[object]]:
     kind = type(replica)
     stored, package = state_of(kind).attributes, kind.__module__.partition(".")[0]
     return {
-        f"{replica.__totora__.name}.{name}": observe(value, package)
+        f"{object_name(replica)}.{name}": observe(value, package)
         for name, value in {**vars(kind), **vars(replica)}.items()
         if name not in stored and not is_reserved(name) and not isinstance(value, Call | Replicated)
     }

@@ -28,6 +28,7 @@ from ....machines.program.signature import Signature
 from ....machines.snapshots.agreed_values import require_first_defaults
 from ....machines.store.effects import Effects, EffectsReader
 from ....machines.store.steps import Steps
+from ....machines.transactions.group import Group
 from ....machines.transactions.running import RUNNING, Running
 from ....ports import SnapshotMachine
 from ....schema.declarations import Declarations
@@ -59,7 +60,7 @@ class LocalMachine:
         self.start_command, self.start_query = machine.apply, machine.query
         self.rules, self.commands, self.depth_max = 0, codec.of_version(1), sys.maxsize
         self.replicas: Mapping[str, Replicated] = {}
-        self.group: Objects | None = None
+        self.group: Group | None = None
         self.declarations: Declarations | None = None
         self.running: dict[Running, None] = {}
         self.time, self.state = self._set_up()
@@ -155,7 +156,7 @@ class LocalObjects(LocalMachine):
     def _set_up(self) -> tuple[MachineTime, MachineState]:
         machine, time = self.machine, ObjectsTime(self.machine)
         self.objects: Objects = getattr(machine, "machine", machine)
-        self.group, self.replicas = self.objects, self.objects.objects
+        self.group, self.replicas = self.objects.group, self.objects.objects
         self.declarations = declarations_of(self.objects.objects)
         self.running, self.depth_max = RUNNING, CALL_DEPTH_MAX
         self.start_command = getattr(machine, "start_command", machine.apply)
@@ -173,14 +174,17 @@ class LocalObjects(LocalMachine):
         skip_timer(self.replicas, command)
 
     def effects_applier(self) -> Callable[[Effects], object]:
-        start, around = EffectsApplier(self.objects).start, getattr(self.machine, "around_effects", None)
+        start, around = (
+            EffectsApplier(self.objects.program).start,
+            getattr(self.machine, "around_effects", None),
+        )
         return start if around is None else partial(around, start)
 
     def apply_pages(self, reader: EffectsReader) -> Steps[None]:
-        return apply_pages(self.objects, reader.pages)
+        return apply_pages(self.objects.program, reader.pages)
 
     def ends_agreement(self, batch: Batch) -> bool:
-        return bool(self.objects.agreed) and may_run_commands(self.objects, batch)
+        return bool(self.objects.database.agreed) and may_run_commands(self.objects.program, batch)
 
     def end_agreement(self) -> Steps[None]:
         return self.objects.end_agreement()
@@ -188,30 +192,30 @@ class LocalObjects(LocalMachine):
     def migrate(
         self, before: int, now: int, recorded: list[Effects] | None, *, is_tentative: bool
     ) -> Steps[bool]:
-        effects = None if recorded is None else EffectsApplier(self.objects).migrate(recorded)
+        effects = None if recorded is None else EffectsApplier(self.objects.program).migrate(recorded)
         steps: Steps[bool] = self.machine.migrate_in_steps(
             before, now, is_trial=is_tentative, recorded=effects
         )
         return steps
 
     def current_migration(self) -> str | None:
-        return self.objects.current_migration
+        return self.objects.versions.current_migration
 
     def failed_migration(self) -> str | None:
         is_later = program_of(self.signature.version) > program_of(self.time.version)
-        return self.objects.failed_migration if is_later else None
+        return self.objects.versions.failed_migration if is_later else None
 
     def record_migration(self, failure: str | None) -> None:
-        self.objects.failed_migration = failure
+        self.objects.versions.failed_migration = failure
 
     def way_back(
         self, summary: LogSummary, in_force: int, *, runs_once: bool
     ) -> tuple[str | None, str | None]:
         why = self.objects.why_not_back(summary.machine_version, summary.rules, runs_once=runs_once)
-        return why, None if why else self.objects.previous.condition(in_force)
+        return why, None if why else self.objects.versions.previous.condition(in_force)
 
     def records_checksum(self) -> int:
-        return self.objects.records.names_checksum()
+        return self.objects.program.records.names_checksum()
 
     def watch_completeness(self) -> Callable[[], bool]:
         own = [each for each in self.replicas.values() if not is_ready_made(type(each))]
@@ -225,16 +229,20 @@ class LocalObjects(LocalMachine):
     ) -> ConfigurationError | None:
         objects = self.objects
         # The leader alone has executed commands, so they may not be deterministic. Only the user can tell.
-        if (has_effects or objects.agreed) and objects.plain_classes and settings.execute_on != "all":
+        if (
+            (has_effects or objects.database.agreed)
+            and objects.program.plain_classes
+            and settings.execute_on != "all"
+        ):
             return ConfigurationError(
-                f"{objects.plain_classes[0]} is a plain class, so every node would execute every command, and so far "
+                f"{objects.program.plain_classes[0]} is a plain class, so every node would execute every command, and so far "
                 "the leader alone has: derive it from Transactional, or make all commands deterministic and pass "
                 "execute_on='all'"
             )
-        if is_current and objects.agreed is not self._checked_types:
-            self._checked_types = objects.agreed
+        if is_current and objects.database.agreed is not self._checked_types:
+            self._checked_types = objects.database.agreed
             try:
-                require_first_defaults(objects.objects, objects.agreed)
+                require_first_defaults(objects.objects, objects.database.agreed)
             except ConfigurationError as error:
                 return error
         return None
@@ -249,17 +257,17 @@ def local_machine_of(
 
 def runs_once(objects: Objects, settings: Settings) -> bool:
     """Whether the leader alone is to execute the commands of this program. Raises ConfigurationError."""
-    plain = objects.plain_classes
+    plain = objects.program.plain_classes
     if plain and settings.execute_on == "leader":
         raise ConfigurationError(
             f"execute_on='leader' needs transactional classes, and {plain[0]} is a plain one: convert it, or leave "
             "execute_on out"
         )
     is_once = not plain and settings.execute_on != "all"
-    if objects.unique_indexes and not is_once:
+    if objects.program.unique_indexes and not is_once:
         cause = f"{plain[0]} is a plain class" if plain else "execute_on is 'all'"
         raise ConfigurationError(
-            f"{objects.unique_indexes[0]} is unique, which only a leader that executes commands alone can enforce, and "
+            f"{objects.program.unique_indexes[0]} is unique, which only a leader that executes commands alone can enforce, and "
             f"{cause}: change that, or declare it with index() and check it in your commands"
         )
     return is_once

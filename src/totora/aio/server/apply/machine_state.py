@@ -203,7 +203,7 @@ class ObjectsState(MachineState):
 
     @property
     def unmarked_conversions(self) -> tuple[str, ...]:
-        return tuple(self._objects.unmarked_conversions)
+        return tuple(self._objects.saving.unmarked_conversions)
 
     def capture_machine(self, *, is_temporary: bool) -> Capture:
         capture: Capture = self._machine.capture_for_trial() if is_temporary else self._machine.capture()

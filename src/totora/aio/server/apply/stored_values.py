@@ -20,13 +20,14 @@ from ....machines.builtin.dictionary import Dictionary
 from ....machines.builtin.plain import Members
 from ....machines.builtin.queues import Queue
 from ....machines.classes.events import EncodedEvents, EventLog, event_logs_of
-from ....machines.classes.metadata import name_of_call
+from ....machines.classes.metadata import name_of_call, value_types_of
 from ....machines.classes.replicated import Replicated
 from ....machines.classes.tables.attribute import row_attributes
 from ....machines.classes.tables.store import Store, stores_of
 from ....machines.classes.timers import TIMERS, Timers
 from ....machines.objects import Objects
-from ....machines.store.equal_rows import ALL, Name
+from ....machines.store.changes import Name
+from ....machines.store.equal_rows import ALL
 from ....machines.values.attributes import state_of
 from ....machines.values.layout import layout_of
 from ....machines.values.stored_fields import is_changed
@@ -113,7 +114,7 @@ class ObjectValues(StoredValues):
         self, releases: dict[int, Release], summary: LogSummary, execute_on: str | None
     ) -> dict[int, Release]:
         objects, version, rules = self._objects, summary.machine_version, summary.rules
-        return objects.previous.begin(
+        return objects.versions.previous.begin(
             releases,
             {name: source.code.fingerprint for name, source in self._sources.items()},
             program_of(version) or 1,
@@ -157,10 +158,10 @@ def _sources_of(objects: Objects) -> Iterator[tuple[str, _Source]]:
         return _Source(description, remedy, hint, DecodingCode(hint), *rest)
 
     for name, replica in objects.objects.items():
-        if (own := replica.__totora__).values is not None:
+        if (own := value_types_of(replica)).stored is not None:
             remedy = "correct or delete such values with the previous release, or run that code before you store one"
-            read = FromStored(own.values.schema), partial(_values_in, replica)
-            yield f"values {name}", source(f"the values of {name!r}", remedy, own.value_hint, *read)
+            read = FromStored(own.stored.schema), partial(_values_in, replica)
+            yield f"values {name}", source(f"the values of {name!r}", remedy, own.hint, *read)
         for each in row_attributes(state_of(type(replica)).attributes):
             remedy = "change such rows in a @migration first, or move that code into the commands"
             store = stores_of(replica)[each.name]
@@ -177,7 +178,7 @@ def _sources_of(objects: Objects) -> Iterator[tuple[str, _Source]]:
                 f"events {name}.{stored}",
                 source(f"the events {name}.{log.name}", remedy, log.event_type, *events),
             )
-    for name, kind in objects.stored.commands.items():
+    for name, kind in objects.program.stored.commands.items():
         if kind.schema is not None:
             remedy = "let such timers run or cancel them with the previous release, or move that code into the command"
             calls = FromStored(kind.schema), partial(_calls_in, cast(Timers, objects.objects[TIMERS]), name)
@@ -198,7 +199,7 @@ def _values_in(replica: Replicated) -> _Values:
 
 def _equal_rows_in(objects: Objects, name: Name, store: Store) -> _Values:
     """Other rows have checksums of their values, which a restore compares."""
-    if objects.equal_rows.extents.get(name) == ALL:
+    if objects.database.equal_rows.extents.get(name) == ALL:
         for keys, rows in store.rows.spans():
             yield from (("key", key, store.codec.prepared(row)) for key, row in zip(keys, rows, strict=True))
 

@@ -9,13 +9,14 @@ See docs/design/slow-calls.md.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Hashable
+from collections.abc import Callable
 from contextlib import nullcontext, suppress
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import TYPE_CHECKING, Final, cast
 
 from ....errors import NodeStopped, NotYet, RaftError, Unavailable
+from ....machines.classes.metadata import numbers_of, waiters_of
 from ....machines.classes.state_version import StateVersion, reading
 from ....machines.classes.waiters import Wakes, topic_of
 from ....machines.transactions.query_view import QueryView
@@ -103,7 +104,7 @@ class _Group:
 
     def __init__(self, objects: Objects, queries: list[Query], host: Host) -> None:
         self._objects, self._clock, self._read_time = objects, host.clock, host.read_time
-        self._version: Final = StateVersion.of(objects)
+        self._version: Final = StateVersion.of(objects.group)
         for query in queries:
             threaded = _threaded(query)
             threaded.view = QueryView(is_pinned=threaded.method.is_pinned or self._version is None)
@@ -118,7 +119,7 @@ class _Group:
     def _run(self) -> None:
         until_ns, query = self._clock.awake_ns() + WAIT_NS // 2, self._first
         self.execution = execution = Execution()
-        execution.group, execution.read_time = self._objects, self._read_time
+        execution.group, execution.read_time = self._objects.group, self._read_time
         RUNNING[execution] = None
         try:
             with nullcontext() if self._version is None else reading(self._version):
@@ -306,7 +307,9 @@ class ThreadedQueries:
         return not self.slow or (
             sum(not slow.is_abandoned for slow in self.slow.values()) < THREADS_MAX
             and method.running < THREADS_PER_METHOD_MAX
-            and not (self.do_commands_wait and (method.is_pinned or StateVersion.of(self._objects) is None))
+            and not (
+                self.do_commands_wait and (method.is_pinned or StateVersion.of(self._objects.group) is None)
+            )
         )
 
     def _keep(self, thread: CallThread) -> None:
@@ -329,11 +332,11 @@ class ThreadedQueries:
 
     def _detach(self, query: Query, thread: CallThread, began_ns: int) -> None:
         threaded = _threaded(query)
-        threaded.view.numbers = _numbers_of(self._objects)
+        threaded.view.numbers = numbers_of(self._objects.listed.values())
         threaded.method.running += 1
         activity = Activity("query in a thread", threaded.method.name, self._host.readable_index())
         naming = Naming(self._clock, self._host.log)
-        wakes = Wakes(each.__totora__.waiters for each in self._objects.listed.values())
+        wakes = Wakes(waiters_of(each) for each in self._objects.listed.values())
         generation = self._calls.parked.generation
         self.slow[thread] = slow = _Slow(
             query, threaded.view, thread, activity, naming, began_ns, wakes, generation
@@ -462,12 +465,3 @@ class ThreadedQueries:
         for slow in self.slow.values():
             if slow.timer is not None:
                 slow.timer.cancel()
-
-
-def _numbers_of(objects: Objects) -> dict[Hashable, int]:
-    """See `QueryView.numbers`."""
-    numbers: dict[Hashable, int] = {}
-    for replica in objects.listed.values():
-        own = replica.__totora__
-        numbers[own, "version"], numbers[own, "log_age_ns"] = own.version, own.log_age_ns
-    return numbers

@@ -12,7 +12,7 @@ from ....core.events import EffectsProposed
 from ....core.proposals import can_continue
 from ....core.roles import Leader
 from ....machines.store.changes import TypeAgreed
-from ....machines.store.effects import Page, encode_effects, is_last_piece, pieces_of
+from ....machines.store.effects import RowRange, encode_effects, is_last_piece, pieces_of
 from ....session.engine import Engine
 from ....session.groups import LENGTH_BYTES
 from ....types import LogIndex, Term
@@ -42,7 +42,7 @@ class _Outgoing:
     basis: Basis
     pieces: Iterator[bytes]
     after: LogIndex = 0
-    pages: Sequence[Page | TypeAgreed] = ()
+    pages: Sequence[RowRange | TypeAgreed] = ()
 
 
 class Appender:
@@ -75,7 +75,7 @@ class Appender:
         items = [item for part in parts for item in part.items]
         self._outgoing = _Outgoing(parts, basis, pieces_of(items, self._piece_bytes))
 
-    def begin_pages(self, pages: Sequence[Page | TypeAgreed], basis: Basis) -> None:
+    def begin_pages(self, pages: Sequence[RowRange | TypeAgreed], basis: Basis) -> None:
         pieces = pieces_of(list(map(encode_effects, pages)), self._piece_bytes, are_pages=True)
         self._outgoing = _Outgoing((), basis, pieces, pages=pages)
 

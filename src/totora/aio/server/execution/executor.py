@@ -70,7 +70,7 @@ class Executor:
         self._state: Final = context.raft.state
         self.objects: Final = objects
         self._attempts: Final = Attempts(context.crash_note, context.log)
-        self._roles: Final = roles_of(self.objects)
+        self._roles: Final = roles_of(self.objects.program)
         self._passing: Final = {name for name, role in self._roles.items() if role is Role.OTHER}
         self._short: Final = ShortCommands(objects, self._roles)
         self._on_slow: Final = on_slow
@@ -380,7 +380,7 @@ class Executor:
         # Until the log requires these rules, a member could go back to a release that cannot apply effects.
         is_required = library_of(log.summary.machine_version) >= Rule.EFFECTS
         if self._recorder is None and is_required and progress.applied_index >= self._awaited_index:
-            state = LeaderState(self.objects, log.summary.rules)
+            state = LeaderState(self.objects.program, log.summary.rules)
             state.check_types(log.summary.machine_version, self._do_members_agree)
             self._recorder, self._calls = Recorder(state, self._roles, self._local.commands.read), 0
         return self._recorder

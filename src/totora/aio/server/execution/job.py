@@ -69,7 +69,7 @@ class Job:
     def _run(self) -> None:
         self._execution = execution = Execution(self._warn)
         execution.rules, execution.moment = self._moment.batch.rules, self._moment
-        execution.group = self._recorder.state.objects
+        execution.group = self._recorder.state.program.group
         RUNNING[execution] = None
         try:
             self._execute()

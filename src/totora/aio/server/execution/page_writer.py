@@ -11,7 +11,7 @@ from ....machines.effects.agreement import DueTypes
 from ....machines.effects.leader_state import LeaderState
 from ....machines.effects.row_ranges import next_pages, unequal_tables
 from ....machines.objects import Objects
-from ....machines.store.equal_rows import Name
+from ....machines.store.changes import Name
 from ....ports import Timer
 from ..replica.confirmation import Confirmation
 from ..replica.context import Context
@@ -40,7 +40,7 @@ class PageWriter:
         on_confirmed: Callable[[], None],
         do_members_agree: Callable[[], bool | None],
     ) -> None:
-        self._types = DueTypes(objects, do_members_agree)
+        self._types = DueTypes(objects.program, do_members_agree)
         self._context, self._raft = context, context.raft
         self._local, self._progress = context.local, context.progress
         self._objects, self._appender = objects, appender
@@ -64,11 +64,11 @@ class PageWriter:
         return self._progress.applied_index >= appended and self._types.are_due(log.summary.machine_version)
 
     def _are_rows_due(self) -> bool:
-        progress, equal, log = self._progress, self._objects.equal_rows, self._raft.log
+        progress, equal, log = self._progress, self._objects.database.equal_rows, self._raft.log
         version = log.summary.machine_version
         if self._tables_of != (equal.change_count, version):
             self._tables_of = equal.change_count, version
-            self._tables = unequal_tables(self._objects, version)
+            self._tables = unequal_tables(self._objects.program, version)
         if not self._tables or progress.applied_index < min(self._appender.pages_index, log.last_index):
             return False
         return equal.is_untouched or self._is_confirmed()
@@ -78,7 +78,11 @@ class PageWriter:
         context, local, progress = self._context, self._local, self._progress
         if local.time.term < self._raft.current_term:  # The entries of earlier leaders are not applied yet.
             return False
-        asked_for = self._raft.current_term, progress.restore_count, self._objects.equal_rows.end_count
+        asked_for = (
+            self._raft.current_term,
+            progress.restore_count,
+            self._objects.database.equal_rows.end_count,
+        )
         if asked_for != self._asked_for:
             self._asked_for = asked_for
             self._confirmation.restart()
@@ -96,7 +100,7 @@ class PageWriter:
 
     def begin(self, state: LeaderState, basis: Basis) -> None:
         """Give the next pages to the appender. All commands that were executed on `state` must be in the log."""
-        pages = next_pages(self._objects, self._tables, state.rows) if self._are_rows_due() else []
+        pages = next_pages(self._objects.program, self._tables, state.rows) if self._are_rows_due() else []
         self._appender.begin_pages([*state.take_types(), *pages], basis)
 
     def stop(self) -> None:

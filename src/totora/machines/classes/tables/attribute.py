@@ -17,6 +17,7 @@ from ....schema.depth import DEPTH_MAX, is_too_deep
 from ....schema.reading import Reading
 from ...store.containers.buckets import Buckets
 from ...store.containers.rows import Rows
+from ...store.database import ONLY_KEY
 from ...store.steps import Steps, portions
 from ...transactions.indexes.declaration import declarations_in, table_of
 from ...transactions.indexes.definitions import Definitions
@@ -31,7 +32,7 @@ from ...values.written.check import Checks
 from ...values.written.comparison import Comparison
 from ..metadata import is_ready_made
 from ..parameters import own_annotations
-from .store import ONLY_KEY, Store, stores_of
+from .store import Store, stores_of
 from .table import DeclaredTable, Table
 
 _ONE_VALUE: Final = msgspec.msgpack.Decoder(msgspec.Raw).decode
@@ -121,7 +122,10 @@ class RowAttribute(Attribute):
             definitions = self.indexes.with_reading(reading)
             if definitions.edits != entries_of(rows).definitions.edits:
                 rows.derived = yield from Entries.build(definitions, rows)
-        store.rows, store.codec = rows, self.codec if reading is None else self.codec.with_reading(reading)
+        store.table.rows, store.codec = (
+            rows,
+            self.codec if reading is None else self.codec.with_reading(reading),
+        )
 
     def end_restore(self, store: Store) -> Steps[None]:
         """Build the indexes, which `restore` has removed."""

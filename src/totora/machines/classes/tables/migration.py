@@ -35,7 +35,7 @@ def migrate_rows(
 
     try:
         tables = HERE.call.rows
-        for keys, _ in (table.settled() if tables is None else tables[table]).copy().spans():
+        for keys, _ in (table.settled() if tables is None else tables[table.table]).copy().spans():
             for key in keys:
                 transaction.execute(migrate_row, (key,))
                 for draft, rows in transaction.encoded():

@@ -68,14 +68,14 @@ class Attached:
 
     def _store_change(self, key: Any) -> None:
         store, read = self._store, self._reads.pop(key)  # A value that cannot be stored fails once.
-        if store.rows.get(key) is not read.row:
+        if store.table.rows.get(key) is not read.row:
             return
         if not self._is_changed(read):
             self._reads[key] = read
             return
         row = store.encode(key, read.value, Checks.EITHER)
-        require_unique(store.rows, Draft(store, store.rows, False, None), [(key, row)])
-        store.rows.put(key, row)
+        require_unique(store.table.rows, Draft(store, store.table.rows, False, None), [(key, row)])
+        store.table.rows.put(key, row)
         self._attach(key, read.value)
         self._on_change(store.name_of(key))
 
@@ -83,7 +83,7 @@ class Attached:
         return self._store.codec.content_of(read.value) != read.content
 
     def _attach(self, key: Any, value: Any) -> None:
-        self._reads[key] = _Read(value, self._store.codec.content_of(value), self._store.rows.get(key))
+        self._reads[key] = _Read(value, self._store.codec.content_of(value), self._store.table.rows.get(key))
 
 
 class OutsideDraft(Draft):
@@ -99,16 +99,16 @@ class OutsideDraft(Draft):
         self._attached: Final = attached
 
     def get(self, key: Any) -> Any:
-        if self._attached is None or (row := self.store.rows.get(key)) is None:
+        if self._attached is None or (row := self.store.table.rows.get(key)) is None:
             return super().get(key)
         return self._attached.get(key, row)
 
     def keys(self, start: Any, stop: Any, *, reverse: bool) -> Iterator[Any]:
         store = self.store
-        for keys, _ in store.rows.copy().spans(start, stop, reverse=reverse):
+        for keys, _ in store.table.rows.copy().spans(start, stop, reverse=reverse):
             for key in keys:
-                if store.rows.get(key) is not None:
-                    count = store.rows.count
+                if store.table.rows.get(key) is not None:
+                    count = store.table.rows.count
                     yield key
-                    if store.rows.count > count:
+                    if store.table.rows.count > count:
                         raise self.added_in_loop()

@@ -1,4 +1,4 @@
-"""`Store`: the stored rows of one attribute of one transactional object, and the way to the draft of the current transaction."""
+"""`Store`: the typed view of one `StoredTable` in a transactional object, and the way to the draft of the current transaction."""
 
 from __future__ import annotations
 
@@ -6,24 +6,22 @@ import reprlib
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any, Final, NamedTuple
 
-import msgspec
-
 from ....core.rules import Rule
 from ....errors import ConfigurationError, InvalidRequest
+from ...store.changes import Name
 from ...store.containers.rows import Rows
+from ...store.database import StoredTable
 from ...transactions.draft import Draft
 from ...transactions.indexes.unique import require_unique
 from ...transactions.running import HERE, RUNNING, running_here
 from ...transactions.transaction import Transaction, current, refuse_helper, within_call, writing
+from ...values.attributes import state_of
 from ...values.key_type import KeyType
 from ...values.row_codec import RowCodec
 from ...values.written.check import IS_CONVERTING, Checks, Unstorable
 from ..metadata import Metadata
 from ..names import object_here
 from .outside import Attached, OutsideDraft
-
-ONLY_KEY: Final = 0
-"""The key of the one row of an attribute that is no table."""
 
 LARGE_ATTRIBUTE_BYTES: Final = 64 << 10
 """An attribute that is no table gets a warning from this size on, because each command that uses it encodes all of it."""
@@ -57,7 +55,6 @@ class Store:
         "_summed",
         "before_use",
         "codec",
-        "decode_keys",
         "first_rows",
         "keys",
         "label",
@@ -66,7 +63,7 @@ class Store:
         "plain",
         "records_in",
         "replica",
-        "rows",
+        "table",
     )
 
     def __init__(
@@ -83,15 +80,16 @@ class Store:
         self._own: Final[Metadata] = replica.__totora__
         self.codec, self.keys, self.records_in = codec, keys, records_in
         self.plain: Final = int if keys is None else keys.plain
-        self.decode_keys: Final[Callable[[Any], list[Any]]] = (
-            msgspec.msgpack.decode if keys is None else keys.decode_list
-        )
-        self.rows = rows
+        self.table: Final = StoredTable(rows, None if keys is None else keys.decode_list)
         self.first_rows: Rows | None = None
         self._summed = Summed(Rows(), {})
         self._attached: Attached | None = None
         self.new_draft: type[Draft] = Draft
         self.before_use: Callable[[], None] | None = None
+
+    @property
+    def rows(self) -> Rows:
+        return self.table.rows
 
     def name_of(self, key: Any) -> str:
         return self.label if self.keys is None else f"{self.label}[{reprlib.repr(key)}]"
@@ -116,7 +114,7 @@ class Store:
 
     def reset(self, rows: Rows) -> None:
         """Begin again with these rows, and free the former ones."""
-        self.rows, self.new_draft = rows, Draft
+        self.table.rows, self.new_draft = rows, Draft
         self.forget_checksums()
         self._attached = None
 
@@ -145,7 +143,7 @@ class Store:
         return self.rows
 
     def _changed_in_place(self, name: str) -> None:
-        self._own.set_up_in_place = name
+        self._own.saved.set_up_in_place = name
 
     def end_set_up(self) -> None:
         """The object is in use from now on."""
@@ -189,7 +187,9 @@ class Store:
             if running_here() is not None:
                 self.end_set_up()
         version = HERE.call.rows
-        rows = self.rows if version is None else version.get(self, self.rows)  # A copy is in no version.
+        rows = (
+            self.table.rows if version is None else version.get(self.table, self.table.rows)
+        )  # A copy is in none.
         # At the leader, a migration has converted rows before the stored ones are.
         draft = transaction.drafts[self] = (Draft if type(rows) is Rows else self.new_draft)(
             self,
@@ -214,7 +214,7 @@ class Store:
                 )
             if (here := object_here(self.replica)) is not self.replica:
                 return stores_of(here)[self.name].draft()
-        elif self.first_rows is None and self.codec.may_change and not is_in_use(self._own):
+        elif self.first_rows is None and self.codec.may_change and not self._own.binding.is_in_use:
             attached = self._attached = self._attached or Attached(self, self._changed_in_place)
         if self.new_draft is Draft:
             return OutsideDraft(self, self.rows, attached)
@@ -237,7 +237,7 @@ class Store:
             return transaction.drafts.get(self) or self._first_draft(transaction)
         writing(f"an assignment to {self.label}")
         draft = self._outside()
-        if running_here() is not None or is_in_use(self._own):
+        if running_here() is not None or self._own.binding.is_in_use:
             raise ConfigurationError(f"only a command can change {self.label}: call a method with @command")
         return draft
 
@@ -245,7 +245,7 @@ class Store:
         """Outside of a call, each change is stored at once."""
         if current() is None:
             try:
-                require_unique(draft.store.rows, draft, encoded := draft.encoded(Checks.EITHER))
+                require_unique(draft.store.table.rows, draft, encoded := draft.encoded(Checks.EITHER))
                 draft.commit(encoded)
             finally:
                 draft.drop()
@@ -294,6 +294,10 @@ def stores_of(replica: object) -> Mapping[str, Store]:
     return getattr(replica, STORES, _NO_STORES)
 
 
-def is_in_use(own: Metadata) -> bool:
-    """Whether a running node or client has this object, so that only the log may change it."""
-    return own.caller is not None and own.in_use()
+def tables_of(objects: Mapping[str, object]) -> dict[Name, Store]:
+    """The stores of all objects, by the name of the object and the stored name of the attribute."""
+    return {
+        (name, state_of(type(replica)).attributes[attribute].stored): store
+        for name, replica in objects.items()
+        for attribute, store in stores_of(replica).items()
+    }

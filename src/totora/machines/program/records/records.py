@@ -12,9 +12,9 @@ import msgspec
 from ....core.rules import Rule
 from ....errors import InvalidRequest
 from ....schema.schema import Schema
-from ...classes.metadata import group_of
+from ...classes.metadata import group_of, waiters_of
 from ...classes.replicated import Replicated, command, query
-from ...store.changes import RecordChange
+from ...store.changes import Name, RecordChange
 from ...store.containers.pages import page_of
 from ...store.steps import Steps, in_steps
 from ...transactions.running import require_moment
@@ -30,8 +30,6 @@ CHANGES_MAX: Final = 1_000
 _BYTES_PER_ITEM: Final = 32
 """Checking this much of a value counts as one item of a step."""
 
-Name: TypeAlias = tuple[str, str]
-"""See `Source.name`."""
 
 Numbered: TypeAlias = Sequence[tuple[int, RecordChange]]
 """Some changes of an entry, each with its position there."""
@@ -175,7 +173,7 @@ class Records(Replicated):
                 write()
             for source in sources.values():
                 if source.attribute is not None:
-                    source.replica.__totora__.waiters.wake()
+                    waiters_of(source.replica).wake()
         return conflicts
 
     def require_valid(self, version: int, changes: Sequence[RecordChange]) -> None:

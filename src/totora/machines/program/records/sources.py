@@ -23,10 +23,11 @@ from ....schema.translation import FromStored, ToStored
 from ....wire.entries import EntryCodec
 from ...builtin.dictionary import Dictionary
 from ...builtin.plain import Counter, Members
-from ...classes.metadata import group_of
+from ...classes.metadata import group_of, lifetime_of, object_name, value_types_of
 from ...classes.replicated import Replicated
 from ...classes.tables.attribute import RowAttribute, row_attributes
-from ...classes.tables.store import ONLY_KEY, Store, stores_of
+from ...classes.tables.store import Store, stores_of
+from ...store.database import ONLY_KEY
 from ...store.steps import Steps, collect, drain
 from ...transactions.running import HERE, running_here
 from ...values.attributes import state_of
@@ -52,7 +53,7 @@ class Source(ABC):
         self, replica: Replicated, key_hint: Any, value_hint: Any, attribute: RowAttribute | None = None
     ):
         self.replica: Final = replica
-        self.owner: Final = replica.__totora__.name
+        self.owner: Final = object_name(replica)
         self.name: Final = (self.owner, "" if attribute is None else attribute.stored)
         self.attribute: Final = None if attribute is None else attribute.name
         self.label: Final = self.owner if attribute is None else f"{self.owner}.{attribute.name}"
@@ -82,7 +83,7 @@ class Source(ABC):
 
     def is_available(self, version: int) -> bool:
         """Whether all members have these records while this version of the program is in force."""
-        own = self.replica.__totora__
+        own = lifetime_of(self.replica)
         since = max(program_of(own.since), self.replica.__totora_converted__)
         return since <= version and not 0 < own.removed <= version
 
@@ -212,7 +213,7 @@ class RowSource(Source):
 
     def get(self, key: bytes) -> bytes | None:
         store, tables = self.store, HERE.call.rows
-        row = (store.rows if tables is None else tables[store]).get(self.decode_key(key))
+        row = (store.rows if tables is None else tables[store.table]).get(self.decode_key(key))
         return row and store.codec.prepared(row)
 
     def frozen(self) -> Steps[Iterator[Record]]:
@@ -227,7 +228,7 @@ class RowSource(Source):
         return partial(self._put, *self.new_row(record, version))
 
     def _put(self, key: Any, row: bytes) -> None:
-        group_of(self.store.replica).equal_rows.end()  # This node has encoded the row.
+        group_of(self.store.replica).database.equal_rows.end()  # This node has encoded the row.
         self.store.rows.put(key, row)
 
     def new_row(self, record: Record, version: int) -> tuple[Any, bytes]:
@@ -263,7 +264,7 @@ class _ValueSource(Source):
 
 class DictSource(_ValueSource):
     def __init__(self, machine: Dictionary) -> None:
-        super().__init__(machine, str, machine.__totora__.value_hint)
+        super().__init__(machine, str, value_types_of(machine).hint)
         self._machine: Final = machine
 
     def count(self) -> int:
@@ -293,7 +294,7 @@ class SetSource(_ValueSource):
     """The key of a record is its encoded value."""
 
     def __init__(self, machine: Members) -> None:
-        super().__init__(machine, None, machine.__totora__.value_hint)
+        super().__init__(machine, None, value_types_of(machine).hint)
         self._machine: Final = machine
 
     def encode(self, key: bytes, value: Any, version: int) -> bytes:
@@ -356,7 +357,7 @@ def sources_of(replicas: Iterable[Replicated]) -> Iterator[Source]:
                 yield RowSource(replica, attribute)
         elif type(replica) is Counter:
             yield CounterSource(replica)
-        elif type(replica) is Dictionary and replica.__totora__.values is not None:
+        elif type(replica) is Dictionary and value_types_of(replica).stored is not None:
             yield DictSource(replica)
-        elif type(replica) is Members and replica.__totora__.values is not None:
+        elif type(replica) is Members and value_types_of(replica).stored is not None:
             yield SetSource(replica)

@@ -1,0 +1,234 @@
+"""`Program`: the objects of one release, with the types of their calls, their signature and their catalog."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from functools import reduce
+from operator import or_
+from typing import Any, Final
+
+from ...core.rules import Rule
+from ...core.version_numbers import joined, library_version, program_of
+from ...errors import ConfigurationError
+from ...schema.catalog import Catalog, Command
+from ...schema.type_info import classes_in
+from ...schema.value_forms import Form
+from ...wire.exceptions import ANY_EXCEPTION
+from ..builtin.leases import LeaseHolder, Leases
+from ..builtin.queues import Queue
+from ..classes.call_types import CallType
+from ..classes.events import EventReader
+from ..classes.idempotency import KEYS, Keys
+from ..classes.listing import Baseline, Handle, Since, replicas_of
+from ..classes.metadata import as_owner, is_ready_made, lifetime_of, object_name
+from ..classes.migrations import migrations_of
+from ..classes.replicated import Replicated, is_plain, methods_of
+from ..classes.stored_calls import StoredCalls
+from ..classes.tables.store import tables_of
+from ..classes.timers import Timers
+from ..classes.transactional import Transactional
+from ..snapshots.contents import removals
+from ..snapshots.stored_types import types_of
+from ..store.database import Database
+from ..transactions.group import Group
+from ..transactions.indexes.declaration import declarations_in
+from ..values.attributes import state_of
+from ..values.checksums import fingerprint
+from .records.records import Records
+from .signature import Signature
+
+
+class Program:
+    """Raises ConfigurationError if two objects have the same name. needs_marks: see `Catalog`.
+
+    objects: all objects by name. listed: those without the timers, keys, events and records that every program has.
+    plain: the user's objects that are not transactional. plain_classes: the names of their classes, unless they are `Removed`.
+    stores: the typed views of the tables in `database`.
+    commands, queries: by the types of their messages. run: the function for each of those types.
+    unique_indexes: the names of those of all classes.
+    """
+
+    def __init__(self, objects: Iterable[Replicated | Handle], *, needs_marks: bool) -> None:
+        self._needs_marks: Final = needs_marks
+        listed = objects if isinstance(objects, Replicated | Handle) else list(objects)
+        replicas = replicas_of(listed)
+        if holders := [replica for replica in replicas if isinstance(replica, LeaseHolder)]:
+            replicas.append(_leases_of(holders))
+        self.timers, self.keys, self.records = Timers(), Keys(), Records()
+        common = Since(library_version(Rule.TIMERS), self.timers, self.keys, EventReader()).replicated
+        common += Since(library_version(Rule.IMPORTS), self.records).replicated
+        self.objects, self.listed = _by_name([*replicas, *common]), _by_name(replicas)
+        self.stores: Final = tables_of(self.objects)
+        self.database: Final = Database({name: store.table for name, store in self.stores.items()})
+        self.group: Final = Group(self.objects, self.database)
+        self.adopt()
+        kinds = [
+            CallType(each, method) for each in self.objects.values() for method in methods_of(type(each))
+        ]
+        self.commands: Final = {kind.message: kind for kind in kinds if kind.method.changes}
+        self.queries: Final = {kind.message: kind for kind in kinds if not kind.method.changes}
+        self.run: Final = {kind.message: kind.run for kind in kinds}
+        own = [kind for kind in self.commands.values() if object_name(kind.replica) in self.listed]
+        if not own:
+            raise ConfigurationError(
+                "there is nothing to replicate: mark a method of an object with @command"
+            )
+        self.has_transactions: Final = any(isinstance(each, Transactional) for each in replicas)
+        self.plain = plain = list(filter(is_plain, self.listed.values()))
+        self.plain_classes: Final = sorted(
+            {type(each).__name__ for each in plain if not lifetime_of(each).removed}
+        )
+        self._converted: Final = max(
+            (
+                *(each.__totora_converted__ for each in replicas),
+                *(lifetime_of(each).removed for each in plain),
+            )
+        )
+        self.unique_indexes: Final = [
+            f"{type(each).__name__}.{name}"
+            for each in replicas
+            for name, index in declarations_in(type(each)).items()
+            if index.is_unique
+        ]
+        baseline = max((each.version for each in listed if isinstance(each, Baseline)), default=1)
+        self.signature: Final = self._signature(own, baseline)
+        self.stored: Final = StoredCalls(self.group, own, self.run)
+        self.group.stored, self.group.version = self.stored, self.signature.version
+
+    def adopt(self) -> None:
+        """Let the objects use the timers and leases of this group. They may have been passed to another one meanwhile."""
+        for replica in self.objects.values():
+            as_owner(replica).group = self.group
+            if isinstance(replica, Leases):
+                for holder in replica.holders:
+                    holder.leases = replica
+
+    def _signature(self, own: Sequence[CallType], baseline: int) -> Signature:
+        commands = self.commands.values()
+        declared = (version for each in self.objects.values() for version in _versions_of(each))
+        saves_since = max(removals(self.objects), default=1)
+        version = joined(baseline, saves_since, *(kind.version for kind in own), *declared)
+        classes = self._classes()
+        sent_since = library_version(Rule.TRANSACTIONS)
+        if self.unique_indexes:  # Only a leader that executes commands alone checks them.
+            sent_since = joined(library_version(Rule.EFFECTS), self._converted)
+        return Signature(
+            reduce(or_, self.commands),
+            reduce(or_, self.queries) if self.queries else None,
+            lambda command: self.commands[type(command)].returns,
+            lambda query: self.queries[type(query)].returns,
+            frozenset((ANY_EXCEPTION, *(kind.__module__.partition(".")[0] for kind in classes))),
+            has_objects=True,
+            version=version,
+            since={message: kind.since for message, kind in self.commands.items() if kind.since > 1},
+            removed={kind.message: kind.removed for kind in commands if kind.removed},
+            builtin=frozenset(kind.message.__name__ for kind in commands if kind.schema is None),
+            sent_since={
+                kind.message: sent_since for kind in commands if isinstance(kind.replica, Transactional)
+            },
+            objects={
+                name: types_of(each, version, gets_jobs=self.has_transactions and isinstance(each, Queue))
+                for name, each in self.objects.items()
+            },
+            baseline=baseline,
+            needs_marks=self._needs_marks,
+            saves_since=saves_since,
+            with_key=self._with_key,
+            problems=self._problems(),
+            classes=classes,
+            result_types=self._result_types(),
+            values={
+                name: form
+                for name, each in self.objects.items()
+                if isinstance(form := getattr(each, "value_form", None), Form)
+            },
+        )
+
+    def _with_key(self, key: str, command: Any, call: bytes) -> Any:
+        once = Keys.once.messages[f"{KEYS}.once"]
+        fingerprint, digest = self.stored.fingerprints(command, key)
+        return once(str.__str__(key), fingerprint, call, digest)
+
+    def _classes(self) -> list[type]:
+        """The user's classes: those of the objects, and of the values in their states and commands."""
+        kinds = [type(each) for each in self.objects.values() if not is_ready_made(type(each))]
+        hints = [each.hint for kind in kinds for each in state_of(kind).attributes.values()]
+        hints += [each.message for each in self.commands.values() if each.schema is not None]
+        return [*kinds, *(kind for hint in hints for kind in classes_in(hint))]
+
+    def catalog(self) -> Catalog:
+        """The schemas for snapshots: those of the program's own commands, and of all objects."""
+        signature = self.signature
+        commands = {
+            message.__name__: Command(kind.schema, kind.since, kind.removed)
+            for message, kind in self.commands.items()
+            if kind.schema is not None
+        }
+        return Catalog(
+            commands,
+            dict(signature.objects),
+            program_of(signature.version),
+            signature.baseline,
+            needs_marks=self._needs_marks,
+        )
+
+    def _result_types(self) -> dict[str, int]:
+        return {
+            message.__name__: fingerprint(
+                kind.returns, [each.hint for each in state_of(type(kind.replica)).attributes.values()]
+            )
+            for message, kind in self.commands.items()
+            if not is_ready_made(type(kind.replica))
+        }
+
+    def _problems(self) -> list[str]:
+        kinds = dict.fromkeys(map(type, self.objects.values()))
+        attributes = [attribute for kind in kinds for attribute in state_of(kind).attributes.values()]
+        return [attribute.problem for attribute in attributes if attribute.problem is not None]
+
+    def can_run_once(self, version: int) -> bool:
+        """Whether the leader alone can execute the user's commands while this version is in force.
+
+        A plain class may share anything with a transactional one, so all classes must be transactional, on all members.
+        """
+        return (
+            self.has_transactions and not self.plain_classes and self._converted <= (program_of(version) or 1)
+        )
+
+    def migrations_between(self, before: int, now: int) -> Iterator[tuple[int, list[tuple[Replicated, str]]]]:
+        """Each declared version after `before` up to `now`, with the objects and the names of its migrations, in their order."""
+        declared = {version for each in self.objects.values() for version in _versions_of(each)}
+        migrations = [
+            (due, replica, name)
+            for replica in self.objects.values()
+            for name, due in migrations_of(type(replica), program_of(lifetime_of(replica).since)).items()
+        ]
+        for version in sorted(each for each in declared if program_of(before) < each <= program_of(now)):
+            yield version, [(replica, name) for due, replica, name in migrations if due == version]
+
+
+def _by_name(replicas: Iterable[Replicated]) -> dict[str, Replicated]:
+    """They are sorted, because the order must be the same on every node."""
+    found: dict[str, Replicated] = {}
+    for replica in sorted(replicas, key=object_name):
+        if (name := object_name(replica)) in found:
+            raise ConfigurationError(f"two objects are called {name!r}: give one another name=")
+        found[name] = replica
+    return found
+
+
+def _leases_of(holders: Sequence[LeaseHolder]) -> Leases:
+    """Create the leases that these objects share. They exist as long as one of the objects does."""
+    leases = Leases(holders)
+    lifetime_of(leases).since = min(lifetime_of(holder).since for holder in holders)
+    removed = [lifetime_of(holder).removed for holder in holders]
+    lifetime_of(leases).removed = max(removed) if all(removed) else 0
+    return leases
+
+
+def _versions_of(replica: Replicated) -> Iterator[int]:
+    """The versions that the declarations of an object name, apart from those of its commands."""
+    types = types_of(replica, 1)
+    yield from (lifetime_of(replica).removed, replica.__totora_converted__, *types.migrations)
+    for schema in (*types.attributes.values(), *(each.schema for each in types.values)):
+        yield from schema.versions

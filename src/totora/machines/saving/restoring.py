@@ -1,0 +1,110 @@
+"""Puts the parts of a snapshot into replicated objects."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from itertools import chain, pairwise
+from typing import Any
+
+import msgspec
+
+from ...core.version_numbers import program_of
+from ...errors import ConfigurationError
+from ..classes.conversion import follow_conversion
+from ..classes.events import event_log_at
+from ..classes.metadata import saved_of
+from ..classes.replicated import Replicated, is_plain, prepare
+from ..classes.tables.attribute import row_attributes
+from ..classes.tables.store import stores_of
+from ..every_node.corrections import PREFIX, Correction, applies, correct, decode_corrections
+from ..every_node.preparing import prepare_restored
+from ..snapshots.agreed_values import read_as
+from ..snapshots.contents import WRITER, Edits, attribute_gone, has_data
+from ..snapshots.findings import Path
+from ..snapshots.headers import MARKER
+from ..store.containers.rows import Rows
+from ..store.steps import finish
+from ..values.attributes import PART, read_part, state_of
+from ..values.builder import Builder
+from ..values.unset_fields import set_added_fields
+
+
+def restore(objects: Mapping[str, Replicated], parts: Iterator[bytes], newest: int, edits: Edits) -> None:
+    """Replace the states of the objects with those in the snapshot. Attributes without data in the snapshot get their initial
+    values.
+
+    edits: it is read after all parts.
+
+    Raises ConfigurationError if the snapshot contains data that this program does not know.
+    """
+    for replica in objects.values():
+        replica.forget()
+    writer = 0
+    corrections: list[Correction] = []
+    first_parts: dict[Path, Any] = {}
+    trees = Builder(is_tree=True)
+    for previous, part in pairwise(chain([b""], parts)):
+        if part == MARKER:
+            continue
+        name, stored, value = read_part(part)
+        if name not in objects:
+            raise ConfigurationError(f"the snapshot holds an object {name!r}: add it to objects=")
+        kind = type(objects[name])
+        state = state_of(kind)
+        if stored not in state.stored:
+            PART.decode(part)  # No decoder of an attribute would notice that this part is damaged.
+        if stored == WRITER:
+            writer = msgspec.msgpack.decode(value, type=int)
+        elif (name, stored) in edits.headers.agreed and _restore_events(objects[name], stored, value):
+            first_parts[name, stored] = None
+        elif stored in state.stored:
+            path = name, stored
+            follow_conversion(objects[name], edits.version or 1)
+            tree = trees if previous == MARKER else None
+            decoded = state.stored[stored].restore(
+                objects[name], value, tree, is_first=path not in first_parts
+            )
+            first_parts.setdefault(path, decoded)
+        elif stored.startswith(PREFIX):
+            corrections += decode_corrections(stored)
+        elif stored not in state.removed and writer <= program_of(newest) and has_data(value):
+            in_force = edits.version or program_of(newest)
+            raise attribute_gone(kind.__name__, stored, max(in_force + 1, program_of(newest)))
+    if corrections or trees.unfilled:
+        correct(
+            objects, [each for each in corrections if applies(objects, each)], first_parts, trees.unfilled
+        )
+    for (name, stored), agreed in edits.headers.agreed.items():
+        if name in objects:
+            finish(read_as(objects[name], stored, agreed))
+    for name, attribute in edits.extended:
+        if attribute not in stores_of(objects[name]):
+            set_added_fields(getattr(objects[name], attribute))
+    for name, replica in objects.items():
+        for rows in row_attributes(state_of(type(replica)).attributes):
+            store = stores_of(replica)[rows.name]
+            if (name, rows.name) not in edits.unchanged:
+                rows.require_readable(replica)
+            elif (name, rows.stored) in first_parts:
+                edits.as_saved[store] = Rows(store.rows)
+            finish(rows.end_restore(store))
+    for name, replica in objects.items():
+        saved, uncompared = saved_of(replica), edits.headers.uncompared.get(name)
+        saved.uncompared, saved.changed_by_prepare = set(uncompared or ()), []
+        if is_plain(replica) and type(replica).prepare is not Replicated.prepare:
+            prepare_restored(
+                name, replica, {stored for owner, stored in first_parts if owner == name}, uncompared
+            )
+        else:
+            prepare(replica)
+
+
+def _restore_events(replica: Replicated, stored: str, value: msgspec.Raw) -> bool:
+    """Keep events as bytes, because commands run once. False: the attribute has no such events."""
+    if (log := event_log_at(replica, stored)) is None or not log.may_keep_encoded:
+        return False
+    try:
+        log.restore_encoded(replica, value)
+    except ValueError:  # The attribute reports that it had another type.
+        return False
+    return True

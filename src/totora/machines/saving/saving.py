@@ -1,0 +1,121 @@
+"""`Saving`: the snapshots of a whole program. `snapshots.contents` describes their parts."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from functools import cached_property, partial
+from typing import Final
+
+from msgspec.structs import replace
+
+from ...core.version_numbers import includes, program_of
+from ...errors import ConfigurationError, SnapshotFailed
+from ...schema.catalog import Catalog
+from ...schema.models import encode
+from ..classes.metadata import lifetime_of, name_of_call, object_name
+from ..classes.replicated import Replicated
+from ..every_node.plain_values import PlainValues
+from ..every_node.unsaved import Watched, require_saved
+from ..program.program import Program
+from ..program.versions import Versions
+from ..snapshots.agreed_values import described
+from ..snapshots.capture import Capture
+from ..snapshots.contents import WRITER, Edits, removals
+from ..snapshots.headers import Headers, uncompared_parts
+from ..snapshots.stored_types import checked, schema_part
+from ..snapshots.table_sums import adopt_checksums
+from ..store.equal_rows import Extents
+from .footer import read_footer
+from .restoring import restore
+
+
+class Saving:
+    """assumed: the catalog of the data directory, for snapshots of earlier releases, which have none.
+
+    unmarked_conversions: see `Edits`. Those of the last restore.
+    """
+
+    def __init__(self, program: Program, versions: Versions) -> None:
+        self._program, self._versions, self._objects = program, versions, program.objects
+        self._watched: Final = {object_name(each): Watched(each) for each in program.plain}
+        self.assumed = Catalog()
+        self.unmarked_conversions: Sequence[str] = ()
+        self.watch()
+
+    def watch(self) -> None:
+        """Watch for commands that change attributes which no snapshot contains."""
+        for message, kind in self._program.commands.items():
+            watched = self._watched.get(object_name(kind.replica))
+            if watched is not None:
+                watched.watch(self._program.run, message, kind.run)
+
+    @cached_property
+    def verifier(self) -> Capture:
+        """One for all calls, because the part before a state with cycles says how to decode it."""
+        return Capture(self._objects)
+
+    def capture(self, version: int, equal: Extents, *, sort_sets: bool = False) -> Capture:
+        """Begin a snapshot for members with this version. equal, sort_sets: see `Capture`. Raises SnapshotFailed."""
+        self.watch()
+        versions, signature, in_force = self._versions, self._program.signature, program_of(version)
+        present = {name: each for name, each in self._objects.items() if not versions.is_removed(each)}
+        known = [name for name, each in present.items() if includes(version, lifetime_of(each).since)]
+        objects = {name: each for name, each in present.items() if name in known or versions.is_used(each)}
+        if (gone_since := max(removals(objects), default=0)) > in_force:
+            raise SnapshotFailed(
+                f"version {gone_since} of the program has removed an attribute or a field, "
+                f"which members with version {in_force} may still need: "
+                "there are snapshots again once all members are upgraded"
+            )
+        taken = Capture(objects, PlainValues, sort_sets=sort_sets, equal=equal)
+        taken.watch = partial(versions.previous.watch, version=in_force or 1)
+        for name in sorted(objects.keys() & self._watched.keys()):
+            require_saved(objects[name])
+            taken.losses.extend(self._watched[name].losses())
+        taken.prepend(*uncompared_parts(objects))
+        if (newest := program_of(signature.version)) > in_force:
+            taken.prepend(encode((next(iter(objects)), WRITER, newest)))
+        if known:
+            agreed = dict(self._program.database.agreed)
+            headers = Headers(dict(equal), agreed, versions.next_number, versions.failed_migration)
+            types = {name: described(name, signature.objects[name], agreed) for name in known}
+            catalog = replace(self._program.catalog(), objects=types)
+            taken.prepend(*headers.parts(known[0], objects))
+            taken.prepend(schema_part(known[0], catalog, self._program.group.version))
+        return taken
+
+    def restore(self, parts: Iterator[bytes]) -> None:
+        """See `Objects.restore`."""
+        program, versions, objects, edits = self._program, self._versions, self._objects, Edits()
+        headers, last = edits.headers, list[bytes]()
+        parts = checked(headers.read(parts, objects), objects, program.catalog(), self.assumed, edits)
+        versions.previous.forget()
+        restore(objects, self._watched_parts(parts, edits, last), program.signature.version, edits)
+        if edits.as_saved:
+            adopt_checksums(objects, read_footer(last[0])[1], edits.as_saved)
+        versions.next_number, versions.failed_migration = headers.next_number, headers.failed_migration
+        if headers.next_number:
+            _skip_again(objects.values(), headers.next_number, edits.version or 1)
+        equal = {name: each for name, each in headers.equal.items() if name not in edits.rewritten}
+        program.database.equal_rows.replace(equal)
+        self.unmarked_conversions, program.database.agreed = edits.unmarked_conversions, headers.agreed
+        called = set(map(name_of_call, program.timers.calls.values()))
+        for name in sorted(called - program.stored.commands.keys()):
+            raise ConfigurationError(
+                f"the snapshot has a timer for {name}, and the program has no such command: keep the command until its "
+                "timers have run or were cancelled"
+            )
+
+    def _watched_parts(self, parts: Iterator[bytes], edits: Edits, last: list[bytes]) -> Iterator[bytes]:
+        """last: gets the last part."""
+        for part in parts:
+            last[:] = [part]
+            self._versions.previous.watch(part, edits.version or self._versions.previous.latest)
+            yield part
+
+
+def _skip_again(objects: Iterable[Replicated], next_number: int, version: int) -> None:
+    """Give the number to the objects of totora that a snapshot of this version of the program leaves out."""
+    for replica in objects:
+        if program_of(lifetime_of(replica).since) > version and hasattr(type(replica), "__totora_number__"):
+            replica.skip_numbers(next_number)

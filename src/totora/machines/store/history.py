@@ -1,0 +1,74 @@
+"""`History`: the positions of the latest events of a stream. The events may be bytes."""
+
+from __future__ import annotations
+
+from itertools import takewhile
+from typing import Any, Final
+
+import msgspec
+
+HISTORY_BYTES_MAX: Final = 64 << 20
+"""A history keeps no more events than needed to reach this size, apart from an eighth that is removed at once."""
+
+
+class History(msgspec.Struct):
+    """The positions of the latest events, which are consecutive except for one jump at each restore from a backup.
+
+    last: the position of the latest event; 0: there was none.
+    dropped: the position of the latest event that is no longer kept; 0: all are kept.
+    sizes, size_bytes: the size of each kept event when it was emitted, and their sum. `sizes` begins with the
+        `jumps`, as negative numbers. Another field would change the stored schemas of users' classes, and the checksums that
+        members of earlier releases compare.
+    """
+
+    last: int = 0
+    dropped: int = 0
+    sizes: list[int] = []
+    size_bytes: int = 0
+
+    @property
+    def jumps(self) -> list[tuple[int, int]]:
+        """The position before each jump and the one after it, the oldest first. The last one may have no event yet."""
+        positions = [-number for number in takewhile(lambda number: number < 0, self.sizes)]
+        return list(zip(positions[::2], positions[1::2], strict=True))
+
+    def set_jumps(self, jumps: list[tuple[int, int]]) -> None:
+        self.sizes[: 2 * len(self.jumps)] = [-position for jump in jumps for position in jump]
+
+    @property
+    def next_position(self) -> int:
+        if self.sizes and self.sizes[0] < 0 and (jump := self.jumps[-1])[0] == self.last:
+            return jump[1]
+        return self.last + 1
+
+    def runs(self, count: int) -> list[tuple[range, int]]:
+        """The consecutive positions of the latest `count` events, the oldest first, each with the index of its first event."""
+        found, last = [], self.last
+        for before, first in reversed([(0, 0), *self.jumps]):
+            if positions := range(max(first, last + 1 - count), last + 1):
+                count -= len(positions)
+                found.append((positions, count))
+            last = before
+        return found[::-1]
+
+    def add(self, events: list[Any], event: object, size_bytes: int, position: int, limit: int) -> None:
+        """Append an event to the kept ones. limit: how many of them must stay."""
+        events.append(event)
+        self.last = position
+        self.sizes.append(size_bytes)
+        self.size_bytes += size_bytes
+        self._shorten(events, limit)
+
+    def _shorten(self, events: list[Any], limit: int) -> None:
+        """Remove the oldest events, as long as the others reach one of the limits."""
+        # Removing several at once makes the cost of each event independent of the limits.
+        if len(events) <= limit * 9 // 8 and self.size_bytes <= HISTORY_BYTES_MAX * 9 // 8:
+            return
+        count, start = max(0, len(events) - limit), 2 * len(self.jumps)
+        self.size_bytes -= sum(self.sizes[start : start + count])
+        while self.size_bytes - self.sizes[start + count] >= HISTORY_BYTES_MAX:
+            self.size_bytes -= self.sizes[start + count]
+            count += 1
+        del events[:count], self.sizes[start : start + count]
+        self.dropped = self.runs(len(events) + 1)[0][0].start
+        self.set_jumps([jump for jump in self.jumps if jump[0] >= self.dropped])

@@ -1,0 +1,64 @@
+"""`Group`: what the transactions of one state machine share. It does not refer to the program or its versions."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any, Protocol
+
+from ..store.changes import Change
+from ..store.database import Database
+from ..store.steps import Steps
+from .draft import Draft, Encoded
+from .kept import KeptRecords
+
+
+class Calls(Protocol):
+    """See `stored_calls.StoredCalls`."""
+
+    def encode(self, replica: Any, method: str, args: Sequence[Any], kwargs: Mapping[str, Any]) -> bytes: ...
+
+    def execute(self, call: bytes) -> Steps[Any]: ...
+
+    def execute_timer(self, call: bytes) -> Steps[None]: ...
+
+    def require_available(self, name: str) -> None: ...
+
+    def may_repeat(self, call: bytes, error: Exception) -> bool: ...
+
+    def result_type(self, command: str) -> bytes: ...
+
+
+class Group:
+    """objects: by name, because a command may use any of them.
+
+    stored: encodes and executes the calls inside timers and idempotency keys.
+    version: the one in force (`core.version_numbers`).
+    used_rules: the latest ones that were passed to `depend_on`.
+    restrict: refuses a write set with an addition whose version is not in force; None: there is no such version.
+    """
+
+    stored: Calls
+
+    def __init__(self, objects: Mapping[str, Any], database: Database) -> None:
+        self.objects, self.database, self.kept = objects, database, KeptRecords()
+        self.version = self.used_rules = 0
+        self.restrict: Callable[[list[tuple[Draft, Encoded]], list[Change]], None] | None = None
+
+    def depend_on(self, rules: int) -> None:
+        """The current entry has an effect that it would not have before these rules. So the log must require them."""
+        self.used_rules = max(self.used_rules, rules)
+
+
+class Helpers(Protocol):
+    """The threads of a node's process that may work for a command or query (`aio.api.execution`)."""
+
+    def is_here(self) -> bool: ...
+
+    def before_query(self, name: str, timeout_s: float | None) -> None: ...
+
+
+class Owner(Protocol):
+    """What a transaction knows of the object whose method was called (`classes.metadata.Metadata`)."""
+
+    group: Group | None
+    helpers: Helpers | None
