@@ -33,13 +33,13 @@ def cover(frame, event, _):
             covered.add(code.co_qualname)
 
 async def main(directory, kind):
-    nodes = dict(enumerate(free_addresses(1), 1))
+    nodes = free_addresses(1)
     for _ in range(2):
         ledger, names = Ledger(), Dict(str, "names")
         objects = [ledger, names, Queue(str, "mails"), Locks(), *[Plain()] * (kind == "plain")]
         async with Node(1, nodes, objects=objects, data_dir=directory) as node:
-            await node.snapshot()
             await names.put("a", "b")
+            await node.snapshot()
             total = await ledger.reached(0)
             await ledger.pay.using(key=str(total))(1)
             await ledger.pay_later(1, 0)
