@@ -1,0 +1,75 @@
+"""What the manual promises to accept. Everything else may be refused, but must not lose data either.
+
+The sources are docs/reference/edits.md and docs/guide/changing-types.md.
+"""
+
+from __future__ import annotations
+
+
+def _is_in_calls(program, slot):
+    """Whether callers send this slot. Its type can then change less than one that is only stored."""
+    return slot.owner in ("Job", "Parameters") or (program.saves and slot.owner in ("Row", "Part", "Color"))
+
+
+def _allows_change(program, change):
+    slot, is_marked = change.slot, change.mark == "right"
+    match change.kind.split():
+        case ["add", "attribute" | "dictionary" | "table" | "events" | "command" | "index" | "record"]:
+            return True
+        case ["remove", "index"] | ["set", "baseline"] | ["loosen", _] | ["change", "initial", _]:
+            return True
+        case ["add", *_]:
+            return is_marked
+        case ["rename", *_]:
+            return slot.owner in ("Parameters", "Color") or (
+                change.mark != "missing" and slot.owner != "Service"
+            )
+        case ["remove", _] | ["narrow"]:
+            # A `float` may store a whole number as one, so that it no longer fits `int`.
+            loses_floats = change.kind == "narrow" and slot.types[-1] == "float"
+            return is_marked and not _is_in_calls(program, slot) and not loses_floats
+        case ["widen"]:
+            return not _is_in_calls(program, slot)
+        case ["change", "default"]:
+            return not (slot.added and _is_in_calls(program, slot))
+        case ["change", "type"] | ["tighten", _]:
+            return False
+    raise AssertionError(f"the manual says nothing about {change.kind}")
+
+
+def allows(program):
+    """Whether this release must be accepted after its parent, provided that its types allow the stored values."""
+    if program.parent is None:
+        return True
+    derived = {id for id, _ in program.indexes if program.slot(id).kind == "derived"}
+    needs_migration = derived - dict(program.parent.indexes).keys() - dict(program.migrations).keys()
+    return not needs_migration and all(_allows_change(program, each) for each in program.changes)
+
+
+def allows_after(program, other):
+    """Whether an allowed release must be accepted after another one has run, such as the one that it corrects."""
+    added = [each for each in program.slots if each.added and _is_in_calls(program, each)]
+    return all((other.slot(each.id) or each).default == each.default for each in added)
+
+
+def allows_return(program, *, is_in_force):
+    """Whether the parent of an allowed release must be accepted again.
+
+    is_in_force: all members have run the release, and its version is in force.
+    """
+    kinds = {each.kind for each in program.changes}
+    if is_in_force:
+        return kinds <= {"add index", "remove index", "change initial value"}
+    return kinds.isdisjoint(("loosen post_init", "add derived field"))
+
+
+def allows_plain_writes(program):
+    """Whether a new row with default values must be accepted throughout the deploy of an allowed release."""
+    return all(
+        each.kind.startswith(("add", "rename")) and "derived" not in each.kind for each in program.changes
+    )
+
+
+def may_misread_result(field, *, is_retry_at_own_release):
+    """Whether a caller may get the default for a field of a result. Callers and nodes do not compare these types."""
+    return not field.declares_name and not is_retry_at_own_release

@@ -1,0 +1,122 @@
+"""The generator, the model and the shrinker of the generated deploys."""
+
+from dataclasses import replace
+
+import pytest
+
+from tests.deploys import manual, source
+from tests.deploys.deploy import run
+from tests.deploys.edits import EDITS, Edit
+from tests.deploys.model import Failure, Model, compare_indexes
+from tests.deploys.plans import Plan, Release, Step, generate
+from tests.deploys.shrink import shrink
+
+
+def plan_of(first, second, steps=()):
+    edits = tuple(Edit(kind, seed) for seed, kind in enumerate(first))
+    return Plan(0, (Release(None, edits), Release(0, tuple(second))), tuple(steps), size=1)
+
+
+def test_seed_determines_the_plan():
+    assert generate(7) == generate(7) != generate(8)
+
+
+def test_seeds_use_every_edit_and_step():
+    plans = [generate(seed) for seed in range(200)]
+    programs = [each for plan in plans for each in plan.programs()]
+    assert {change.kind for each in programs for change in each.changes} >= EDITS.keys()
+    actions = "call restart kill lag replace crash restore lead snapshot wait finalize"
+    assert {step.action for plan in plans for step in plan.steps} == set(actions.split())
+    allowed = [manual.allows(each) for each in programs if each.parent]
+    assert 0.5 < sum(allowed) / len(allowed) < 0.9
+
+
+@pytest.mark.parametrize("seed", range(6))
+def test_generated_code_represents_generated_values(seed):
+    with source.loader() as load:
+        for program in filter(manual.allows, generate(seed).programs()):
+            process, row = load(program), program.value(program.slot("rows"), seed)
+            assert process.plain(process.built(row)).items() >= row.items()
+
+
+@pytest.mark.parametrize("kind", ["remove field", "remove member", "narrow"])
+@pytest.mark.parametrize("mark", ["right", "missing", "stale"])
+def test_removing_and_narrowing_need_a_new_version(kind, mark):
+    _, program = plan_of(["use enum", "widen", "add command"], [Edit(kind, 9, mark)]).programs()
+    assert manual.allows(program) == (program.version == 3) == (mark == "right")
+
+
+@pytest.mark.parametrize(
+    ("rows", "kind"),
+    [
+        ({}, "value lost"),
+        ({1: {"": "Row", "number": 2}}, "value changed"),
+        ({1: {"": "Row", "number": False}}, "value changed"),
+        ({1: {"": "Row", "number": 0}, 2: {"": "Row", "number": 0}}, "value appeared"),
+    ],
+)
+def test_model_reports_a_difference(rows, kind):
+    programs = plan_of([], []).programs()
+    model, row = Model(programs), {"": "Row", "number": 0}
+    model.write(programs[0], ("rows", 1), row)
+    model.compare(programs[0], {"rows": {1: row}}, "a node")
+    with pytest.raises(Failure, match=kind):
+        model.compare(programs[0], {"rows": rows}, "a node")
+
+
+def test_model_keeps_a_field_that_a_writer_lacks():
+    old, new = programs = plan_of([], [Edit("add field", 9)]).programs()
+    model, row = Model(programs), {"": "Row", "number": 1}
+    model.write(new, ("rows", 1), row | {"field_9": "paid"})
+    model.write(old, ("rows", 1), row)
+    model.compare(old, {"rows": {1: row}}, "a node")
+    with pytest.raises(Failure, match="value changed"):
+        model.compare(new, {"rows": {1: row | {"field_9": new.slot("field_9").default}}}, "a node")
+
+
+def test_index_is_compared_with_a_scan():
+    values = {"rows": {"1": {"number": 5}}}
+    compare_indexes({"values": values, "indexes": {"number": [1, [[1, [1]]]]}}, "a node")
+    with pytest.raises(Failure, match="index differs"):
+        compare_indexes({"values": values, "indexes": {"number": [1, [[1, []]]]}}, "a node")
+
+
+STEPS = Step("call", seed=1), Step("restart", release=1)
+
+
+def test_run_repeats_exactly():
+    plan = plan_of([], [Edit("add field", 9)], STEPS)
+    first, second = run(plan), run(plan)
+    assert first.failure is None
+    assert first.lines == second.lines
+    assert +first.counts == {"deploys": 1, "starts": 1, "calls": 1}
+
+
+@pytest.mark.parametrize(
+    ("statement", "kind"), [("return self.last", "value lost"), ("raise KeyError", "allowed call refused")]
+)
+def test_run_fails_if_a_write_is_dropped_or_refused(statement, kind, monkeypatch):
+    monkeypatch.setattr(source, "SHARED", source.SHARED.replace("rows = getattr(self, name)", statement))
+    assert run(plan_of([], [], STEPS)).failure.kind == kind
+
+
+def test_refusal_is_a_failure_only_if_the_manual_allows_the_release(monkeypatch):
+    plan = plan_of(["use saving", "add field"], [Edit("change type", 9)], STEPS[1:])
+    report = run(plan)
+    assert (report.failure, report.counts["refused releases"]) == (None, 1)
+    monkeypatch.setattr(manual, "allows", lambda program: True)
+    assert run(plan).failure.kind == "allowed release refused"
+
+
+def test_shrinker_keeps_only_what_a_failure_needs():
+    def fails(plan):
+        programs = plan.programs()
+        killed = [programs[each.release] for each in plan.steps if each.action == "kill" and each.release]
+        return any(change.kind == "remove member" for each in killed for change in each.changes)
+
+    plan = shrink(
+        next(each for each in map(generate, range(1000)) if len(each.releases) > 3 and fails(each)), fails
+    )
+    assert [[edit.kind for edit in each.edits] for each in plan.releases] == [["use enum"], ["remove member"]]
+    assert [replace(each, host=0) for each in plan.steps] == [Step("kill", release=1)]
+    assert "-    member_c" in str(plan)
