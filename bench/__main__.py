@@ -53,6 +53,7 @@ CASES: Final = {
         "--pending 2000 --listeners 10 --due 1000 --writes 300 --rounds 3",
     ),
     "slow_queries": Plan(25, "--rounds 1", "--rows 2000 --queries 50 --rounds 1"),
+    "overload": Plan(40, "", "--seconds 0.5 --loads 10 --clients 1 --no-targets"),
     "records": Plan(90, "", "--records 2000"),
     "transactions": Plan(220, "", "--rows 2000 --transfers 400 --rounds 1"),
 }

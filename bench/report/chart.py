@@ -8,10 +8,10 @@ from statistics import median
 from typing import Final
 
 from bench.report.markdown import NOT_MEASURED, TRIAL
-from bench.report.results import Results
+from bench.report.results import Results, format_number
 from bench.report.summary import Comparison, main_figures
 
-__all__ = ["chart"]
+__all__ = ["chart", "overload_chart"]
 
 WIDTH: Final = 380
 """About the width of a phone, so that the text keeps its size there."""
@@ -36,6 +36,10 @@ def _text(x: int, top: int, text: str, classes: str = "") -> str:
     return f'<text x="{x}" y="{top + 14}" class="{classes}">{escape(text, quote=False)}</text>'
 
 
+def _bar(top: int, width: float, classes: str) -> str:
+    return f'<rect x="{BARS_LEFT}" y="{top + 3}" width="{width:.1f}" height="13" class="{classes}"/>'
+
+
 def _group(figure: Comparison, top: int) -> Iterator[str]:
     """Yield the elements of each row. The scale is linear, and begins at zero."""
     systems = {"totora": figure.own, **figure.others}
@@ -47,8 +51,7 @@ def _group(figure: Comparison, top: int) -> Iterator[str]:
         low, high = (BARS_LEFT + scale * value for value in (min(samples), max(samples)))
         yield (
             f"{_text(MARGIN, top, name)}"
-            f'<rect x="{BARS_LEFT}" y="{top + 3}" width="{scale * median(samples):.1f}" height="13" '
-            f'class="{"own" if name.startswith("totora") else "other"}"/>'
+            f"{_bar(top, scale * median(samples), 'own' if name.startswith('totora') else 'other')}"
             f'<path d="M{low:.1f} {top + 9.5}H{high:.1f}" class="range"/>'
             f"{_text(WIDTH - MARGIN, top, samples.median, 'end')}"
         )
@@ -70,12 +73,31 @@ def chart(results: Results) -> str:
         if figure.own:
             elements += (rows := list(_group(figure, top)))
             top += len(rows) * ROW + MARGIN
-    note = "A bar is the median of the rounds, and a line their range." if elements else NOT_MEASURED
+    note = "A bar is the median of the rounds, and a line their range."
+    return _image(results, "totora beside other systems", elements, top, note)
+
+
+def overload_chart(results: Results) -> str:
+    """A bar for the calls that were answered in time at each load, in front of one for the capacity."""
+    title, top = "Calls per second that are answered in time", MARGIN
+    lines = [line for line in results["overload"].lines if "load" in line]
+    elements = [_text(MARGIN, top, title, "title")] if lines else []
+    for line in lines:
+        top += ROW
+        share = line["answered"] * line["load"] / line["offered"]
+        elements.append(_text(MARGIN, top, f"{line['offered']:g} offered"))
+        elements += (_bar(top, BARS_WIDTH, "other"), _bar(top, BARS_WIDTH * share, "own"))
+        elements.append(_text(WIDTH - MARGIN, top, format_number(line["answered"]), "end"))
+    return _image(results, title, elements, top + ROW + MARGIN, "The grey bar is the capacity of the leader.")
+
+
+def _image(results: Results, title: str, elements: list[str], top: int, note: str) -> str:
+    note = note if elements else NOT_MEASURED
     height = top + ROW + MARGIN
     size = f'width="{WIDTH}" height="{height}"'
     lines = [
         f'<svg xmlns="http://www.w3.org/2000/svg" {size} viewBox="0 0 {WIDTH} {height}" role="img">',
-        "<title>totora beside other systems</title>",
+        f"<title>{title}</title>",
         STYLE,
         f'<rect {size} rx="6" class="back"/>',
         *elements,

@@ -208,6 +208,18 @@ def slow_queries(results: Results) -> str:
     return _columns(results["slow_queries"], "beside", columns)
 
 
+def overload(results: Results) -> str:
+    columns = {
+        "offered": "calls/s",
+        "answered": "answered in time",
+        "refused": "refused",
+        "unknown": "timed out",
+        "before_ms": "latency before, ms",
+        "after_ms": "2 s after, ms",
+    }
+    return _columns(results["overload"], "load", columns)
+
+
 def records(results: Results) -> str:
     titles = {
         "seconds": "time, s",
@@ -320,6 +332,7 @@ MEASURED_BY: Final[dict[Block, str]] = {
     restart: "restart",
     snapshots: "snapshot_cost",
     timers: "timers",
+    overload: "overload",
     records: "records",
     operations: "operations",
     bulk_operations: "operations",

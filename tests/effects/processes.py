@@ -19,9 +19,7 @@ REPORT_S = 0.1
 TICK_S = 0.01
 LONG_S = 10 * HANG_S
 """On a busy machine, a step with a million rows takes longer than `HANG_S`."""
-LONG_TIMEOUTS = TIMEOUTS | dict.fromkeys(
-    ("request_timeout_s", "command_timeout_s", "migration_timeout_s"), LONG_S
-)
+LONG_CALLS = dict.fromkeys(("request_timeout_s", "command_timeout_s", "migration_timeout_s"), LONG_S)
 
 
 class Report(msgspec.Struct):
@@ -35,12 +33,15 @@ class Report(msgspec.Struct):
 
 
 class Nodes(Processes):
-    """long_timeouts: for tests that allow no election, because a busy machine can stall a node for the default timeout."""
+    """long_timeouts: for tests that allow no election, because a busy machine can stall a node for the default timeout.
 
-    def __init__(self, folder, *, long_timeouts=False):
+    default_elections: only the timeouts of calls are long then.
+    """
+
+    def __init__(self, folder, *, long_timeouts=False, default_elections=False):
         super().__init__(folder)
         self.addresses = free_addresses(3)
-        self._settings = LONG_TIMEOUTS if long_timeouts else {}
+        self._settings = LONG_CALLS | ({} if default_elections else TIMEOUTS) if long_timeouts else {}
 
     def reports(self, id):
         self.assert_running(id)

@@ -5,11 +5,14 @@ import pytest
 from support.waiting import eventually, run
 from tests.effects.processes import LONG_S, Nodes
 from tests.effects.shop import PAUSE_S_MAX, ROWS, Shop, shop
+from tests.levels import level
 from totora import Client
 
 
 @pytest.mark.ci
 def test_many_changed_rows_commit_without_an_election(tmp_path):
+    """LEVEL=all uses the default election timeout, so it needs a machine that does not stall the nodes."""
+
     async def scenario(nodes):
         await nodes.start_nodes(shop, 1, 2, 3)
         term = nodes.status(await nodes.leader()).term
@@ -29,5 +32,5 @@ def test_many_changed_rows_commit_without_an_election(tmp_path):
             assert max(report.pause_s for report in nodes.reports(id)) < PAUSE_S_MAX
             assert "could not take" not in nodes.stderr(id)
 
-    with Nodes(tmp_path, long_timeouts=True) as nodes:
+    with Nodes(tmp_path, long_timeouts=True, default_elections=level() == "all") as nodes:
         run(scenario(nodes), LONG_S)

@@ -20,6 +20,7 @@ from .bugs import (
     leases,
     machine_versions,
     members,
+    overload,
     progress,
     reads,
     repairs,
@@ -51,6 +52,7 @@ AREAS: Final = {
     "timers": timers.BUGS,
     "transactions": transactions.BUGS,
     "effects": effects.BUGS,
+    "overload": overload.BUGS,
     "progress": progress.BUGS,
 }
 

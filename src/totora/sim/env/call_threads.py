@@ -1,4 +1,4 @@
-"""`VirtualCallThreads`: simulated threads for slow calls of the user. There are no real threads, so a seed replays them."""
+"""`VirtualCallThreads`: simulated threads for slow calls of the user. A seed replays them."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from typing import Final
 
 from .clock import VirtualLoop, VirtualTimer
 from .gate import Gate
+from .sleepers import Sleepers
 
 CHECK_NS: Final = 500_000_000
 """The interval of `watch`."""
@@ -21,14 +22,22 @@ class VirtualCallThreads:
 
     duration_ns: returns how long the next job takes. A job that outlasts the wait of the event loop does its work at the
         end of that time, when the state has changed most.
+    sleepers: run the jobs instead, whose commands choose their own durations.
     """
 
-    def __init__(self, loop: VirtualLoop, gate: Gate, duration_ns: Callable[[], int] = lambda: 0) -> None:
+    def __init__(
+        self,
+        loop: VirtualLoop,
+        gate: Gate,
+        duration_ns: Callable[[], int] = lambda: 0,
+        sleepers: Sleepers | None = None,
+    ) -> None:
+        self._sleepers: Final = sleepers
         self._loop, self._gate, self._duration_ns = loop, gate, duration_ns
         self._checks: Final[dict[_Watch, Callable[[], None]]] = {}
 
     def new(self) -> _CallThread:
-        return _CallThread(self._loop, self._gate, self._duration_ns)
+        return _CallThread(self._loop, self._gate, self._duration_ns, self._sleepers)
 
     def run_here(self, job: Callable[[], None]) -> None:
         copy_context().run(job)
@@ -60,12 +69,17 @@ class _Watch:
 
 
 class _CallThread:
-    def __init__(self, loop: VirtualLoop, gate: Gate, duration_ns: Callable[[], int]) -> None:
+    def __init__(
+        self, loop: VirtualLoop, gate: Gate, duration_ns: Callable[[], int], sleepers: Sleepers | None
+    ) -> None:
+        self._sleepers: Final = sleepers
         self._loop, self._gate, self._duration_ns = loop, gate, duration_ns
         self._running: tuple[VirtualTimer, Callable[[], None]] | None = None
         self._is_closed = False
 
     def run(self, job: Callable[[], None], wait_ns: int, on_end: Callable[[], None]) -> bool:
+        if self._sleepers is not None:
+            return self._sleepers.run(job, self._gate, lambda: None if self._is_closed else on_end())
         if (duration_ns := self._duration_ns()) <= wait_ns:
             copy_context().run(job)
             return True

@@ -1,0 +1,70 @@
+"""`Sleepers`: lets a command take simulated time in the middle of a job, while its node continues.
+
+Each job gets a real thread, because its stack must be kept. That thread and the event loop never run at the same time, so a
+seed still replays the run. The guard for determinism does not see these threads.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextvars import copy_context
+from functools import partial
+from queue import SimpleQueue
+from threading import Thread
+from typing import Final
+
+from .clock import VirtualLoop
+from .gate import Gate
+
+
+class Sleepers:
+    """The jobs of all nodes of a world."""
+
+    def __init__(self, loop: VirtualLoop) -> None:
+        self._loop: Final = loop
+        self._paused: Final = SimpleQueue[tuple[int, SimpleQueue[None]] | None]()
+        """From the thread that runs: how long it sleeps, and what wakes it; None: it has ended."""
+        self._sleeping: Final[dict[Thread, SimpleQueue[None]]] = {}
+
+    def run(self, job: Callable[[], None], gate: Gate, on_end: Callable[[], None]) -> bool:
+        """Like `CallThread.run`."""
+
+        def work() -> None:
+            try:
+                job()
+            finally:
+                self._paused.put(None)
+
+        def has_ended() -> bool:
+            if (duration_ns := self._wait_for(thread)) is not None:
+                self._loop.call_later_ns(duration_ns, partial(gate.enter, wake))
+            return duration_ns is None
+
+        def wake() -> None:
+            self._sleeping.pop(thread).put(None)
+            if has_ended():
+                on_end()
+
+        thread = Thread(target=copy_context().run, args=(work,), name="totora-simulated-call", daemon=True)
+        thread.start()
+        return has_ended()
+
+    def sleep(self, duration_ns: int) -> None:
+        """In a job: return after this simulated time, or at the end of the run."""
+        alarm = SimpleQueue[None]()
+        self._paused.put((duration_ns, alarm))
+        alarm.get()
+
+    def _wait_for(self, thread: Thread) -> int | None:
+        if (paused := self._paused.get()) is None:
+            thread.join()
+            return None
+        duration_ns, self._sleeping[thread] = paused
+        return duration_ns
+
+    def close(self) -> None:
+        """Let all jobs end, also those of crashed nodes."""
+        while self._sleeping:
+            thread, alarm = self._sleeping.popitem()
+            alarm.put(None)
+            self._wait_for(thread)

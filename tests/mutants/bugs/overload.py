@@ -1,0 +1,45 @@
+"""Bugs with which a slow command harms others. Release 0.5.0 had each of them."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from tests.mutants.bug import Bug, Mistake
+from totora.aio.remote.client_link import ClientLink
+from totora.aio.server.execution.deadlines import Deadlines
+from totora.aio.server.execution.waiting import Waiting
+
+__all__ = ["BUGS"]
+
+
+def _bug(name: str, breaks: str, mistake: Mistake, violates: str, test: str) -> Bug:
+    return Bug(name, breaks, "design/overload.md", [mistake], [violates], [test], workload="overload")
+
+
+BUGS: Final = (
+    _bug(
+        "call_begins_after_its_deadline",
+        "No call begins after the deadline of its caller.",
+        (Deadlines.is_late, "return timeout_ns", "return False and timeout_ns"),
+        "service returns within one time limit",
+        "test_expired_calls_do_not_begin_and_keep_their_keys_free",
+    ),
+    _bug(
+        "renewal_waits_for_commands",
+        "Renewals of leases have a session of their own.",
+        (ClientLink.renew, "self._renewals", "self._proposals"),
+        "a live holder keeps its lease",
+        "test_leases_outlast_slow_commands_of_their_process",
+    ),
+    _bug(
+        "new_session_passes_its_client",
+        "The leader keeps the order of a client across its sessions.",
+        (
+            Waiting.has_client,
+            "(proposal.session & HOLDER_MASK) in self._clients",
+            "proposal.session in dict(self._repetitions.keys())",
+        ),
+        "a finished command is kept",
+        "test_new_session_does_not_discard_a_running_command",
+    ),
+)
