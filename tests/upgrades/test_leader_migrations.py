@@ -242,6 +242,25 @@ def test_failure_is_recorded_and_changes_nothing(cause, monkeypatch):
     run(scenario, migration_timeout_s=1)
 
 
+@pytest.mark.ci
+def test_holder_keeps_its_job_during_a_migration(small_pieces):
+    async def scenario(site):
+        await site.roll(THIRD, hold=True)
+        leader = await site.world.elected()
+        mails = site.objects[leader.id % 3 + 1][1]
+        await mails.put("held")
+        async with await mails.take():
+            leader.query_ns = iter([15 * 10**9, *[0] * 100]).__next__
+            finalizing = site.world.task(site.finalize())
+            await site.world.sleep(14)
+            while not finalizing.done():  # Also between the pieces.
+                await mails.machine.leases.keep.using(timeout_s=1)([])
+        await site.expect_migrated()
+        assert len(RUNS) == 1
+
+    run(scenario)
+
+
 def test_slow_migration_costs_no_leadership():
     async def scenario(site):
         await site.roll(THIRD, hold=True)

@@ -10,7 +10,7 @@ from typing import Final
 from ....core.events import Proposed
 
 ANSWER_NS: Final = 250_000_000
-"""The time that is kept for the commit and the answer, but at most a quarter of the time that the call has waited."""
+"""The time that is kept for the commit and the answer, but at most half of the time that the call has waited."""
 
 VALID_NS: Final = 2_000_000_000
 """A measured duration counts for this time. So a command that is refused because of it is soon measured again."""
@@ -33,7 +33,7 @@ class Deadlines:
             (each for stop, each in proposal.timeouts if sequence < stop), proposal.remaining_ns
         )
         former_ns, last_ns, ended_ns = self._durations.get(name, (0, 0, 0))
-        needed_ns = min(ANSWER_NS, waited_ns // 4)
+        needed_ns = min(ANSWER_NS, waited_ns // 2)
         if now - ended_ns < VALID_NS:
             needed_ns += min(former_ns, last_ns)  # One slow execution says little about the next.
         return timeout_ns - waited_ns <= min(needed_ns, waited_ns)

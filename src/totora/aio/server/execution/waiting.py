@@ -22,7 +22,7 @@ WAITING_BYTES_MAX: Final = 64 << 20
 REPETITIONS_MAX: Final = 4
 """So many repetitions of a proposal get a response. Its sender only waits for the latest one."""
 
-PART_NS: Final = 30_000_000
+PART_NS: Final = 50_000_000
 PART_CALL_NS: Final = 100_000
 """Finished calls wait this long for the others of their proposal, plus the second time for each of those. Their sender
 must propose the rest again, which is not worth it for short commands."""
@@ -46,11 +46,23 @@ class Work:
     """items: the encoded effects of its first calls. failures: the calls that must not be executed again, by position.
 
     appended: the number of calls that have left in a `Part`. rest: a proposal of the other ones.
-    began_ns: when the execution of those began. names: those of its commands. A damaged call has an empty one.
+    due_ns: when the finished ones among those stop waiting for the others; 0: there are none.
+    began_ns: when the execution of the first call began. names: those of its commands. A damaged call has an empty one.
     safe_ns: none of its calls is late before this time, see `Deadlines`.
     """
 
-    __slots__ = ("appended", "began_ns", "calls", "failures", "items", "names", "proposal", "rest", "safe_ns")
+    __slots__ = (
+        "appended",
+        "began_ns",
+        "calls",
+        "due_ns",
+        "failures",
+        "items",
+        "names",
+        "proposal",
+        "rest",
+        "safe_ns",
+    )
 
     def __init__(self, proposal: Proposed) -> None:
         self.proposal: Final = proposal
@@ -64,7 +76,7 @@ class Work:
         except ValueError:
             self.names = {""}
         self.items: list[bytes] = []
-        self.began_ns = self.appended = 0
+        self.began_ns = self.due_ns = self.appended = 0
         self.failures: Final[dict[int, Failure]] = {}
         for _, each_ns in proposal.timeouts:
             timeout_ns = min(timeout_ns, each_ns)
@@ -72,7 +84,7 @@ class Work:
 
     def divide(self, stop: int) -> Part:
         """Take the calls before this position. They get the response, so the rest has no sender until it is proposed again."""
-        start, self.appended = self.appended, stop
+        start, self.appended, self.due_ns = self.appended, stop, 0
         first = replace(self.rest, count=stop - start, body=join_payloads(self.calls[start:stop]))
         sequence, others = self.proposal.sequence + stop, self.calls[stop:]
         self.rest = Proposed(
@@ -149,12 +161,12 @@ class Waiting:
             if (stop := len(work.items)) == len(work.calls):
                 parts.append(Part(self.taken.popleft().rest, work.items[work.appended :]))
                 continue
-            due_ns = work.began_ns + PART_NS + PART_CALL_NS * work.rest.count
-            is_divisible = stop > work.appended and self._last_attempt(work.rest).is_divisible
-            if is_divisible and clock is not None and (now := clock.awake_ns()) >= due_ns:
-                parts.append(work.divide(stop))
-                work.began_ns = now
-                self._repetitions.setdefault((work.rest.session, work.rest.sequence), ())
+            if clock is not None and stop > work.appended:
+                now = clock.now_ns()
+                work.due_ns = work.due_ns or now + PART_NS + PART_CALL_NS * work.rest.count
+                if now >= work.due_ns and self._last_attempt(work.rest).is_divisible:
+                    parts.append(work.divide(stop))
+                    self._repetitions.setdefault((work.rest.session, work.rest.sequence), ())
             break
         return parts
 
