@@ -130,6 +130,7 @@ class OverloadWorkload:
                         raise AssertionError(f"a live holder keeps its lease: {error}") from None
                     self.counts["lease lost"] += 1
                 await self.world.sleep(rng.random())
+            await self._calls(rng, handle)  # It leaves without waiting for anything after these.
 
     async def _with_lock(self, rng: random.Random, handle: MillObjects) -> None:
         lock = handle.locks.lock(pick(rng, "abc"), ttl_s=TTL_S)
