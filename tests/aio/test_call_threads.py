@@ -1,189 +1,100 @@
-"""An interruption ends the job of a thread, whenever it arrives, and never reaches a later job."""
+"""An expired call ends at its next access to the state and nowhere else. Until then, its node reports it."""
 
-import asyncio
 import gc
-import importlib
-import logging
 import os
-import pathlib
 import queue
-import random
-import sys
+import signal
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
-from functools import partial
 
 import pytest
 
+from support.ports import free_addresses
 from support.waiting import HANG_S, eventually, run
-from tests.levels import by_level
-from totora.aio.system.call_threads import RealCallThreads
-from totora.aio.system.interpreter import SHARING, raise_in_frame
-from totora.aio.system.safe_points import required_line
+from totora import CommandInterrupted, Context, Node, Settings, Table, Transactional, command, query
+from totora.aio.remote.diagnosis import diagnose
+from totora.aio.system.interpreter import SHARING
+from totora.cli.support.running import _Signals
 from totora.ports import CallInterrupted
 
-
-def count(number, ended):
-    for _ in range(number):
-        pass
-    ended.append(number)
-
-
-def test_interruptions_at_any_moment_leave_the_thread_usable():
-    async def scenario():
-        threads, chance = RealCallThreads(asyncio.get_running_loop()), random.Random(1)
-        thread, over = threads.new(), asyncio.Event()
-        try:
-            for _ in range(by_level(quick=100, ci=3_000)):
-                over.clear()
-                if not thread.run(partial(count, chance.choice([10, 10**4, 10**12]), []), 20_000, over.set):
-                    for _ in range(chance.randint(1, 3)):
-                        thread.interrupt()
-                        await asyncio.sleep(0)
-                    await over.wait()
-                ended = []
-                assert thread.run(partial(count, 100, ended), round(HANG_S * 1e9), over.set)
-                assert ended == [100]
-        finally:
-            threads.close()
-
-    before = sys.getswitchinterval(), gc.get_threshold()
-    run(scenario())
-    assert (sys.getswitchinterval(), gc.get_threshold()) == before
-
-
-def test_interruptions_of_jobs_that_log_leave_no_lock_taken():
-    logger = logging.Logger("jobs")  # noqa: LOG001
-
-    def log_for_ever():
-        while True:
-            logger.info("row")
-
-    async def scenario():
-        threads = RealCallThreads(asyncio.get_running_loop())
-        try:
-            for _ in range(by_level(quick=10, ci=100)):
-                pair = [(threads.new(), asyncio.Event()) for _ in range(2)]
-                for thread, over in pair:
-                    thread.run(log_for_ever, 1_000_000, over.set)
-                for thread, over in pair:
-                    thread.interrupt()
-                    await over.wait()
-                assert handler.lock.acquire(blocking=False)
-                handler.lock.release()
-            await eventually("the removal of the filter", lambda: not logger.filters)
-        finally:
-            threads.close()
-
-    with pathlib.Path(os.devnull).open("w") as file:
-        logger.addHandler(handler := logging.StreamHandler(file))
-        run(scenario())
-
-
-@pytest.mark.parametrize("place", ["threading", "import", "library"])
-def test_overdue_job_is_interrupted_in_a_library_unless_that_holds_locks(place, tmp_path, monkeypatch):
-    go, looks, raised_in = threading.Event(), [], []
-    (tmp_path / "slow_module.py").write_text("import sys, time\nwhile not sys.go.is_set(): time.sleep(0.001)")
-    monkeypatch.syspath_prepend(tmp_path)
-    monkeypatch.setattr(sys, "go", go, raising=False)
-    monkeypatch.setattr("totora.aio.system.call_threads.OVERDUE_S", 0.02)
-    library = {"time": time}
-    exec(compile("def spin():\n while True: time.sleep(0.001)", "/site-packages/spin.py", "exec"), library)  # noqa: S102
-    enter = {"threading": go.wait, "import": partial(importlib.import_module, "slow_module")}.get(
-        place, library["spin"]
-    )
-
-    def job():
-        try:
-            looks.append(None)
-            enter()
-            while True:
-                pass
-        except CallInterrupted as error:
-            raised_in.append("job" if error.__traceback__.tb_next is None else place)
-
-    async def scenario():
-        threads, over = RealCallThreads(asyncio.get_running_loop()), asyncio.Event()
-        try:
-            (thread := threads.new()).run(job, 50_000_000, over.set)
-            await eventually("the job", lambda: looks)
-            thread.interrupt()
-            await asyncio.wait([ended := asyncio.ensure_future(over.wait())], timeout=0.1)
-            go.set()
-            await ended
-        finally:
-            threads.close()
-            sys.modules.pop("slow_module", None)
-
-    run(scenario())
-    assert raised_in == ["library" if place == "library" else "job"]
-
-
-LOOPS = {
-    "event": "while not event.wait(0.002): pass",
-    "future": "while True: pool.submit(time.sleep, 0.002).result(60)",
-    "queue": "while True:\n  with suppress(queue.Empty): items.get(timeout=0.002)",
-    "block in loop": "while True:\n  with held: held.wait(0.002)",
-    "loop in block": "with held:\n  while not held.wait(0.002): pass",
-    "try in block": "with held:\n  while not event.is_set():\n   try: items.get(timeout=0.002)\n   except queue.Empty: pass",
-    "endless try in block": "with held:\n  while True:\n   try: event.wait(0.002)\n   except OSError: pass",
-    "for in block": "with held:\n  for _ in iter(int, 1):\n   if not event.wait(0.002): continue",
-    "handler in block": "while True:\n  with held:\n   try: items.get(timeout=0.002)\n   except queue.Empty: pass",
-    "wait in handler": "while True:\n  with held:\n   try: items.get_nowait()\n   except queue.Empty: event.wait(0.002)",
-    "return in try": "with held:\n  while True:\n   try: return items.get(timeout=0.002)\n   except queue.Empty: pass",
-    "inner loop": "while True:\n  with held:\n   for _ in range(2): event.wait(0.002)",
-    "finally": "while True:\n  held.acquire()\n  try: event.wait(0.002)\n  finally: held.release()",
-    "long jump": "while True:\n  event.wait(0.002)" + "\n  a = id(0)" * 50,
-    "generator": "any(event.wait(0.002) for _ in iter(int, 1))",
-    "loop in C": "any(map(lambda _: event.wait(0.002), iter(int, 1)))",
+ACCESSES = {
+    "read": lambda self, _: self.rows[1],
+    "write": lambda self, _: self.rows.update({3: 3}),
+    "attribute": lambda self, _: self.total,
+    "iterator": lambda _, rows: next(rows),
+    "direct": lambda self, _: self.count.direct(),
+    "context": lambda self, _: Context(self),
 }
 
 
-@pytest.mark.parametrize("file", ["/program.py", "/site-packages/library.py"])
-@pytest.mark.parametrize("loop", LOOPS)
-def test_loop_around_a_short_wait_is_interrupted_and_releases_its_locks(loop, file, monkeypatch):
-    monkeypatch.setattr("totora.aio.system.call_threads.OVERDUE_S", 0.01)
-    held = threading.Condition(threading.Lock())
-    names = {"time": time, "queue": queue, "suppress": suppress}
-    names |= {"event": threading.Event(), "items": queue.Queue(), "held": held}
-    exec(compile(f"def job():\n begun.set()\n {LOOPS[loop]}", file, "exec"), names)  # noqa: S102
+class Hanging(Transactional):
+    rows: Table[int, int]
+    total: int
+
+    def __init__(self):
+        self._go, self._refused = threading.Event(), queue.Queue()
+        super().__init__()
+
+    @command
+    def hang(self) -> None:
+        self.rows[1] = 1
+        rows = iter(self.rows)
+        while not self._go.is_set():
+            time.sleep(0.001)
+        for name, access in ACCESSES.items():
+            try:
+                access(self, rows)
+            except CallInterrupted:
+                self._refused.put(name)
+
+    @query
+    def count(self) -> int:
+        return len(self.rows)
+
+
+@pytest.mark.ci
+def test_expired_command_is_reported_until_it_uses_the_state(monkeypatch):
+    monkeypatch.setattr("totora.aio.host.supervisor.LINGERING_NS", 1)
+    hanging, settings = Hanging(), Settings(request_timeout_s=HANG_S, command_timeout_s=1)
 
     async def scenario():
-        threads = RealCallThreads(asyncio.get_running_loop())
-        try:
-            thread = threads.new()
-            for _ in range(2):
-                names["begun"], over = threading.Event(), asyncio.Event()
-                assert not thread.run(names["job"], 1_000_000, over.set)
-                assert names["begun"].wait(HANG_S)
-                thread.interrupt()
-                await over.wait()
-                assert held.acquire(blocking=False)
-                held.release()
-        finally:
-            threads.close()
+        async with Node(1, free_addresses(1), objects=[hanging], settings=settings) as node:
+            with pytest.raises(CommandInterrupted):
+                await hanging.hang()
+            (line,) = (status := node.status()).stuck
+            assert "abandoned thread that has been executing Hanging.hang" in line
+            assert line.endswith("in hang")
+            assert line in diagnose({1: status})
+            hanging._go.set()
+            await eventually("the end of the thread", lambda: not node.status().abandoned_threads)
+            assert (list(hanging._refused.queue), await hanging.count()) == (list(ACCESSES), 0)
 
-    with ThreadPoolExecutor(1) as names["pool"]:
-        run(scenario())
-
-
-def test_no_exception_is_raised_in_a_thread_that_has_left_the_frame():
-    assert not raise_in_frame(threading.get_ident(), sys._getframe(1), None, CallInterrupted)
-
-
-def test_no_exception_is_raised_in_a_thread_that_is_at_another_line():
-    release = threading.Event()
-    thread = threading.Thread(target=release.wait, args=(HANG_S,))
-    thread.start()
     try:
-        while required_line(frame := sys._current_frames()[thread.ident]) != frame.f_lineno:
-            release.wait(0.001)
-        assert not raise_in_frame(thread.ident, frame, frame.f_lineno + 1, CallInterrupted)
+        run(scenario())
     finally:
-        release.set()
-        thread.join()
+        hanging._go.set()
+
+
+@pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
+def test_child_of_any_thread_has_no_handler_of_totora():
+    def fork_and_terminate():
+        if not (child := os.fork()):
+            time.sleep(HANG_S if signal.getsignal(signal.SIGTERM) == signal.SIG_DFL else 0)
+            os._exit(0)
+        os.kill(child, signal.SIGTERM)
+        return os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
+
+    def ignore(*_):
+        pass
+
+    ignore.__module__ = _Signals.__module__
+    before = signal.signal(signal.SIGTERM, ignore)
+    try:
+        with ThreadPoolExecutor(1) as pool:
+            assert pool.submit(fork_and_terminate).result() == fork_and_terminate() == -signal.SIGTERM
+    finally:
+        signal.signal(signal.SIGTERM, before)
 
 
 def test_call_that_never_ends_does_not_postpone_collections_for_ever(monkeypatch):

@@ -2,13 +2,12 @@
 
 import logging
 import threading
-import time
 
 import pytest
 
 from support.ports import free_addresses
-from support.waiting import HANG_S, eventually, run
-from totora import LocalFailure, Node, Settings, Table, Transactional, command, migration, query
+from support.waiting import HANG_S, eventually, eventually_in_thread, run
+from totora import LocalFailure, Node, Replicated, Settings, Table, Transactional, command, migration, query
 from totora.machines.transactions.running import RUNNING
 
 pytestmark = pytest.mark.ci
@@ -31,44 +30,59 @@ def later_ledger(wait):
         @migration(2)
         def convert(self) -> None:
             self.accounts["ann"] = 2
-            wait()
+            wait(self)
 
     return Later("Ledger")
 
 
-def spin():
-    while True:
-        pass
+RELEASED = threading.Event()
 
 
-def swallow_first():
+@pytest.fixture(autouse=True)
+def released_afterwards():
+    RELEASED.clear()
+    yield
+    RELEASED.set()
+    eventually_in_thread("the end of the migration", lambda: not RUNNING)
+
+
+def spin(ledger):
+    while not RELEASED.is_set():
+        len(ledger.accounts)
+
+
+def spin_without_state(_):
+    RELEASED.wait()
+
+
+def swallow_first(ledger):
     try:
-        spin()
+        spin(ledger)
     except BaseException:
-        spin()
+        spin(ledger)
 
 
-def swallow_and_return():
+def swallow_and_return(ledger):
     try:
-        spin()
+        spin(ledger)
     except BaseException:
         return
 
 
-def node_of(ledger, folder, nodes, limit_s=1, execute_on=None):
+def node_of(ledger, folder, nodes, limit_s=1, execute_on=None, others=()):
     """limit_s: even a busy machine begins the migration within this time."""
     settings = Settings(request_timeout_s=HANG_S, migration_timeout_s=limit_s, execute_on=execute_on)
-    return Node(1, nodes, objects=[ledger], data_dir=folder, settings=settings)
+    return Node(1, nodes, objects=[ledger, *others], data_dir=folder, settings=settings)
 
 
-async def filled(folder):
+async def filled(folder, others=()):
     nodes = free_addresses(1)
-    async with node_of(ledger := Ledger(), folder, nodes):
+    async with node_of(ledger := Ledger(), folder, nodes, others=others):
         await ledger.open("ann")
     return nodes
 
 
-@pytest.mark.parametrize("wait", [spin, swallow_first, swallow_and_return])
+@pytest.mark.parametrize("wait", [spin, spin_without_state, swallow_first, swallow_and_return])
 @pytest.mark.parametrize("execute_on", ["leader", "all"])
 def test_previous_version_is_served_after_the_limit(tmp_path, wait, execute_on):
     async def scenario():
@@ -79,7 +93,9 @@ def test_previous_version_is_served_after_the_limit(tmp_path, wait, execute_on):
             assert "in spin" in failure
             await ledger.open("bob")
             assert await ledger.view() == ({"ann": 1, "bob": 1}, 1)
-        assert not RUNNING
+            RELEASED.set()
+            await eventually("the end of the migration", lambda: not RUNNING)
+            assert await ledger.view() == ({"ann": 1, "bob": 1}, 1)
 
     run(scenario())
 
@@ -96,27 +112,21 @@ def test_migration_is_named_and_does_not_keep_a_node_from_stopping(tmp_path, cap
 
 def test_node_stops_if_a_migration_of_its_applied_state_cannot_be_interrupted(tmp_path, monkeypatch):
     monkeypatch.setattr("totora.aio.server.replica.every_node.trial_run.STUCK_NS", 500_000_000)
-    released = threading.Event()
 
-    def ignore_interruptions():
-        while not released.is_set():
-            try:
-                while not released.is_set():
-                    time.sleep(0.01)
-            except BaseException:
-                continue
+    class Plain(Replicated):
+        count: int
+
+        @command
+        def add(self) -> None:
+            self.count += 1
 
     async def scenario():
-        nodes = await filled(tmp_path)
-        async with node_of(later_ledger(ignore_interruptions), tmp_path, nodes, execute_on="all") as node:
+        nodes = await filled(tmp_path, [Plain()])
+        async with node_of(later_ledger(spin_without_state), tmp_path, nodes, others=[Plain()]) as node:
             cause = await node.stopped()
         assert isinstance(cause, LocalFailure)
         assert "Ledger.convert cannot be interrupted" in str(cause)
-        released.set()
-        async with node_of(ledger := later_ledger(spin), tmp_path, nodes):
+        async with node_of(ledger := later_ledger(spin), tmp_path, nodes, others=[Plain()]):
             assert await ledger.view() == ({"ann": 1}, 1)
 
-    try:
-        run(scenario())
-    finally:
-        released.set()
+    run(scenario())

@@ -11,15 +11,15 @@ from support.processes import Processes
 from support.waiting import HANG_S, eventually_in_thread
 from tests.effects.fatal import Fatal
 from tests.effects.ledger import Ledgers
-from totora import Client, CommandInterrupted, OutcomeUnknown, Settings
-from totora.aio.server.execution.attempts import CALLS_MAX, ENDS_MAX, Attempts
-from totora.aio.system.crash_note import MappedNote
+from totora import Client, CommandInterrupted, ConfigurationError, OutcomeUnknown, Settings
+from totora.aio.host.attempts import CALLS_MAX, ENDS_MAX, SHORT_NOTED_MAX, Attempts
+from totora.aio.system.crash_note import FileNote
 from totora.types import format_address
 
 
 def test_call_is_refused_after_its_process_has_ended_twice(tmp_path):
     def start():
-        return Attempts(MappedNote(str(tmp_path)), lambda _, event, call: logged.append(call))
+        return Attempts(FileNote(str(tmp_path)), lambda _, event, call: logged.append(call))
 
     logged = []
     start().begin((1, 1), "A.once")
@@ -37,8 +37,52 @@ def test_call_is_refused_after_its_process_has_ended_twice(tmp_path):
     start().begin((1, 2), "A.twice")
 
 
+@pytest.mark.parametrize(
+    ("end", "is_counted"),
+    [
+        (lambda _: None, True),
+        (lambda attempts: attempts.stop(MemoryError()), True),
+        (lambda attempts: attempts.stop(None), False),
+        (lambda attempts: attempts.committed(1), False),
+    ],
+)
+def test_largest_call_is_noted_until_it_is_committed(tmp_path, end, is_counted):
+    attempts, logged = Attempts(FileNote(str(tmp_path)), print), []
+    for size_bytes in 1, 100, 2:
+        attempts.begin((1, size_bytes), f"A.write_{size_bytes}")
+        attempts.executed(size_bytes)
+    end(attempts)
+    Attempts(FileNote(str(tmp_path)), lambda _, event, call: logged.append(call))
+    assert logged == ["A.write_100"] * is_counted
+
+
+def test_migration_fails_after_two_ends_until_an_operator_repeats_it(tmp_path):
+    def migrate():
+        Attempts(FileNote(str(tmp_path)), lambda *_, call: None).begin_migrations(7, 2)
+
+    for _ in range(2):
+        for _ in range(ENDS_MAX):
+            migrate()
+        with pytest.raises(ConfigurationError, match="migrations to version 2"):
+            migrate()
+
+
+def test_short_commands_soon_need_no_write_and_a_full_disk_stops_none(tmp_path, monkeypatch):
+    def full(*_):
+        writes.append(number)
+        raise OSError
+
+    attempts, writes = Attempts(FileNote(str(tmp_path)), print), []
+    monkeypatch.setattr("os.pwrite", full)
+    for number in range(1, 2 * SHORT_NOTED_MAX):
+        attempts.begin((1, number), "A.add", is_short=True)
+        attempts.executed(1)
+        attempts.committed(number)
+    assert max(writes) == SHORT_NOTED_MAX
+
+
 def test_node_works_without_its_note(tmp_path):
-    Attempts(MappedNote(str(tmp_path / "missing")), print).begin((1, 1), "A.once")
+    Attempts(FileNote(str(tmp_path / "missing")), print).begin((1, 1), "A.once")
     assert list(tmp_path.iterdir()) == []
 
 

@@ -23,11 +23,11 @@ from totora import (
     query,
     wake,
 )
+from totora.aio.host.attempts import ENDS_MAX, Attempts
 from totora.aio.server.execution import job
-from totora.aio.server.execution.attempts import ENDS_MAX, Attempts
 from totora.machines import Objects
 from totora.machines.builtin.queues import Job
-from totora.machines.effects.recorder import INTERRUPTED_MAX
+from totora.machines.effects.recorder import INTERRUPTED_MAX, TimerSuspected
 from totora.objects import Queue
 from totora.sim import World
 
@@ -82,6 +82,7 @@ class Planner(Transactional):
         RUNS[name] += 1
         while name == "endless" and not RUNS["released"]:
             time.sleep(0.001)
+            len(self.done)
         if name == "odd":
             raise OddError
         self.done.append(name)
@@ -219,21 +220,43 @@ def test_call_that_blocks_the_event_loop_is_noted_and_fails_after_two_lost_leade
         await planner.note("first")
         endless = asyncio.ensure_future(planner.note("endless"))
         await eventually("the command runs", lambda: RUNS["endless"])
-        time.sleep(0.2)  # noqa: ASYNC251
+        until_s = time.process_time() + 0.4
+        while time.process_time() < until_s:
+            pass
         RUNS["released"] = 1
         await endless
 
     run(scenario, heartbeat_s=0.05, election_min_s=0.2, election_max_s=0.4)
     monkeypatch.undo()
-    attempts, call = Attempts(None, print), blocked[-1]
-    for _ in range(ENDS_MAX):
-        attempts.begin(call, "A.sort")
-        attempts.blocked(call)
-        attempts.blocked(call)
-        attempts.lost_leadership()
-        attempts.lost_leadership()
-    with pytest.raises(CommandInterrupted, match=r"A\.sort has blocked .* execute_on='all'"):
-        attempts.begin(call, "A.sort")
+    attempts = Attempts(None, print)
+    for call, error, remedy in (
+        (blocked[-1], CommandInterrupted, "execute_on='all'"),
+        ((0, 1), TimerSuspected, "postponed"),
+    ):
+        for _ in range(ENDS_MAX):
+            attempts.begin(call, "A.sort")
+            attempts.blocked(call)
+            attempts.blocked(call)
+            attempts.lost_leadership()
+            attempts.lost_leadership()
+        with pytest.raises(error, match=rf"A\.sort has blocked .*{remedy}"):
+            attempts.begin(call, "A.sort")
+
+
+def test_suspected_timer_runs_later(monkeypatch):
+    monkeypatch.setattr("totora.machines.effects.recorder.SUSPENDED_NS", 1_000_000)
+    suspicions = [TimerSuspected("it has blocked")]
+
+    def begin(_, call, *__, **___):
+        if not call[0] and suspicions:
+            raise suspicions.pop()
+
+    async def scenario(planner, _):
+        await planner.plan(["nightly"])
+        assert (await planner.until("nightly"), suspicions) == (["nightly"], [])
+
+    monkeypatch.setattr(Attempts, "begin", begin)
+    run(scenario)
 
 
 def test_slow_command_that_lets_the_event_loop_run_is_not_noted(monkeypatch):

@@ -8,8 +8,8 @@ import pytest
 
 from tests import probe
 from totora import Settings, Table, Transactional, command
+from totora.aio.host.naming import Naming
 from totora.aio.host.user_code.short_code import is_short
-from totora.aio.server.apply.long_calls import Naming
 from totora.core.rules import RULES
 from totora.machines import Objects
 from totora.machines.classes.tables.store import Store

@@ -43,10 +43,11 @@ class Gate:
     def __init__(self):
         self.runs, self.is_open = [], False
 
-    def wait(self):
+    def wait(self, shop):
         self.runs.append(threading.current_thread())
         while not self.is_open:
             time.sleep(0.001)
+            len(shop.sales)
 
     async def reached(self, count=1):
         await eventually("the query", lambda: len(self.runs) >= count)
@@ -92,13 +93,13 @@ class Shop(Transactional):
     def report(self, is_slow: bool = True) -> int:
         before = self._state()
         if is_slow:
-            self._gate.wait()
+            self._gate.wait(self)
         assert self._state() == before
         return len(self.sales)
 
     @query
     def first_sale(self) -> int:
-        self._gate.wait()
+        self._gate.wait(self)
         if not self.sales:
             raise not_yet(self, "nothing is sold", key="sales")
         return len(self.sales)
@@ -106,20 +107,20 @@ class Shop(Transactional):
     @query
     def price(self) -> tuple[int, int]:
         before = self._prices.cents
-        self._gate.wait()
+        self._gate.wait(self)
         return before, self._prices.cents
 
     @query
     def hidden_price(self) -> tuple[int, int]:
-        self._gate.wait()
+        self._gate.wait(self)
         return len(self.sales), attrgetter("_prices")(self).get.direct()
 
     @query
     def stubborn(self) -> None:
         try:
-            self._gate.wait()
+            self._gate.wait(self)
         except BaseException:
-            self._gate.wait()
+            self._gate.wait(self)
 
     @query
     def leave(self) -> None:

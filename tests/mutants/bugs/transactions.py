@@ -130,8 +130,8 @@ BUGS: Final = (
         "The changes that a query makes in place are discarded.",
         (
             Transaction.execute,
-            "return function(*values)",
-            "return (function(*values), self.writes or self.commit(self.encoded()))[0]",
+            "result = function(*values)",
+            "result = (function(*values), self.writes or self.commit(self.encoded()))[0]",
         ),
         (*_has("accounts"), "a query sees no part of a command"),
     ),

@@ -15,6 +15,9 @@ Statuses: TypeAlias = Mapping[NodeId, NodeStatus | RaftError]
 
 _PREFIX: Final = re.compile(r"^(node \d+):")
 
+_FINISHED_CALL: Final = re.compile(r"node \d+ took ")
+"""All releases report a slow call that has ended with these words in `NodeStatus.slow`."""
+
 ASK_S: Final = 1.0
 """Timeout for the status of a node."""
 
@@ -100,7 +103,8 @@ def _problems_of(status: NodeStatus) -> Iterator[str]:
     for difference in status.unacknowledged:
         if difference not in (status.diverged or ""):
             yield describe_unacknowledged(status.id, difference)
-    yield from status.slow
+    yield from status.stuck
+    yield from (line for line in status.slow if not _FINISHED_CALL.match(line))
     for peer in status.peers:
         if peer.refused:
             is_named = peer.refused.startswith(f"node {peer.id} ")
@@ -110,6 +114,14 @@ def _problems_of(status: NodeStatus) -> Iterator[str]:
             yield f"node {peer.id} is {behind:,} entries behind"
     if status.volatile:
         yield f"node {status.id} keeps its log in memory only"
+
+
+def describe_calls(found: Statuses) -> Iterator[str]:
+    """The waiting calls, and the slow ones that have ended. Neither is a problem by itself."""
+    for status in _answered(found):
+        if count := status.waiting_calls:
+            yield f"node {status.id} has {count:,} running or waiting {'call' if count == 1 else 'calls'}"
+        yield from filter(_FINISHED_CALL.match, status.slow)
 
 
 def _failed_migration(answered: list[NodeStatus]) -> Iterator[str]:

@@ -64,7 +64,7 @@ class MachineRuntime:
 
     def start(self) -> None:
         snapshot = self._node.opened.checkpoint or self._node.opened.recovered.snapshot
-        self.applier.long_calls.start(self.context.threads, self.context.log)
+        self.applier.long_calls.start(self._node.ports.calls, self.context.log)
         self.applier.start(0 if snapshot is None else snapshot.last_included_index, self.replica)
         self.applier.committed(self.context.raft.commit_index)
 
@@ -81,7 +81,8 @@ class ObjectsRuntime(MachineRuntime):
         objects, threads = local.objects, node.ports.calls
         if threads is not None:
             around = replace(
-                around, new_threaded=lambda calls, host: ThreadedQueries(objects, calls, threads, host)
+                around,
+                new_threaded=lambda calls, host: ThreadedQueries(objects, calls, node.supervisor, host),
             )
         super().__init__(local, replace(around, read_time=self._query_time_ns), node, links)
         context, replica = self.context, self.replica

@@ -26,6 +26,7 @@ def describe(
     replica: Replica | None,
     delays: Delays,
     upgrade: UpgradeStatus,
+    waiting_calls: int,
 ) -> NodeStatus:
     """The state of a node, for users and monitoring."""
     raft = engine.raft
@@ -70,6 +71,7 @@ def describe(
         snapshot_index=0 if raft.snapshot is None else raft.snapshot.last_included_index,
         lease_s=lease_s_of(configuration),
         upgrade=upgrade,
+        waiting_calls=waiting_calls,
         records_checksum=0 if replica is None else replica.context.local.records_checksum(),
     )
     return _with_delays(status if replica is None else _with_state(status, replica), delays)
@@ -92,5 +94,7 @@ def _with_state(status: NodeStatus, replica: Replica) -> NodeStatus:
         quarantined=auditor.quarantine is not None,
         verifying=auditor.is_verifying,
         unacknowledged=tuple(each.difference for each in auditor.audit.found),
+        stuck=tuple(f"node {status.id} {each}" for each in replica.context.supervisor.problems()),
+        abandoned_threads=replica.context.supervisor.lingering,
         code_disagrees=auditor.code_disagrees,
     )

@@ -432,13 +432,11 @@ class Upgrader:
         return False
 
     def _migrate_alone(self, context: Context, batch: Batch) -> None:
-        executor, threads = self._executor, context.threads
+        executor = self._executor
         assert executor is not None, "the node migrates alone"
-        assert threads is not None, "the node executes commands alone"
         self._migration = LeaderMigration(
             context,
             executor.objects,
-            threads.new(),
             batch,
             lambda: self._is_wanted(batch) and self._is_fit,
             lambda error: self._decide(batch, error, None),

@@ -3,37 +3,25 @@
 from __future__ import annotations
 
 import asyncio
-import sys
 import threading
-import time
 from collections.abc import Callable
 from contextlib import suppress
 from contextvars import Context, copy_context
 from functools import partial
-from inspect import currentframe
 from traceback import walk_stack
-from types import FrameType
 from typing import Final
 
 from ...ports import CallInterrupted
 from ...wire.exceptions import place_in
-from .interpreter import SHARING, raise_in_frame
+from .interpreter import SHARING, frame_of
 from .native_threads import mark_own_thread, new_lock, start_thread, unpatched
-from .safe_points import LogFilter, may_interrupt, required_line
 
 CHECK_S: Final = 0.5
 """The interval of `watch`."""
 
-RETRY_S_MIN: Final = 0.001
-RETRY_S_MAX: Final = 0.05
-"""A job that cannot be interrupted in its current frame is looked at again, at intervals that grow between these."""
-
-OVERDUE_S: Final = 1.0
-"""After this time, a job is interrupted in most libraries too."""
-
 
 def _place_of(thread: int) -> str:
-    frame = sys._current_frames().get(thread)
+    frame = frame_of(thread)
     return place_in(() if frame is None else walk_stack(frame))
 
 
@@ -97,11 +85,7 @@ class _Watch:
 
 
 class _CallThread:
-    """`ports.CallThread`. The thread starts with the first job.
-
-    An interruption must reach the job, and never the code around it. So it is sent only while `_base` is set, and
-    the thread lets one that is on its way arrive before it goes on.
-    """
+    """`ports.CallThread`. The thread starts with the first job."""
 
     def __init__(
         self, loop: asyncio.AbstractEventLoop, context: Context, on_close: Callable[[_CallThread], object]
@@ -115,11 +99,6 @@ class _CallThread:
         self._on_end: Callable[[], None] | None = None
         self._ident = 0
         self._is_started = self._is_awaited = self._is_closed = False
-        self._is_interrupted = self._is_retrying = False
-        self._base: FrameType | None = None
-        """The frame that calls the job, while that runs."""
-        self._wanted_since_s: float | None = None
-        """When an interruption was asked for that could not be sent yet."""
 
     def run(self, job: Callable[[], None], wait_ns: int, on_end: Callable[[], None]) -> bool:
         if not self._start(job) or self._end.acquire(True, wait_ns / 1e9):
@@ -147,8 +126,7 @@ class _CallThread:
         with self._state:
             if self._is_closed:
                 return False
-            self._job, self._is_awaited, self._is_interrupted = job, True, False
-            self._wanted_since_s = None
+            self._job, self._is_awaited = job, True
             self._begin.release()
         return True
 
@@ -157,28 +135,13 @@ class _CallThread:
         self._ident = _this_thread()
         while self._begin.acquire() and self._job is not None:
             try:
-                self._execute(self._job)
+                self._context.copy().run(self._job)
+            except CallInterrupted:
+                pass
             finally:
                 is_last = self._finish()
             if is_last:
                 return
-
-    def _execute(self, job: Callable[[], None]) -> None:
-        # No `suppress` here: Python raises an interruption at the start of a function, also of an `__exit__`.
-        try:
-            try:
-                self._base = currentframe()
-                if not self._is_interrupted:
-                    self._context.copy().run(job)
-            except CallInterrupted:
-                pass
-            finally:
-                self._base = None
-            if self._is_interrupted:
-                with self._state:
-                    _let_interruption_arrive()
-        except CallInterrupted:
-            pass
 
     def _finish(self) -> bool:
         """Tell the caller that the job has ended. Returns whether the thread is closed."""
@@ -197,52 +160,7 @@ class _CallThread:
             self._end.release()
 
     def interrupt(self) -> None:
-        with self._state:
-            self._is_interrupted = True
-            if self._wanted_since_s is None:
-                self._wanted_since_s = time.monotonic()
-            if not self._try_interruption() and not self._is_retrying:
-                with suppress(
-                    RuntimeError
-                ):  # The process ends, or has too many threads. The caller tries again.
-                    start_thread(self._retry, "totora-interrupt")
-                    self._is_retrying = True
-
-    def _try_interruption(self) -> bool:
-        """Call it with `_state`. Returns whether nothing is left to do."""
-        base, since_s = self._base, self._wanted_since_s
-        if base is not None and since_s is not None:
-            frame, is_overdue = (
-                sys._current_frames().get(self._ident),
-                time.monotonic() - since_s >= OVERDUE_S,
-            )
-            if frame is not None and not (
-                may_interrupt(frame, base, is_overdue=is_overdue)
-                and raise_in_frame(self._ident, frame, required_line(frame), CallInterrupted)
-            ):
-                return False
-        self._wanted_since_s = None
-        return True
-
-    def _retry(self) -> None:
-        """It has its own thread, because the job may outlive the event loop."""
-        mark_own_thread()
-        pause, pause_s, log_filter = _taken_lock(), RETRY_S_MIN, LogFilter(self._take_interruption)
-        while not pause.acquire(True, pause_s):
-            with self._state:
-                if self._try_interruption():
-                    log_filter.remove()
-                    self._is_retrying = False
-                    return
-                log_filter.follow(sys._current_frames().get(self._ident))
-            pause_s = min(pause_s * 1.05, RETRY_S_MAX)
-
-    def _take_interruption(self) -> bool:
-        """Whether the calling thread executes the job, and must now raise its interruption itself."""
-        if _this_thread() != self._ident or self._base is None or self._wanted_since_s is None:
-            return False
-        self._wanted_since_s = None
-        return True
+        """The job notices that by itself."""
 
     def place(self) -> str:
         return _place_of(self._ident)
@@ -250,7 +168,6 @@ class _CallThread:
     def close(self) -> None:
         if self._is_closed:
             return
-        self.interrupt()
         with self._state:
             self._is_closed, self._on_end = True, None
             SHARING.remove(self)
@@ -258,7 +175,3 @@ class _CallThread:
             if self._job is None:
                 self._begin.release()
         self._on_close(self)
-
-
-def _let_interruption_arrive() -> None:
-    """Python raises a pending interruption when a function begins."""

@@ -1,29 +1,40 @@
-"""`MappedNote`: a small file whose content outlives the process, although writing it costs no system call."""
+"""`FileNote`: a small file whose content outlives the process."""
 
 from __future__ import annotations
 
-import mmap
 import os
+import weakref
 from contextlib import suppress
-from typing import Final
+from typing import Any, Final
 
 from ...storage.file_names import ATTEMPTS
 
 
-class MappedNote:
+class _WrittenThrough(bytearray):
+    """Each assignment also writes the file. With a mapped file, a full copy-on-write disk would end the process instead."""
+
+    file: int
+
+    def __setitem__(self, where: Any, content: Any, /) -> None:
+        super().__setitem__(where, content)
+        with suppress(OSError):  # The node works without it.
+            os.pwrite(self.file, self, 0)
+
+
+class FileNote:
     """`ports.CrashNote` in a data directory. It is never synced, so a power failure may leave any content."""
 
     def __init__(self, directory: str) -> None:
         self._path: Final = os.path.join(directory, ATTEMPTS)
 
-    def open(self, size_bytes: int) -> mmap.mmap | bytearray:
-        with suppress(OSError, ValueError):
-            file = os.open(self._path, os.O_RDWR | os.O_CREAT, 0o600)
-            try:
-                # Writing to a page without space on the disk would end the process.
-                content = os.pread(file, size_bytes, 0).ljust(size_bytes, b"\0")
-                if os.pwrite(file, content, 0) == size_bytes:
-                    return mmap.mmap(file, size_bytes)
-            finally:
-                os.close(file)
-        return bytearray(size_bytes)  # The node works without it, for example on a full disk.
+    def open(self, size_bytes: int) -> bytearray:
+        memory = _WrittenThrough(size_bytes)
+        try:
+            memory.file = os.open(self._path, os.O_RDWR | os.O_CREAT, 0o600)
+            weakref.finalize(memory, os.close, memory.file).atexit = False
+            memory[:] = os.pread(memory.file, size_bytes, 0).ljust(
+                size_bytes, b"\0"
+            )  # This reserves its space.
+        except OSError:
+            return bytearray(size_bytes)
+        return memory

@@ -1,4 +1,4 @@
-"""Keeps locks, ports and connections out of forked children.
+"""Keeps locks, ports, connections and signal handlers out of forked children.
 
 A forked child, such as a worker of a process pool or of a web server, inherits every open descriptor. It would keep the lock of a
 data directory and the port of a node after the node's process has ended, and connections open that should break.
@@ -7,6 +7,8 @@ data directory and the port of a node after the node's process has ended, and co
 from __future__ import annotations
 
 import os
+import signal
+import threading
 from typing import Final
 
 _kept: Final[dict[int, tuple[int, int]]] = {}
@@ -36,5 +38,29 @@ def _close_inherited() -> None:
     _kept.clear()
 
 
+class _Fork(threading.local):
+    """A child with totora's handlers would survive `terminate()`, for which a pool of processes then waits for ever.
+
+    The forking thread blocks these signals meanwhile, so that the child loses none that arrives before the reset.
+    """
+
+    def before(self) -> None:
+        modules = {
+            each: getattr(signal.getsignal(each), "__module__", None) for each in signal.valid_signals()
+        }
+        self._handled = {each for each, module in modules.items() if str(module).startswith("totora.")}
+        self._blocked = self._handled - signal.pthread_sigmask(signal.SIG_BLOCK, self._handled)
+
+    def unblock(self) -> None:
+        signal.pthread_sigmask(signal.SIG_UNBLOCK, self._blocked)
+
+    def reset(self) -> None:
+        for each in self._handled:
+            signal.signal(each, signal.default_int_handler if each == signal.SIGINT else signal.SIG_DFL)
+        self.unblock()
+
+
 if hasattr(os, "register_at_fork"):
+    _fork = _Fork()
     os.register_at_fork(after_in_child=_close_inherited)
+    os.register_at_fork(before=_fork.before, after_in_parent=_fork.unblock, after_in_child=_fork.reset)

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import gc
 import os
+import resource
 import sys
 import time
-from itertools import compress, starmap
-from operator import attrgetter, eq, is_, methodcaller
+from collections.abc import Callable
 from types import FrameType
 from typing import Final
 
@@ -23,23 +23,30 @@ POSTPONED_S_MAX: Final = 60.0
 _NEVER: Final = 1 << 30
 
 
-def raise_in_frame(thread: int, frame: FrameType, line: int | None, kind: type[BaseException]) -> bool:
-    """Raise an exception in another thread, if this is still its innermost frame. False: it has moved on.
-
-    line: the one that the frame must be at; None: any.
-
-    A suspended thread raises the exception in the frame where it continues. The iterators are all written in C, so this
-    thread keeps the interpreter's lock from the comparison until the exception is set.
-    """
+def frame_of(thread: int) -> FrameType | None:
+    """The innermost frame of a thread. A collection during this call would deadlock Python 3.11 (CPython issue 106883)."""
+    was_enabled = gc.isenabled()
+    gc.disable()
     try:
-        import ctypes  # Imported here because it takes long to load.
-    except ImportError:  # This Python was built without it. Its calls end only by themselves.
-        return True
-    innermost = map(methodcaller("get", thread), starmap(sys._current_frames, [()]))
-    threads = compress([ctypes.c_ulong(thread)], map(is_, innermost, [frame]))
-    if line is not None:
-        threads = compress(threads, map(eq, map(attrgetter("f_lineno"), [frame]), [line]))
-    return any(map(ctypes.pythonapi.PyThreadState_SetAsyncExc, threads, [ctypes.py_object(kind)]))
+        return sys._current_frames().get(thread)
+    finally:
+        if was_enabled:
+            gc.enable()
+
+
+def stopwatch() -> Callable[[], int]:
+    """See `Ports.stopwatch`. A call may hold the interpreter's lock without computing, so waiting for that counts too.
+
+    A thread that waits for it wakes once in each switch interval.
+    """
+    switch_s = sys.getswitchinterval()
+
+    def busy_s() -> float:
+        usage = resource.getrusage(resource.RUSAGE_SELF)
+        return usage.ru_utime + usage.ru_stime + usage.ru_nvcsw * switch_s
+
+    began_s = busy_s()
+    return lambda: round((busy_s() - began_s) * 1e9)
 
 
 class _Sharing:

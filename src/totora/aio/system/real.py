@@ -87,12 +87,13 @@ def node_ports(
     """The ports of a node, see `real_ports`. They are released if the event loop is closed."""
     release_abandoned()
     from .call_threads import RealCallThreads  # Clients do not need these.
-    from .crash_note import MappedNote
+    from .crash_note import FileNote
+    from .interpreter import stopwatch
 
     loop = asyncio.get_running_loop()
     ports = real_ports(data_dir, tls, other_addresses=other_addresses, hidden=hidden)
-    note = None if data_dir is None else MappedNote(os.path.abspath(data_dir))
-    ports = replace(ports, calls=RealCallThreads(loop), crash_note=note)
+    note = None if data_dir is None else FileNote(os.path.abspath(data_dir))
+    ports = replace(ports, calls=RealCallThreads(loop), crash_note=note, stopwatch=stopwatch)
     _held.append(_Held(loop, ports))
     return ports
 

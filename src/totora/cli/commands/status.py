@@ -13,6 +13,7 @@ import msgspec
 
 from ...aio.remote.diagnosis import (
     Statuses,
+    describe_calls,
     describe_release,
     diagnose,
     leader_of,
@@ -62,13 +63,14 @@ def status(options: ClusterOptions, explain: bool, check: bool) -> None:
 
     --json: an object for each node, with id, address and either error or role, term, leader, last_index, commit_index,
     applied_index, durable_index, cluster_id, store_id, incarnation, volatile, peers, why, slow, member, upgrade, diverged,
+    stuck, waiting_calls, abandoned_threads,
     unacknowledged, first_index (the first entry that is kept) and snapshot_index (the last entry in the newest snapshot; 0: there
     is none). With --explain one object with sentences.
     """
     nodes, as_json = options.nodes, options.as_json
     found: Statuses = ask(options, lambda client: client.statuses(timeout_s=options.timeout_s))
     if explain:
-        problems = [*describe_release(found), *diagnose(found, nodes)]
+        problems = [*describe_release(found), *diagnose(found, nodes), *describe_calls(found)]
         leader = leader_of(found)
         lines = problems if leader is None else [summarize(leader), *problems]
         print(to_json({"sentences": lines}) if as_json else "\n".join(map(escape, lines)))
@@ -110,7 +112,7 @@ def report(
         right=COLUMNS[3:],
         colorful=colorful,
     )
-    problems = [*release, *diagnose(found, nodes)]
+    problems = [*release, *diagnose(found, nodes), *describe_calls(found)]
     if problems:
         lines.append("")
     for problem in map(escape, problems):

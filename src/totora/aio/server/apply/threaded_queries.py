@@ -20,16 +20,17 @@ from ....machines.classes.metadata import numbers_of, waiters_of
 from ....machines.classes.state_version import StateVersion, reading
 from ....machines.classes.waiters import Wakes, topic_of
 from ....machines.transactions.query_view import QueryView
-from ....machines.transactions.running import HERE, RUNNING, CurrentCall
-from ....ports import CallInterrupted, CallThread, CallThreads, Clock, Timer
+from ....machines.transactions.running import HERE
+from ....ports import CallInterrupted, Clock
 from ....types import LogIndex
 from ....wire.results import EncodedAnswer, encode_answer
 from ...api.execution import Execution
+from ...host.naming import REPEAT_NS, Activity
+from ...host.supervisor import WAIT_NS, SupervisedCall, Supervisor, Terms
 from ...host.user_code.query_code import may_use_plain_objects
 from ...host.user_code.short_code import is_short
 from ...system.rate_limit import RateLimiter
 from .calls import Calls
-from .long_calls import REPEAT_NS, Activity, Kind, Naming
 from .parked import Query
 
 if TYPE_CHECKING:
@@ -41,16 +42,8 @@ THREADS_PER_METHOD_MAX: Final = 4
 
 An abandoned query that does not end counts only for its method."""
 
-IDLE_THREADS_MAX: Final = 2
-
 GROUP_MAX: Final = 256
-"""The queries that a thread gets at once."""
-
-WAIT_NS: Final = 5_000_000
-"""The event loop waits this long for a group. The thread begins no query after half of that time."""
-
-TICK_NS: Final = 500_000_000
-"""A query that goes on after its interruption is interrupted again at this interval."""
+"""The queries that a thread gets at once. It begins none after half of the time that the event loop waits."""
 
 
 @dataclass(slots=True)
@@ -110,34 +103,20 @@ class _Group:
             threaded.view = QueryView(is_pinned=threaded.method.is_pinned or self._version is None)
         self._first: Final = queries[0]
         self.rest: Final = deque(queries[1:])
-        self.execution: Execution | None = None
 
     def __call__(self) -> None:
-        with CurrentCall(may_keep=True):
-            self._run()
-
-    def _run(self) -> None:
         until_ns, query = self._clock.awake_ns() + WAIT_NS // 2, self._first
-        self.execution = execution = Execution()
-        execution.group, execution.read_time = self._objects.group, self._read_time
-        RUNNING[execution] = None
-        try:
-            with nullcontext() if self._version is None else reading(self._version):
-                while True:
-                    execution.query_ns = None
-                    self._execute(query)
-                    if not self.rest or self._clock.awake_ns() >= until_ns:
-                        return
+        with Execution() as execution, nullcontext() if self._version is None else reading(self._version):
+            execution.group, execution.read_time = self._objects.group, self._read_time
+            while True:
+                execution.query_ns = None
+                self._execute(query)
+                if not self.rest or self._clock.awake_ns() >= until_ns:
+                    return
+                try:
                     query = self.rest.popleft()
-        except IndexError:  # The event loop was faster.
-            pass
-        finally:
-            self.unmark()
-
-    def unmark(self) -> None:
-        """An interruption may have kept the thread from this."""
-        if self.execution is not None:
-            RUNNING.pop(self.execution, None)
+                except IndexError:  # The event loop was faster.
+                    return
 
     def _execute(self, query: Query) -> None:
         threaded = _threaded(query)
@@ -155,27 +134,26 @@ class _Group:
 
 @dataclass(slots=True, eq=False)
 class _Slow:
-    """A query that has kept its thread. is_abandoned: its outcome is not needed, but it has not ended yet.
+    """A query that has kept its thread. index: the last entry that it sees.
 
     wakes, generation: what has been woken since it began, and `Parked.generation` at that time.
     """
 
     query: Query
     view: QueryView
-    thread: CallThread
-    activity: Activity
-    naming: Naming
+    call: SupervisedCall
+    index: LogIndex
     began_ns: int
     wakes: Wakes
     generation: int
-    timer: Timer | None = None
-    is_abandoned: bool = False
 
-
-def _kind_of(slow: _Slow) -> Kind:
-    if slow.is_abandoned:
-        return "abandoned query"
-    return "pinned query" if slow.view.is_pinned and not slow.view.is_outdated else "query in a thread"
+    def activity(self) -> Activity:
+        is_pinned = self.view.is_pinned and not self.view.is_outdated
+        return Activity(
+            "pinned query" if is_pinned else "query in a thread",
+            _threaded(self.query).method.name,
+            self.index,
+        )
 
 
 @dataclass(frozen=True, slots=True)
@@ -206,12 +184,11 @@ class ThreadedQueries:
     do_commands_wait: committed commands wait for one of them.
     """
 
-    def __init__(self, objects: Objects, calls: Calls, threads: CallThreads, host: Host) -> None:
-        self._objects, self._calls, self._threads, self._host = objects, calls, threads, host
+    def __init__(self, objects: Objects, calls: Calls, supervisor: Supervisor, host: Host) -> None:
+        self._objects, self._calls, self._supervisor, self._host = objects, calls, supervisor, host
         self._clock: Final = host.clock
         self._methods: Final[dict[type, Method]] = {}
-        self._idle: Final[list[CallThread]] = []
-        self.slow: Final[dict[CallThread, _Slow]] = {}
+        self.slow: Final[list[_Slow]] = []
         self.do_commands_wait = False
         self._former_index: LogIndex = 0
         self._logged: Final = RateLimiter(REPEAT_NS)
@@ -258,18 +235,16 @@ class ThreadedQueries:
             caller.started(in_group=True)
         for caller in callers:
             caller.flush()
-        thread = self._idle.pop() if self._idle else self._threads.new()
+        call = SupervisedCall(self._supervisor)
         group, began_ns = _Group(self._objects, queries, self._host), self._clock.now_ns()
-        has_ended = thread.run(group, WAIT_NS, partial(self._thread_ended, thread, group))
+        has_ended = call.run(group)
         with suppress(IndexError):
             while group.rest:
                 self._calls.ask_first(group.rest.pop())
                 if (unserved := queries.pop().caller) is not None:
                     unserved.queued()
-        if has_ended:
-            self._keep(thread)
-        else:
-            self._detach(queries.pop(), thread, began_ns)
+        if not has_ended:
+            self._detach(queries.pop(), call, began_ns)
         for query in queries:
             self._answer(query)
         for caller in callers:
@@ -305,18 +280,12 @@ class ThreadedQueries:
     def _has_room(self, method: Method) -> bool:
         """Pinned queries that overlap must not keep commands waiting for ever."""
         return not self.slow or (
-            sum(not slow.is_abandoned for slow in self.slow.values()) < THREADS_MAX
+            sum(not slow.call.is_abandoned for slow in self.slow) < THREADS_MAX
             and method.running < THREADS_PER_METHOD_MAX
             and not (
                 self.do_commands_wait and (method.is_pinned or StateVersion.of(self._objects.group) is None)
             )
         )
-
-    def _keep(self, thread: CallThread) -> None:
-        if len(self._idle) < IDLE_THREADS_MAX:
-            self._idle.append(thread)
-        else:
-            thread.close()
 
     def _answer(self, query: Query) -> None:
         """Pass the outcome on, as if the query had just run on the event loop."""
@@ -330,38 +299,32 @@ class ThreadedQueries:
 
     # -- slow queries
 
-    def _detach(self, query: Query, thread: CallThread, began_ns: int) -> None:
+    def _detach(self, query: Query, call: SupervisedCall, began_ns: int) -> None:
         threaded = _threaded(query)
         threaded.view.numbers = numbers_of(self._objects.listed.values())
         threaded.method.running += 1
-        activity = Activity("query in a thread", threaded.method.name, self._host.readable_index())
-        naming = Naming(self._clock, self._host.log)
         wakes = Wakes(waiters_of(each) for each in self._objects.listed.values())
         generation = self._calls.parked.generation
-        self.slow[thread] = slow = _Slow(
-            query, threaded.view, thread, activity, naming, began_ns, wakes, generation
+        slow = _Slow(query, threaded.view, call, self._host.readable_index(), began_ns, wakes, generation)
+        self.slow.append(slow)
+        call.watch(
+            Terms(
+                slow.activity,
+                query.deadline_ns - began_ns,
+                partial(self._timed_out, slow),
+                partial(self._ended, slow),
+                partial(self._review, slow),
+                counts_pauses=True,
+            )
         )
-        self._arm(slow)
 
-    def _arm(self, slow: _Slow) -> None:
-        when_ns = self._clock.now_ns() + TICK_NS
-        when_ns = when_ns if slow.is_abandoned else min(when_ns, slow.query.deadline_ns)
-        slow.timer = self._clock.call_at(when_ns, partial(self._host.guard, partial(self._tick, slow)))
-
-    def _tick(self, slow: _Slow) -> None:
-        if slow.is_abandoned:
-            slow.thread.interrupt()
-        elif self._clock.now_ns() >= slow.query.deadline_ns:
-            self._time_out(slow)
-        elif _is_unwanted(slow.query):
+    def _review(self, slow: _Slow) -> None:
+        if not slow.call.is_abandoned and _is_unwanted(slow.query):
             self._abandon(slow)
             self._drop(slow.query)
-        if slow.naming.is_due:
-            slow.naming.report(slow.activity._replace(kind=_kind_of(slow)), slow.thread.place())
-        self._arm(slow)
 
-    def _time_out(self, slow: _Slow) -> None:
-        query, name, place, now_ns = slow.query, slow.activity.name, slow.thread.place(), self._clock.now_ns()
+    def _timed_out(self, slow: _Slow, place: str) -> None:
+        query, name, now_ns = slow.query, slow.activity().name, self._clock.now_ns()
         self._abandon(slow)
         # The last attempt of a waiting query has only a moment.
         if not query.is_late and self._logged.allows((name, place), now_ns):
@@ -371,9 +334,8 @@ class ThreadedQueries:
         query.respond(query.refusal or Unavailable(f"{name} did not end within its timeout: {place}"))
 
     def _abandon(self, slow: _Slow) -> None:
-        slow.is_abandoned = True
         slow.wakes.stop()
-        slow.thread.interrupt()
+        slow.call.abandon()
         self._make_room()
 
     def _make_room(self) -> None:
@@ -381,22 +343,15 @@ class ThreadedQueries:
         self._calls.undefer()
         self._host.wake()
 
-    def _thread_ended(self, thread: CallThread, group: _Group) -> None:
-        group.unmark()
-        self._host.guard(partial(self._ended, thread))
-
-    def _ended(self, thread: CallThread) -> None:
-        slow = self.slow.pop(thread)
+    def _ended(self, slow: _Slow) -> None:
+        self.slow.remove(slow)
         query, view, threaded = slow.query, slow.view, _threaded(slow.query)
-        if slow.timer is not None:
-            slow.timer.cancel()
         slow.wakes.stop()
         threaded.method.running -= 1
-        threaded.method.is_pinned |= not view.is_consistent and not slow.is_abandoned
-        self._keep(thread)
+        threaded.method.is_pinned |= not view.is_consistent and not slow.call.is_abandoned
         self._make_room()
         self._host.on_end(threaded.method.name, slow.began_ns)
-        if slow.is_abandoned:
+        if slow.call.is_abandoned:
             return
         if self._calls.is_held or not view.is_consistent:
             self._repeat(query)
@@ -437,7 +392,7 @@ class ThreadedQueries:
 
     def may_change_state(self) -> bool:
         """Whether the applier may go on. If so, the slow queries see an earlier state from now on."""
-        views = [slow.view for slow in self.slow.values() if not slow.is_abandoned]
+        views = [slow.view for slow in self.slow if not slow.call.is_abandoned]
         self.do_commands_wait = any(view.is_pinned and not view.is_outdated for view in views)
         for view in () if self.do_commands_wait else views:
             view.is_outdated = True
@@ -446,22 +401,19 @@ class ThreadedQueries:
     def state_replaced(self, former_index: LogIndex) -> None:
         """Another thread is about to restore the state. A version of rows stays valid, unless it was in doubt."""
         self._former_index = former_index
-        for slow in self.slow.values():
+        for slow in self.slow:
             slow.view.is_outdated = True
-            if not slow.is_abandoned and (self._calls.is_held or slow.view.is_pinned):
+            if not slow.call.is_abandoned and (self._calls.is_held or slow.view.is_pinned):
                 self._abandon(slow)
                 self._repeat(slow.query)
 
     def refuse(self, error: Callable[[], RaftError]) -> None:
         """End all slow queries with an error."""
-        for slow in list(self.slow.values()):
-            if not slow.is_abandoned:
+        for slow in list(self.slow):
+            if not slow.call.is_abandoned:
                 self._abandon(slow)
                 slow.query.respond(error())
 
     def stop(self, cause: BaseException | None) -> None:
         """The node stops, and closes the threads."""
         self.refuse(lambda: NodeStopped(cause))
-        for slow in self.slow.values():
-            if slow.timer is not None:
-                slow.timer.cancel()

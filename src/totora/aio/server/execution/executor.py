@@ -30,7 +30,6 @@ from ..apply.progress import SLOW_NS
 from ..replica.confirmation import Confirmation
 from ..replica.context import Context
 from .appender import Appender, Basis
-from .attempts import Attempts
 from .deadlines import Deadlines
 from .job import Job
 from .page_writer import PageWriter
@@ -69,15 +68,13 @@ class Executor:
         self._gate, self._local, self._progress = context.gate, context.local, context.progress
         self._state: Final = context.raft.state
         self.objects: Final = objects
-        self._attempts: Final = Attempts(context.crash_note, context.log)
+        self._attempts: Final = context.supervisor.attempts
         self._roles: Final = roles_of(self.objects.program)
         self._passing: Final = {name for name, role in self._roles.items() if role is Role.OTHER}
         self._short: Final = ShortCommands(objects, self._roles)
         self._on_slow: Final = on_slow
         self._do_members_agree: Final = do_members_agree
-        self._runner: Final = Runner(
-            context, threads, self._attempts, self._work, self._timed_out, self._report_if_slow
-        )
+        self._runner: Final = Runner(context, threads, self._work, self._timed_out, self._report_if_slow)
         self._appender: Final = Appender(self._engine, context.settings)
         self._pages: Final = PageWriter(
             context, objects, self._appender, confirmation, self._work_if_needed, do_members_agree
@@ -189,15 +186,12 @@ class Executor:
     def applied(self, index: LogIndex) -> None:
         """More entries are executed."""
         self._appender.answers.forget(index)
-        if (
-            self._recorder is not None
-            and not self._taken
-            and not self.is_busy
-            and index >= self._appender.last_index
-        ):
-            self._recorder.state.settle()
-            if self._is_worn(self._recorder):
-                self._drop_state()
+        if not self._taken and not self.is_busy and index >= self._appender.last_index:
+            self._attempts.committed(index)
+            if self._recorder is not None:
+                self._recorder.state.settle()
+                if self._is_worn(self._recorder):
+                    self._drop_state()
         self._work_if_needed()
 
     def _work_if_needed(self) -> None:
@@ -215,7 +209,6 @@ class Executor:
 
     def stop(self) -> None:
         """The node stops."""
-        self._runner.stop()
         self._pages.stop()
         if self._timer is not None:
             self._timer.cancel()

@@ -8,10 +8,10 @@ from typing import Final
 
 from ....machines.effects.leader_state import EFFECTS_BYTES_MAX
 from ....machines.effects.recorder import Recorder
-from ....machines.transactions.running import RUNNING, CurrentCall, Moment
+from ....machines.transactions.running import CurrentCall, Moment
 from ....ports import Clock
 from ...api.execution import Execution
-from .attempts import Attempts, Call
+from ...host.attempts import Attempts, Call
 from .deadlines import Deadlines
 from .waiting import Work
 
@@ -30,7 +30,6 @@ class Job:
     warnings: to be logged on the event loop.
     name, timer: of the command that it executes. timer: 0 if no timer has called it.
     call: the identity of that command; None: it has begun none.
-    ended_ns: when its thread has left it; None: not yet.
     error: a fault of the node itself, which must stop it.
     is_short: it runs on the event loop.
     """
@@ -50,9 +49,7 @@ class Job:
         self._recorder, self._attempts = recorder, attempts
         self.name, self.timer = "a command", 0
         self.call: Call | None = None
-        self.ended_ns: int | None = None
         self._place = works[0], 0
-        self._is_abandoned = False
         self._works: Final = [(work, work.items) for work in works]
         self._moment, self._clock = moment, clock
         self._deadlines: Final = deadlines
@@ -60,26 +57,17 @@ class Job:
         """When the current call begins."""
         self.warnings: Final[list[Callable[[Callable[..., None]], None]]] = []
         self.error: Exception | None = None
-        self._execution: Execution | None = None
 
     def __call__(self) -> None:
-        with CurrentCall(may_keep=not self.is_short):
-            self._run()
+        with Execution(self._warn) as execution:
+            execution.rules, execution.moment = self._moment.batch.rules, self._moment
+            execution.group = self._recorder.state.program.group
+            try:
+                self._execute(execution.call)
+            except Exception as error:
+                self.error = error
 
-    def _run(self) -> None:
-        self._execution = execution = Execution(self._warn)
-        execution.rules, execution.moment = self._moment.batch.rules, self._moment
-        execution.group = self._recorder.state.program.group
-        RUNNING[execution] = None
-        try:
-            self._execute()
-        except Exception as error:
-            self.error = error
-        finally:
-            self.ended_ns = self._clock.awake_ns()
-            self.unmark()
-
-    def _execute(self) -> None:
+    def _execute(self, current: CurrentCall) -> None:
         recorder, awake_ns = self._recorder, self._clock.awake_ns
         recorder.enter(self._moment, self._begin, self._may_fire, self._is_late, gets_signals=self.is_short)
         until_ns = (now_ns := awake_ns()) + SLICE_NS
@@ -91,11 +79,15 @@ class Job:
                 recorder.state.room_bytes, work.began_ns = EFFECTS_BYTES_MAX, now_ns
             for position in range(len(items), len(work.calls)):
                 self._place, self._now_ns = (work, position), now_ns + offset_ns
-                items.append(recorder.record(work.calls[position]))
+                item = recorder.record(work.calls[position])
+                if current.is_expired:
+                    return
+                self._attempts.executed(len(item))
+                items.append(item)
                 if recorder.interrupted and len(items) == len(work.calls):
                     # The next command may end the process too, so it waits until this outcome is committed.
                     recorder.state.is_uncertain = True
-                if self._is_abandoned or (now_ns := awake_ns()) >= until_ns:
+                if (now_ns := awake_ns()) >= until_ns:
                     return
 
     def _is_late(self, name: str) -> bool:
@@ -117,17 +109,12 @@ class Job:
             raise failure.error
         proposal = work.proposal
         self.call = (0, timer) if timer else (proposal.session, proposal.sequence + position)
-        self._attempts.begin(self.call, name)
+        self._attempts.begin(self.call, name, is_short=self.is_short)
 
-    def end(self) -> None:
-        """On the event loop: it has ended, or is abandoned. It then begins no call, even if it ignores an interruption."""
-        self._is_abandoned = True
-        self._attempts.end()
-
-    def unmark(self) -> None:
-        """An interruption may have kept the thread from this."""
-        if self._execution is not None:
-            RUNNING.pop(self._execution, None)
+    def blocked(self) -> None:
+        """It has kept the event loop from running."""
+        if self.call is not None:
+            self._attempts.blocked(self.call)
 
     def _warn(self, *values: object, **fields: object) -> None:
         self.warnings.append(partial(_warn_with, values, fields))

@@ -20,17 +20,14 @@ from ....machines.classes.migrations import MigrationFailed, timed_out
 from ....machines.effects.migrating import MigrationRecorder
 from ....machines.objects import Objects
 from ....machines.store.effects import pieces_of
-from ....machines.transactions.running import RUNNING, CurrentCall, Moment
-from ....ports import CallThread, Timer
+from ....machines.transactions.running import Moment
 from ....types import LogIndex
-from ...api.execution import Execution
-from ..apply.long_calls import Activity, Naming
+from ...api.execution import marked
+from ...host.naming import Activity
+from ...host.supervisor import SupervisedCall, Terms
 from ..apply.migration import MIGRATION_DRAWS
 from ..replica.context import Context
 from .appender import STEP_BYTES, UNCOMMITTED_BYTES, piece_bytes_for
-
-TICK_NS: Final = 250_000_000
-"""At this interval it checks the time, and interrupts a migration again that goes on after its attempt."""
 
 
 class LeaderMigration:
@@ -46,14 +43,13 @@ class LeaderMigration:
         self,
         context: Context,
         objects: Objects,
-        thread: CallThread,
         batch: Batch,
         is_wanted: Callable[[], bool],
         failed: Callable[[MigrationFailed], object],
         succeeded: Callable[[], None],
         do_members_agree: Callable[[], bool | None],
     ) -> None:
-        self._context, self._clock, self._thread, self._batch = context, context.clock, thread, batch
+        self._context, self._clock, self._batch = context, context.clock, batch
         self._is_wanted, self._failed, self._succeeded = is_wanted, failed, succeeded
         now_ns, local, progress = context.clock.now_ns(), context.local, context.progress
         self._recorder: Final = MigrationRecorder(
@@ -65,82 +61,75 @@ class LeaderMigration:
         self._step_bytes, self._uncommitted_bytes = map(
             context.settings.threshold, (STEP_BYTES, UNCOMMITTED_BYTES)
         )
-        self._limit_ns: Final = now_ns + context.settings.migration_timeout_ns
-        self._naming: Final = Naming(context.clock, context.log)
-        self._execution: Execution | None = None
+        self._attempts: Final = context.supervisor.attempts
+        self._call: SupervisedCall | None = None
+        """None: its thread has ended."""
         self._error: Exception | None = None
         self._pieces: list[bytes] = []
         self._sent = 0
         self._after: LogIndex = 0
-        self._timer: Timer | None = None
-        self._is_running = self._is_soon = self.is_over = False
+        self._is_soon = self.is_over = False
 
     def start(self) -> None:
-        self._is_running = True
-        self._arm()
-        if self._thread.run(self._record, 0, ended := partial(self._context.guard, self._ended)):
-            self._clock.call_soon(ended)
+        context, call = self._context, SupervisedCall(self._context.supervisor)
+        self._call = call
+        if call.run(self._record, 0):
+            self._clock.call_soon(partial(context.guard, self._ended))
+        else:
+            call.watch(
+                Terms(
+                    self._activity,
+                    context.settings.migration_timeout_ns,
+                    self._timed_out,
+                    self._ended,
+                    self.review,
+                )
+            )
 
     # -- in the thread
 
     def _record(self) -> None:
-        with CurrentCall(may_keep=True):
-            self._run()
-
-    def _run(self) -> None:
-        self._execution = execution = Execution()
-        execution.rules, execution.moment = self._batch.rules, self._moment
-        RUNNING[execution] = None
         try:
-            self._pieces = list(pieces_of(self._recorder.record(), self._piece_bytes))
+            self._attempts.begin_migrations(self._context.program, program_of(self._batch.machine_version))
+            with marked(self._batch.rules, self._moment):
+                self._pieces = list(pieces_of(self._recorder.record(), self._piece_bytes))
         except Exception as error:
             self._error = error
-        finally:
-            RUNNING.pop(execution, None)
 
     # -- on the event loop
 
+    def _activity(self) -> Activity:
+        return Activity("trial", self._recorder.name, self._batch.first_index)
+
     def _ended(self) -> None:
-        self._is_running = False
-        self._thread.close()
-        if self._timer is not None:
-            self._timer.cancel()
-        if self._execution is not None:  # An interruption may have kept the thread from this.
-            RUNNING.pop(self._execution, None)
+        self._call = None
         self.review()
 
-    def _arm(self) -> None:
-        self._timer = self._clock.call_at(
-            self._clock.now_ns() + TICK_NS, partial(self._context.guard, self._tick)
-        )
-
-    def _tick(self) -> None:
-        self._arm()
-        self._review_time()
-        if self._naming.is_due:
-            activity = Activity("trial", self._recorder.name, self._batch.first_index)
-            self._naming.report(activity, self._thread.place())
-        if self.is_over:
-            self._thread.interrupt()
-
-    def _review_time(self) -> None:
-        if self._goes_on() and self._clock.now_ns() >= self._limit_ns:
+    def _timed_out(self, place: str) -> None:
+        if self._goes_on():
             limit_s, version = self._context.settings.migration_timeout_s, self._batch.machine_version
-            self._fail(timed_out(self._recorder.name, version, limit_s, self._thread.place()))
+            self._fail(timed_out(self._recorder.name, version, limit_s, place))
+
+    def _give_up(self) -> None:
+        self.is_over = True
+        self._attempts.end()
+        if self._call is not None:
+            self._call.abandon()
 
     def _goes_on(self) -> bool:
         """If the state was replaced meanwhile, the migrations may have read a wrong one."""
         is_replaced = self._context.progress.restore_count != self._restore_count
-        self.is_over = self.is_over or is_replaced or not self._is_wanted()
+        if not self.is_over and (is_replaced or not self._is_wanted()):
+            self._give_up()
         return not self.is_over
 
     def _fail(self, error: MigrationFailed) -> None:
-        self.is_over = True
+        self._give_up()
         self._failed(error)
 
     def review(self) -> None:
         """Take the next step, if the thread has ended."""
-        if not self._goes_on() or self._is_running or self._is_soon:
+        if not self._goes_on() or self._call is not None or self._is_soon:
             return
         if self._error is None:
             self._append()
@@ -166,6 +155,7 @@ class LeaderMigration:
         self._after = log.last_index
         if program_of(log.summary.machine_version) > program_of(before):
             self.is_over = True
+            self._attempts.executed(sum(map(len, self._pieces)), log.last_index)
             self._succeeded()
         else:
             self._clock.call_soon(partial(self._context.guard, self._again))

@@ -1,4 +1,4 @@
-"""`Handover`: a leader that is slow or quarantined transfers its leadership (docs/design/transfer.md).
+"""`Handover`: a leader that is slow, is quarantined or has an abandoned thread hands over (docs/design/transfer.md).
 
 the leader asks for each member's `HealthReport` -> one of them is clearly better -> `Engine.transfer`
 """
@@ -15,13 +15,16 @@ from ....core.roles import Leader
 from ....core.rules import Rule
 from ....ports import Clock
 from ....session.engine import Engine
-from ....types import NodeId
+from ....types import NUMBER_MAX, NodeId
+from ...host.supervisor import Supervisor
 from ..execution.executor import Executor
 from ..replica.divergence import Auditor
 from .delays import SECOND_NS, SLOW_NS, WINDOW, Delays
 
 SPEEDUP_MIN: Final = 4
 """The delays of a successor must be shorter by this factor."""
+
+_LINGERING: Final = "running an abandoned call"
 
 
 @dataclass(slots=True)
@@ -52,6 +55,7 @@ class Handover:
         delays: Delays,
         auditor: Auditor | None,
         executor: Executor | None,
+        supervisor: Supervisor,
         settings: Settings,
         clock: Clock,
         send: Callable[[NodeId, Message], object],
@@ -59,7 +63,7 @@ class Handover:
     ) -> None:
         self._engine, self._raft = engine, engine.raft
         self._delays = delays
-        self._auditor, self._executor = auditor, executor
+        self._auditor, self._executor, self._supervisor = auditor, executor, supervisor
         self._settings = settings
         self._clock = clock
         self._send = send
@@ -85,12 +89,22 @@ class Handover:
         if not isinstance(role, Leader):
             if self._settings.priority and role.leader_id is not None:
                 self._report_to(role.leader_id)
-        elif (self._is_quarantined or self._is_too_slow) and self._clock.now_ns() >= self._retry.until_ns:
+        elif (why := self._why(role)) and self._clock.now_ns() >= self._retry.until_ns:
             for peer in role.progress:
                 self._report_to(peer, wants_answer=True)
-            if role.transfer is None and (successor := self._successor(role)) is not None:
-                self._transfer(successor)
+            if role.transfer is None and (successor := self._successor(role, why)) is not None:
+                self._transfer(successor, why)
         self._reports.clear()
+
+    def _why(self, leader: Leader) -> str | None:
+        """What makes this node a bad leader; None: nothing does."""
+        if self._is_quarantined:
+            return "quarantined"
+        executor = self._executor
+        has_long_work = executor is not None and (executor.is_appending or executor.running_ns >= SECOND_NS)
+        if self._supervisor.lingering and not has_long_work and leader.upgrade is None:
+            return _LINGERING
+        return "slow" if self._is_too_slow else None
 
     @property
     def _is_quarantined(self) -> bool:
@@ -112,30 +126,31 @@ class Handover:
         if self._raft.rules_known.get(peer, 0) < Rule.HEALTH_REPORTS:
             return
         penalty_ns = self._penalty_delay_ns if self._clock.now_ns() < self._penalty.until_ns else 0
+        if self._supervisor.lingering:  # It may hold a lock that commands need, so any delay is possible.
+            penalty_ns = NUMBER_MAX
         is_wrong = self._auditor is not None and self._auditor.is_wrong
         priority = 0 if is_wrong or penalty_ns or self._delays.slow else self._settings.priority
         delay_ns = max(self._delays.worst_ns, penalty_ns)
         self._send(peer, HealthReport(priority, delay_ns, self._is_quarantined, wants_answer))
 
-    def _successor(self, leader: Leader) -> NodeId | None:
+    def _successor(self, leader: Leader, why: str) -> NodeId | None:
         """Of the voters that would lead better, a fast one with the most entries."""
+        delay_ns_max = SLOW_NS if why == _LINGERING else self._delays.sustained_ns // SPEEDUP_MIN
         ranks = {
             peer: (report.delay_ns < SLOW_NS, leader.progress[peer].match_index)
             for peer, report in self._reports.items()
             if peer in leader.progress
             and peer in self._raft.configuration.voters
             and not report.is_quarantined
-            and (self._is_quarantined or SPEEDUP_MIN * report.delay_ns <= self._delays.sustained_ns)
+            and (self._is_quarantined or report.delay_ns <= delay_ns_max)
         }
         return max(ranks, key=ranks.__getitem__, default=None)
 
-    def _transfer(self, successor: NodeId) -> None:
+    def _transfer(self, successor: NodeId, why: str) -> None:
         now_ns = self._clock.now_ns()
         self._retry.begin(now_ns)
         if self._is_too_slow:
             self._penalty.begin(now_ns)
             self._penalty_delay_ns = self._delays.worst_ns
-        self._log(
-            "warning", "handing_over", peer=successor, why="quarantined" if self._is_quarantined else "slow"
-        )
+        self._log("warning", "handing_over", peer=successor, why=why)
         self._engine.transfer(successor, now_ns + self._settings.election_max_ns, lambda _: None)

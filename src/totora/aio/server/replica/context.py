@@ -18,9 +18,8 @@ class Context:
     """
 
     def __init__(self, node: NodeContext, applier: Applier) -> None:
-        self.engine, _, ports, self.settings, self.guard, self.fail, self.log = node
+        self.engine, _, ports, self.settings, self.guard, self.fail, self.log, self.supervisor = node
         self.raft, self.clock, self.keeper = node.engine.raft, ports.clock, ports.keeper
-        self.threads, self.crash_note = ports.calls, ports.crash_note
         self.local, self.progress, self.gate = applier.local, applier.progress, applier.gate
         self.applier, self.program, self.saver = applier, applier.local.program, StateSaver(node, applier)
 
