@@ -18,7 +18,7 @@ from tests.upgrades.edits import objects_of
 from tests.upgrades.folders import saved
 from tests.upgrades.releases import Site
 from totora import ConfigurationError, Node, RaftError, check_upgrade
-from totora.aio.server.execution import appender, migration
+from totora.aio.server.execution import appender
 from totora.core import versions
 from totora.core.batch import Kind
 from totora.core.rules import Rule
@@ -164,8 +164,8 @@ def run(scenario, seed=1, first=FIRST, **settings):
 @pytest.fixture
 def small_pieces(monkeypatch):
     monkeypatch.setattr(appender, "PIECE_BYTES", 200)
-    monkeypatch.setattr(migration, "STEP_BYTES", 400)
-    monkeypatch.setattr(migration, "UNCOMMITTED_BYTES", 400)
+    monkeypatch.setattr(appender, "STEP_BYTES", 400)
+    monkeypatch.setattr(appender, "UNCOMMITTED_BYTES", 400)
 
 
 @pytest.mark.parametrize("hold", [False, True])

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Iterator, Sequence
+from functools import partial
 from typing import Final, TypeAlias
 
 from ....config import Settings
@@ -34,15 +34,37 @@ def piece_bytes_for(settings: Settings) -> int:
     return min(settings.threshold(PIECE_BYTES), settings.batch_limit_bytes - HEADER_BYTES - LENGTH_BYTES)
 
 
-@dataclass(slots=True)
-class _Outgoing:
-    """after: the last piece in the log; 0: there is none. pages: what the pieces hold if there are no parts."""
+class Pieces:
+    """The pieces of one set of effects, on their way into the log. all_pieces: gives them from the first one.
 
-    parts: Sequence[Part]
-    basis: Basis
-    pieces: Iterator[bytes]
-    after: LogIndex = 0
-    pages: Sequence[RowRange | TypeAgreed] = ()
+    after: the last one in the log, which the caller sets; 0: there is none.
+    """
+
+    def __init__(self, engine: Engine, settings: Settings, all_pieces: Callable[[], Iterator[bytes]]) -> None:
+        self._state, self._settings, self._all = engine.raft.state, settings, all_pieces
+        self._rest: Iterator[bytes] | None = None
+        self.after: LogIndex = 0
+
+    @property
+    def must_wait(self) -> bool:
+        role, threshold = self._state.role, self._settings.threshold
+        return (
+            self.after > 0
+            and isinstance(role, Leader)
+            and role.uncommitted_bytes > threshold(UNCOMMITTED_BYTES)
+        )
+
+    def take(self) -> list[bytes]:
+        """Those for this turn. They begin again if another entry has come in between, such as a change of the members."""
+        if self._rest is None or not can_continue(self._state, self.after):
+            self._rest, self.after = self._all(), 0
+        pieces = [next(self._rest)]
+        while not is_last_piece(pieces[-1]):
+            if len(pieces) * len(pieces[0]) >= self._settings.threshold(STEP_BYTES):
+                return pieces
+            pieces.append(next(self._rest))
+        self._rest = None
+        return pieces
 
 
 class Appender:
@@ -54,8 +76,11 @@ class Appender:
     def __init__(self, engine: Engine, settings: Settings) -> None:
         self._engine, self._state = engine, engine.raft.state
         self._piece_bytes: Final = piece_bytes_for(settings)
-        self._step_bytes, self._uncommitted_bytes = map(settings.threshold, (STEP_BYTES, UNCOMMITTED_BYTES))
-        self._outgoing: _Outgoing | None = None
+        self._settings: Final = settings
+        self._outgoing: Pieces | None = None
+        self._parts: Sequence[Part] = ()
+        """Empty: the pieces hold pages."""
+        self._basis: Basis
         self.answers: Final = Answers()
         self.last_index: LogIndex = 0
         self.pages_index: LogIndex = 0
@@ -67,46 +92,38 @@ class Appender:
     @property
     def can_step(self) -> bool:
         """Whether it is busy, and need not wait for a commit."""
-        role = self._state.role
-        is_full = isinstance(role, Leader) and role.uncommitted_bytes > self._uncommitted_bytes
-        return self._outgoing is not None and not (self._outgoing.after and is_full)
+        return self._outgoing is not None and not self._outgoing.must_wait
 
     def begin(self, parts: Sequence[Part], basis: Basis) -> None:
-        items = [item for part in parts for item in part.items]
-        self._outgoing = _Outgoing(parts, basis, pieces_of(items, self._piece_bytes))
+        self._begin(parts, basis, [item for part in parts for item in part.items])
 
     def begin_pages(self, pages: Sequence[RowRange | TypeAgreed], basis: Basis) -> None:
-        pieces = pieces_of(list(map(encode_effects, pages)), self._piece_bytes, are_pages=True)
-        self._outgoing = _Outgoing((), basis, pieces, pages=pages)
+        self._begin((), basis, list(map(encode_effects, pages)))
+
+    def _begin(self, parts: Sequence[Part], basis: Basis, items: list[bytes]) -> None:
+        pieces = partial(pieces_of, items, self._piece_bytes, are_pages=not parts)
+        self._outgoing, self._parts, self._basis = Pieces(self._engine, self._settings, pieces), parts, basis
 
     def step(self) -> bool:
         """Append the next pieces, and after the last one the calls. Returns False if the core has refused a proposal."""
         outgoing, log = self._outgoing, self._state.log
         assert outgoing is not None, "it has begun"
-        if not can_continue(self._state, outgoing.after):  # For example, the members have changed in between.
-            if outgoing.pages:
-                self.begin_pages(outgoing.pages, outgoing.basis)
-            else:
-                self.begin(outgoing.parts, outgoing.basis)
-            return True
         if not self.can_step:
             return True
-        pieces = [next(outgoing.pieces)]
-        while not is_last_piece(pieces[-1]) and len(pieces) * self._piece_bytes < self._step_bytes:
-            pieces.append(next(outgoing.pieces))
-        proposals = [part.proposal for part in outgoing.parts] if is_last_piece(pieces[-1]) else []
+        pieces, parts, basis = outgoing.take(), self._parts, self._basis
+        proposals = [part.proposal for part in parts] if is_last_piece(pieces[-1]) else []
         expected = log.last_index + len(pieces) + sum(each.count for each in proposals)
-        if outgoing.pages:
+        if not parts:
             self.pages_index = expected
         if is_last_piece(pieces[-1]):
-            self._outgoing = None
-        self._engine.append(EffectsProposed(outgoing.basis, outgoing.after, pieces, proposals))
+            self._outgoing, self._parts = None, ()
+        self._engine.append(EffectsProposed(basis, outgoing.after, pieces, proposals))
         outgoing.after = log.last_index
         if proposals:
             self.last_index = log.last_index
             if log.summary.last_user_index != expected:
                 return False
-            self.answers.add(outgoing.parts, expected, outgoing.basis[0])
+            self.answers.add(parts, expected, basis[0])
             return True
         if log.last_index != expected:
             for part in self.cancel():
@@ -116,5 +133,5 @@ class Appender:
 
     def cancel(self) -> Sequence[Part]:
         """Give up, and return the proposals. The next entry makes their pieces void."""
-        outgoing, self._outgoing = self._outgoing, None
-        return () if outgoing is None else outgoing.parts
+        parts, self._parts, self._outgoing = self._parts, (), None
+        return parts

@@ -13,21 +13,18 @@ from typing import Final
 
 from ....core.batch import Batch
 from ....core.events import MigrationProposed
-from ....core.proposals import can_continue
-from ....core.roles import Leader
 from ....core.version_numbers import program_of
 from ....machines.classes.migrations import MigrationFailed, timed_out
 from ....machines.effects.migrating import MigrationRecorder
 from ....machines.objects import Objects
-from ....machines.store.effects import pieces_of
+from ....machines.store.effects import is_last_piece, pieces_of
 from ....machines.transactions.running import Moment
-from ....types import LogIndex
 from ...api.execution import marked
 from ...host.naming import Activity
 from ...host.supervisor import SupervisedCall, Terms
 from ..apply.migration import MIGRATION_DRAWS
 from ..replica.context import Context
-from .appender import STEP_BYTES, UNCOMMITTED_BYTES, piece_bytes_for
+from .appender import Pieces, piece_bytes_for
 
 
 class LeaderMigration:
@@ -58,16 +55,12 @@ class LeaderMigration:
         self._moment: Final = Moment(batch, context.engine.log_age_ns(now_ns) or 0, MIGRATION_DRAWS)
         self._restore_count: Final = progress.restore_count
         self._piece_bytes: Final = piece_bytes_for(context.settings)
-        self._step_bytes, self._uncommitted_bytes = map(
-            context.settings.threshold, (STEP_BYTES, UNCOMMITTED_BYTES)
-        )
         self._attempts: Final = context.supervisor.attempts
         self._call: SupervisedCall | None = None
         """None: its thread has ended."""
         self._error: Exception | None = None
-        self._pieces: list[bytes] = []
-        self._sent = 0
-        self._after: LogIndex = 0
+        self._pieces: Final[list[bytes]] = []
+        self._outgoing: Final = Pieces(context.engine, context.settings, self._pieces.__iter__)
         self._is_soon = self.is_over = False
 
     def start(self) -> None:
@@ -92,7 +85,7 @@ class LeaderMigration:
         try:
             self._attempts.begin_migrations(self._context.program, program_of(self._batch.machine_version))
             with marked(self._batch.rules, self._moment):
-                self._pieces = list(pieces_of(self._recorder.record(), self._piece_bytes))
+                self._pieces.extend(pieces_of(self._recorder.record(), self._piece_bytes))
         except Exception as error:
             self._error = error
 
@@ -139,20 +132,12 @@ class LeaderMigration:
             raise self._error
 
     def _append(self) -> None:
-        leader, log = self._context.raft.role, self._context.raft.log
-        assert isinstance(leader, Leader), "the attempt is wanted"
-        if not can_continue(
-            self._context.raft.state, self._after
-        ):  # For example, the members have changed in between.
-            self._sent = self._after = 0
-        if self._sent and leader.uncommitted_bytes > self._uncommitted_bytes:
+        outgoing, log = self._outgoing, self._context.raft.log
+        if outgoing.must_wait:
             return
-        pieces = self._pieces[self._sent : self._sent + max(1, self._step_bytes // self._piece_bytes)]
-        self._sent += len(pieces)
-        is_complete, before = self._sent == len(self._pieces), log.summary.machine_version
-        self._is_soon = True
-        self._context.engine.upgrade(MigrationProposed(self._after, pieces, is_complete))
-        self._after = log.last_index
+        pieces, before, self._is_soon = outgoing.take(), log.summary.machine_version, True
+        self._context.engine.upgrade(MigrationProposed(outgoing.after, pieces, is_last_piece(pieces[-1])))
+        outgoing.after = log.last_index
         if program_of(log.summary.machine_version) > program_of(before):
             self.is_over = True
             self._attempts.executed(sum(map(len, self._pieces)), log.last_index)
