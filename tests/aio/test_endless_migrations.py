@@ -111,7 +111,7 @@ def test_migration_is_named_and_does_not_keep_a_node_from_stopping(tmp_path, cap
 
 
 def test_node_stops_if_a_migration_of_its_applied_state_cannot_be_interrupted(tmp_path, monkeypatch):
-    monkeypatch.setattr("totora.aio.server.replica.every_node.trial_run.STUCK_NS", 500_000_000)
+    monkeypatch.setattr("totora.aio.server.replica.every_node.migration_run.STUCK_NS", 500_000_000)
 
     class Plain(Replicated):
         count: int

@@ -92,7 +92,7 @@ class LeaderMigration:
     # -- on the event loop
 
     def _activity(self) -> Activity:
-        return Activity("trial", self._recorder.name, self._batch.first_index)
+        return Activity("migration at the leader", self._recorder.name, self._batch.first_index)
 
     def _ended(self) -> None:
         self._call = None

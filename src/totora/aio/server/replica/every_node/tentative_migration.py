@@ -5,8 +5,8 @@
 The applier lends its state machine for all that time. So no caller and no file gets a state that is not the result of
 a prefix of the log, and a crash leaves nothing behind.
 
-The migrations run in a thread (`trial_run`). On the event loop, a long one would cost the leadership, and so would the attempt
-of each next leader.
+The migrations run in a thread (`migration_run`). On the event loop, a long one would cost the leadership, and so would the
+attempt of each next leader.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from ....api.execution import marked
 from ...apply.parts import StateParts, parts_of
 from ..context import Context
 from ..saver import SaveJob
-from .trial_run import TrialRun
+from .migration_run import MigrationRun
 
 
 class TentativeMigration:
@@ -82,7 +82,7 @@ class TentativeMigration:
             self._end_unchanged()
         else:
             migrated = partial(self._soon, self._migrated, job.snapshot)
-            TrialRun(self._context, self._batch, self._is_still_wanted, self._timed_out, migrated).start()
+            MigrationRun(self._context, self._batch, self._is_still_wanted, self._timed_out, migrated).start()
 
     def _is_still_wanted(self) -> bool:
         return not self.is_over and self._is_wanted()

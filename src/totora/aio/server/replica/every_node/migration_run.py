@@ -1,4 +1,4 @@
-"""`TrialRun`: runs the migrations of a `Trial` in a thread, and ends them when their time is over."""
+"""`MigrationRun`: runs the migrations of a `Trial` in a thread, and ends them when their time is over."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ STUCK_NS: Final = 5_000_000_000
 """A node stops if an abandoned migration goes on for this time, and could still change plain objects."""
 
 
-class TrialRun:
+class MigrationRun:
     """The worker for snapshots waits for each slice, so that it never restores a state that a migration still changes.
 
     A node that stops closes its threads, which frees the worker whether or not the migration ends.
@@ -129,5 +129,7 @@ class TrialRun:
 
     def _activity(self) -> Activity:
         return Activity(
-            "trial", self._context.local.current_migration() or "the migration", self._batch.first_index
+            "migration at the leader",
+            self._context.local.current_migration() or "the migration",
+            self._batch.first_index,
         )
