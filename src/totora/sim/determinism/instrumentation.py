@@ -20,7 +20,7 @@ from types import CodeType, FunctionType, MappingProxyType, ModuleType
 from typing import Any, Final
 
 from ...aio.host.user_code.callers import EXEMPT
-from ...aio.host.user_code.references import module_of, names_in, variables_of
+from ...aio.host.user_code.references import each_once, module_of, names_in, variables_of
 from .guard import guarded
 from .set_order import compile_with_checks
 
@@ -49,11 +49,7 @@ def instrument(*roots: object) -> None:
         return
     with guarded() as undo:
         undo.callback(_seen.clear)
-        while waiting and len(_seen) < OBJECTS_MAX:
-            value = waiting.pop()
-            if id(value) in _seen:
-                continue
-            _seen[id(value)] = value
+        for value in islice(each_once(waiting, _seen), OBJECTS_MAX - len(_seen)):
             if isinstance(value, FunctionType) and _is_user_code(value):
                 plain, checked = value.__code__, _codes_of(value).get(value.__code__)
                 if checked is not None:

@@ -94,7 +94,8 @@ class ExecutedBatches:
                 try:
                     # Before it is decoded, which may fail on some versions of Python only.
                     if len(payload) > shallow_bytes and is_too_deep(payload, CALL_DEPTH_MAX):
-                        done(self._too_deep())
+                        refusal = nesting.refusal(local.group, "an argument")
+                        done(CommandFailed(progress.applied_index + 1, refusal))
                     else:
                         long_calls.command = DECODING
                         long_calls.command = command = read(payload)
@@ -112,11 +113,6 @@ class ExecutedBatches:
             if progress.unfinished is None:
                 long_calls.command = None
             del local.running[run]
-
-    def _too_deep(self) -> CommandFailed:
-        return CommandFailed(
-            self._progress.applied_index + 1, nesting.refusal(self._local.group, "an argument")
-        )
 
     def _finish_command(
         self, payload: _Payload, steps: Steps[object], outer: BaseException | None

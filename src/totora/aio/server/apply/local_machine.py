@@ -39,6 +39,8 @@ from ...host.user_code.program import fingerprint_of
 from .machine_state import MachineState, ObjectsState
 from .timekeeping import MachineTime, ObjectsTime
 
+_Fail = Callable[[ConfigurationError], None]
+
 
 class LocalMachine:
     """A custom state machine with its types, its time and its snapshots. A start restores it before an `Applier` exists.
@@ -140,14 +142,13 @@ class LocalMachine:
         """Returns a test of whether a snapshot is known to restore all data. Call this before any command runs."""
         return lambda: False
 
-    def conflict(
-        self, settings: Settings, *, is_current: bool, has_effects: bool = False
-    ) -> ConfigurationError | None:
-        """Why this program must not run on its state. has_effects: the log has effects that are not applied yet.
+    def check_program(
+        self, settings: Settings, fail: _Fail, *, is_current: bool, has_effects: bool = False
+    ) -> None:
+        """Call `fail` if this program must not run on its state. has_effects: the log has effects that are not applied yet.
 
         is_current: it is the present state. An earlier one may have types that later entries have replaced.
         """
-        return None
 
 
 class LocalObjects(LocalMachine):
@@ -224,9 +225,9 @@ class LocalObjects(LocalMachine):
             return lambda: True
         return Completeness(self.replicas, self.signature.classes).holds
 
-    def conflict(
-        self, settings: Settings, *, is_current: bool, has_effects: bool = False
-    ) -> ConfigurationError | None:
+    def check_program(
+        self, settings: Settings, fail: _Fail, *, is_current: bool, has_effects: bool = False
+    ) -> None:
         objects = self.objects
         # The leader alone has executed commands, so they may not be deterministic. Only the user can tell.
         if (
@@ -234,18 +235,18 @@ class LocalObjects(LocalMachine):
             and objects.program.plain_classes
             and settings.execute_on != "all"
         ):
-            return ConfigurationError(
+            why = (
                 f"{objects.program.plain_classes[0]} is a plain class, so every node would execute every command, and so far "
                 "the leader alone has: derive it from Transactional, or make all commands deterministic and pass "
                 "execute_on='all'"
             )
-        if is_current and objects.database.agreed is not self._checked_types:
+            fail(ConfigurationError(why))
+        elif is_current and objects.database.agreed is not self._checked_types:
             self._checked_types = objects.database.agreed
             try:
                 require_first_defaults(objects.objects, objects.database.agreed)
             except ConfigurationError as error:
-                return error
-        return None
+                fail(error)
 
 
 def local_machine_of(

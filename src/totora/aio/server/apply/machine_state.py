@@ -107,8 +107,7 @@ class MachineState:
 
     def restore_unchecked(self, pieces: Iterator[bytes]) -> None:
         """Like `restore_to_read`, without a comparison with the checksums in the file."""
-        machine = self._machine
-        if not isinstance(machine, SnapshotMachine):
+        if not isinstance(machine := self._machine, SnapshotMachine):
             raise ConfigurationError(
                 "there is a snapshot, and this machine has no restore(): start the node with the one that wrote it"
             )

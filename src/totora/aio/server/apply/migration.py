@@ -100,8 +100,7 @@ class Migrator:
 
     def passed(self, batch: Batch) -> None:
         """The state includes this entry of a leader, which may record a failed attempt."""
-        entry = checksum_entry_in(batch)
-        if entry is not None and entry.failed_migration is not None:
+        if (entry := checksum_entry_in(batch)) is not None and entry.failed_migration is not None:
             self._local.record_migration(entry.failed_migration)
             self._log("error", "migration_failed", index=batch.first_index, cause=entry.failed_migration)
 

@@ -42,6 +42,7 @@ class Replica:
         self.checkpoints = Checkpoints(context, opened, self._may_save)
         self.auditor = Auditor(context, self.checkpoints, opened, send)
         self.writer = ChecksumWriter(context, self.checkpoints, self.auditor.comparer, self._write_checksums)
+        self._check_program = partial(context.local.check_program, context.settings, context.fail)
         self._timer: Timer | None = None
         self._is_expedited = self._is_stopped = self._has_caught_up = False
 
@@ -106,11 +107,6 @@ class Replica:
         self.auditor.cannot_execute(batch.first_index, error)
         self.expedite()
 
-    def _check_program(self, *, is_current: bool, has_effects: bool = False) -> None:
-        context = self.context
-        if error := context.local.conflict(context.settings, is_current=is_current, has_effects=has_effects):
-            context.fail(error)
-
     def restored(self) -> None:
         self._check_program(is_current=False)
         for warning in restore_warnings(self._local):
@@ -120,8 +116,7 @@ class Replica:
             self.expedite()
 
     def passed(self, batch: Batch) -> None:
-        entry = checksum_entry_in(batch)
-        if entry is not None:
+        if (entry := checksum_entry_in(batch)) is not None:
             if not self.is_old(batch):
                 self.auditor.reached_new_entry(batch.first_index)
             self.auditor.comparer.compare(batch.first_index, entry)
