@@ -12,7 +12,7 @@ from tests.sim.releases import back_up_and_restore, logged
 from totora import ConfigurationError, Replicated, Settings, Table, Transactional, command, query
 from totora.machines import Objects
 from totora.machines.classes.tables.store import stores_of
-from totora.machines.effects import row_ranges as pages
+from totora.machines.effects import row_ranges
 from totora.machines.saving.footer import check_restored, footer_of
 from totora.machines.store.equal_rows import ALL
 from totora.sim import World
@@ -160,7 +160,7 @@ def test_new_cluster_decodes_no_row_for_checksums_also_after_a_restart(snapshot_
 
 @pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.ci) for seed in range(1, 4))])
 def test_rows_that_every_node_wrote_become_equal_beside_commands_and_crashes(seed, monkeypatch):
-    monkeypatch.setattr(pages, "ROWS_MAX", 2)
+    monkeypatch.setattr(row_ranges, "ROWS_MAX", 2)
     chance = Random(seed)
 
     async def scenario(cluster):

@@ -31,7 +31,7 @@ apply = {
 }
 for data in msgspec.msgpack.decode(sys.stdin.buffer.read()):
     calls = reader.read(Batch.parse(data)) or []
-    for change in [*reader.pages, *(change for call in calls if call for change in call.changes)]:
+    for change in [*reader.ranges, *(change for call in calls if call for change in call.changes)]:
         apply[type(change)](change)
 rows = {name: repr([*table.rows.spans()]) for (_, name), table in database.tables.items()}
 print(json.dumps([rows, database.checksums()]))

@@ -1,4 +1,4 @@
-"""Pages: the leader's bytes of rows that no command has changed. They make the rows of all replicas equal (`equal_rows`)."""
+"""Row ranges: the leader's bytes of rows that no command has changed. They make the rows of all replicas equal (`equal_rows`)."""
 
 from __future__ import annotations
 
@@ -20,13 +20,13 @@ from ..store.steps import Steps
 
 ROWS_MAX: Final = 4_096
 BYTES_MAX: Final = 128 << 10
-"""The pages that are appended together end with the row that reaches one of these limits. A node applies them in one step."""
+"""The ranges that are appended together end with the row that reaches one of these limits. A node applies them in one step."""
 
 _ENCODE: Final = msgspec.msgpack.Encoder().encode
 
 
 def unequal_tables(program: Program, version: int) -> dict[Name, Store]:
-    """The attributes that need pages, of the objects that exist in this version."""
+    """The attributes that need ranges, of the objects that exist in this version."""
     present = {
         name
         for name, each in program.objects.items()
@@ -41,9 +41,9 @@ def unequal_tables(program: Program, version: int) -> dict[Name, Store]:
     }
 
 
-def next_pages(program: Program, tables: Mapping[Name, Store], rows_of: Version) -> list[RowRange]:
-    """The pages that follow the applied ones. rows_of: the rows of each store at the end of the log."""
-    pages: list[RowRange] = []
+def next_ranges(program: Program, tables: Mapping[Name, Store], rows_of: Version) -> list[RowRange]:
+    """The ranges that follow the applied ones. rows_of: the rows of each store at the end of the log."""
+    ranges: list[RowRange] = []
     count = size_bytes = 0
     for name, store in tables.items():
         start, stop = program.database.equal_rows.extents.get(name, b""), ALL
@@ -58,21 +58,21 @@ def next_pages(program: Program, tables: Mapping[Name, Store], rows_of: Version)
             rows.append(row)
             count, size_bytes = count + 1, size_bytes + len(row) + len(_ENCODE(key))
         if keys or stop == ALL:
-            pages.append(RowRange(*name, store.keys is not None, start, stop, _ENCODE(keys), _ENCODE(rows)))
+            ranges.append(RowRange(*name, store.keys is not None, start, stop, _ENCODE(keys), _ENCODE(rows)))
         if stop != ALL:
             break
-    return pages
+    return ranges
 
 
-def apply_pages(program: Program, pages: Iterable[RowRange | TypeAgreed]) -> Steps[None]:
+def apply_ranges(program: Program, ranges: Iterable[RowRange | TypeAgreed]) -> Steps[None]:
     """Take the types and rows of the leader. A release without an attribute only notes how far it is equal."""
-    for page in pages:
-        name = page.owner, page.attribute
-        if isinstance(page, TypeAgreed):
-            yield from agree(program.group, page)
+    for each in ranges:
+        name = each.owner, each.attribute
+        if isinstance(each, TypeAgreed):
+            yield from agree(program.group, each)
         elif (store := program.stores.get(name)) is None:
-            program.database.equal_rows.add_range(name, page.start, page.stop)
+            program.database.equal_rows.add_range(name, each.start, each.stop)
         else:
             store.end_set_up()
-            if program.database.replace(page):
+            if program.database.replace(each):
                 waiters_of(store.replica).wake()

@@ -3,7 +3,7 @@
 The calls stay in their batches, as their callers have encoded them. Batches of the kind `EFFECTS` come directly before them.
 Together they hold one encoded list with an item for each of the following calls. Each has one piece of it, after a byte of flags.
 If an empty entry of the leader follows the complete list instead, it raises the version, and the items are those of migrations.
-Such batches can also hold a list of pages and agreed types, which belongs to no call.
+Such batches can also hold a list of row ranges and agreed types, which belongs to no call.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ GROUP_MAX: Final = 256
 
 _FIRST: Final = 1
 _LAST: Final = 2
-_PAGES: Final = 4
+_RANGES: Final = 4
 
 
 class Effects(msgspec.Struct, array_like=True, gc=False):
@@ -63,7 +63,7 @@ EVERYWHERE: Final = encode_effects(None)
 """The item for a call of totora's own objects, which every node executes itself."""
 
 decode_items: Final = msgspec.msgpack.Decoder(list[Effects | None]).decode
-_DECODE_PAGES: Final = msgspec.msgpack.Decoder(list[RowRange | TypeAgreed]).decode
+_DECODE_RANGES: Final = msgspec.msgpack.Decoder(list[RowRange | TypeAgreed]).decode
 _DECODE_ITEM: Final = msgspec.msgpack.Decoder(Effects).decode
 _RENEWAL: Final = encode_effects(("leases.keep", ()))[:-1]
 _IS_RECORDED: Final = partial(is_not, None)
@@ -78,12 +78,12 @@ def checked_item(effects: Effects) -> bytes:
     return item
 
 
-def pieces_of(items: Sequence[bytes], piece_bytes: int, *, are_pages: bool = False) -> Iterator[bytes]:
+def pieces_of(items: Sequence[bytes], piece_bytes: int, *, are_ranges: bool = False) -> Iterator[bytes]:
     """The entries of the `EFFECTS` batches for these encoded items. Each has at most `piece_bytes`."""
     whole, step = memoryview(listed(items)), piece_bytes - 1
     for start in range(0, len(whole), step):
         flags = (0 if start else _FIRST) | (0 if start + step < len(whole) else _LAST)
-        yield bytes((flags | (_PAGES if are_pages else 0),)) + whole[start : start + step]
+        yield bytes((flags | (_RANGES if are_ranges else 0),)) + whole[start : start + step]
 
 
 def is_first_piece(piece: bytes) -> bool:
@@ -113,7 +113,7 @@ class EffectsReader:
     interrupted, and the remaining calls are not in the log. Only renewals of leases may come between two pieces.
 
     is_waiting: it has effects whose calls have not come yet. They are no part of the state, so no snapshot may begin here.
-    pages: those that the last batch has completed.
+    ranges: the row ranges and types that the last batch has completed.
     """
 
     def __init__(self) -> None:
@@ -121,11 +121,11 @@ class EffectsReader:
         self._items: deque[Effects | None] = deque()
         self._term = 0
         self.is_waiting = False
-        self.pages: Sequence[RowRange | TypeAgreed] = ()
+        self.ranges: Sequence[RowRange | TypeAgreed] = ()
 
     def read(self, batch: Batch) -> list[Effects | None] | None:
         """The effects of the calls in this batch; None: every node executes all of them. Raises ValueError."""
-        self.pages = ()
+        self.ranges = ()
         if batch.term != self._term or batch.kind not in (Kind.ENTRIES, Kind.EFFECTS):
             self.clear()
         if batch.kind == Kind.EFFECTS:
@@ -173,15 +173,15 @@ class EffectsReader:
         if not piece:
             return
         data: bytes | bytearray = piece[1:]
-        if piece[0] & ~_PAGES != _FIRST | _LAST:
+        if piece[0] & ~_RANGES != _FIRST | _LAST:
             if piece[0] & _FIRST:
                 self._pieces = bytearray()
             if self._pieces is None:
                 raise ValueError("the first piece of these effects is missing")
             self._pieces += data
             data = self._pieces
-        if piece[0] & _LAST and piece[0] & _PAGES:
-            self.pages = _DECODE_PAGES(data)
+        if piece[0] & _LAST and piece[0] & _RANGES:
+            self.ranges = _DECODE_RANGES(data)
             self.clear()
             return
         if piece[0] & _LAST:

@@ -15,7 +15,7 @@ from ...core.batch import Batch, Kind
 from ...core.skipping import skips_to
 from ...errors import RaftError
 from ...machines.effects.applying import EffectsApplier
-from ...machines.effects.row_ranges import apply_pages
+from ...machines.effects.row_ranges import apply_ranges
 from ...machines.objects import Objects
 from ...machines.program.signature import signature_of
 from ...machines.store.effects import Effects, EffectsReader
@@ -130,8 +130,8 @@ class NewCluster:
         reader = EffectsReader()
         for batch in self._batches:
             effects = reader.read(batch)
-            if reader.pages:
-                finish(apply_pages(cast(Objects, machine).program, reader.pages))
+            if reader.ranges:
+                finish(apply_ranges(cast(Objects, machine).program, reader.ranges))
             if batch.kind != Kind.EFFECTS:
                 _execute(machine, time, codec, batch, iter(effects or ()))
         return machine

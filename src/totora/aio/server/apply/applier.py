@@ -309,8 +309,8 @@ class Applier:
             # Whoever waits for an index must learn of each later batch.
             if self._recorded.read(batch, None if self._due else self.upcoming):
                 self._batches = self._recorded
-            if self._effects.pages and not progress.is_unusable:
-                self._advance(self._take_pages(batch))
+            if self._effects.ranges and not progress.is_unusable:
+                self._advance(self._take_ranges(batch))
                 return 1
         if batch.kind == Kind.EFFECTS:
             self._pass_effects(batch)
@@ -328,9 +328,9 @@ class Applier:
     def _must_enter(self, batch: Batch) -> bool:
         return batch.rules != self._run.rules or self.migrator.is_due(batch) or not self._time.is_at(batch)
 
-    def _take_pages(self, batch: Batch) -> Steps[None]:
-        """Apply the pages that end with this batch of effects. A type among them may need many steps."""
-        yield from self.local.apply_pages(self._effects)
+    def _take_ranges(self, batch: Batch) -> Steps[None]:
+        """Apply the row ranges that end with this batch of effects. A type among them may need many steps."""
+        yield from self.local.apply_ranges(self._effects)
         self.progress.changed_index = batch.last_index
         self._pass_effects(batch)
 

@@ -21,7 +21,7 @@ from ....machines.classes.stored_calls import name_of_command
 from ....machines.classes.timers import skip_timer
 from ....machines.effects.applying import EffectsApplier
 from ....machines.effects.recorder import may_run_commands
-from ....machines.effects.row_ranges import apply_pages
+from ....machines.effects.row_ranges import apply_ranges
 from ....machines.objects import Objects
 from ....machines.program.declarations import declarations_of
 from ....machines.program.signature import Signature
@@ -102,7 +102,7 @@ class LocalMachine:
     def effects_applier(self) -> Callable[[Effects], object]:
         return lambda effects: None
 
-    def apply_pages(self, reader: EffectsReader) -> Steps[None]:
+    def apply_ranges(self, reader: EffectsReader) -> Steps[None]:
         yield from ()
 
     def ends_agreement(self, batch: Batch) -> bool:
@@ -181,8 +181,8 @@ class LocalObjects(LocalMachine):
         )
         return start if around is None else partial(around, start)
 
-    def apply_pages(self, reader: EffectsReader) -> Steps[None]:
-        return apply_pages(self.objects.program, reader.pages)
+    def apply_ranges(self, reader: EffectsReader) -> Steps[None]:
+        return apply_ranges(self.objects.program, reader.ranges)
 
     def ends_agreement(self, batch: Batch) -> bool:
         return bool(self.objects.database.agreed) and may_run_commands(self.objects.program, batch)

@@ -70,7 +70,7 @@ class Pieces:
 class Appender:
     """Call `begin`, and then `step` until it is no longer busy. Each proposal has got its response or its entries by then.
 
-    last_index: the last call that it has appended. pages_index: the last piece of pages.
+    last_index: the last call that it has appended. ranges_index: the last piece of row ranges.
     """
 
     def __init__(self, engine: Engine, settings: Settings) -> None:
@@ -79,11 +79,11 @@ class Appender:
         self._settings: Final = settings
         self._outgoing: Pieces | None = None
         self._parts: Sequence[Part] = ()
-        """Empty: the pieces hold pages."""
+        """Empty: the pieces hold row ranges."""
         self._basis: Basis
         self.answers: Final = Answers()
         self.last_index: LogIndex = 0
-        self.pages_index: LogIndex = 0
+        self.ranges_index: LogIndex = 0
 
     @property
     def is_busy(self) -> bool:
@@ -97,11 +97,11 @@ class Appender:
     def begin(self, parts: Sequence[Part], basis: Basis) -> None:
         self._begin(parts, basis, [item for part in parts for item in part.items])
 
-    def begin_pages(self, pages: Sequence[RowRange | TypeAgreed], basis: Basis) -> None:
-        self._begin((), basis, list(map(encode_effects, pages)))
+    def begin_ranges(self, ranges: Sequence[RowRange | TypeAgreed], basis: Basis) -> None:
+        self._begin((), basis, list(map(encode_effects, ranges)))
 
     def _begin(self, parts: Sequence[Part], basis: Basis, items: list[bytes]) -> None:
-        pieces = partial(pieces_of, items, self._piece_bytes, are_pages=not parts)
+        pieces = partial(pieces_of, items, self._piece_bytes, are_ranges=not parts)
         self._outgoing, self._parts, self._basis = Pieces(self._engine, self._settings, pieces), parts, basis
 
     def step(self) -> bool:
@@ -114,7 +114,7 @@ class Appender:
         proposals = [part.proposal for part in parts] if is_last_piece(pieces[-1]) else []
         expected = log.last_index + len(pieces) + sum(each.count for each in proposals)
         if not parts:
-            self.pages_index = expected
+            self.ranges_index = expected
         if is_last_piece(pieces[-1]):
             self._outgoing, self._parts = None, ()
         self._engine.append(EffectsProposed(basis, outgoing.after, pieces, proposals))

@@ -32,7 +32,7 @@ from ..replica.context import Context
 from .appender import Appender, Basis
 from .deadlines import Deadlines
 from .job import Job
-from .page_writer import PageWriter
+from .range_writer import RangeWriter
 from .runner import Runner
 from .short_commands import ShortCommands
 from .waiting import Failure, Part, Waiting, Work
@@ -76,7 +76,7 @@ class Executor:
         self._do_members_agree: Final = do_members_agree
         self._runner: Final = Runner(context, threads, self._work, self._timed_out, self._report_if_slow)
         self._appender: Final = Appender(self._engine, context.settings)
-        self._pages: Final = PageWriter(
+        self._ranges: Final = RangeWriter(
             context, objects, self._appender, confirmation, self._work_if_needed, do_members_agree
         )
         self._group_max, self._renew_bytes = map(context.settings.threshold, (GROUP_MAX, RENEW_BYTES))
@@ -195,11 +195,11 @@ class Executor:
         self._work_if_needed()
 
     def _work_if_needed(self) -> None:
-        if not self._is_soon and (self._queued or self._are_pages_due()):
+        if not self._is_soon and (self._queued or self._are_ranges_due()):
             self._context.guard(self._work)
 
-    def _are_pages_due(self) -> bool:
-        return not self._taken and self._is_wanted and self._pages.is_due()
+    def _are_ranges_due(self) -> bool:
+        return not self._taken and self._is_wanted and self._ranges.is_due()
 
     def abandon(self) -> None:
         """This node no longer leads. Nothing of the waiting proposals is in a log."""
@@ -209,7 +209,7 @@ class Executor:
 
     def stop(self) -> None:
         """The node stops."""
-        self._pages.stop()
+        self._ranges.stop()
         if self._timer is not None:
             self._timer.cancel()
 
@@ -268,7 +268,7 @@ class Executor:
     def _run_next(self) -> bool:
         """Begin a job. Returns whether there was one."""
         leader = self._state.role
-        if not isinstance(leader, Leader) or not (self._waiting.calls or self._are_pages_due()):
+        if not isinstance(leader, Leader) or not (self._waiting.calls or self._are_ranges_due()):
             return False
         if leader.is_leaving or leader.upgrade is not None or self._gate.refusal is not None:
             self._refuse_all("transfer")  # A leader whose state is wrong would give that state to all.
@@ -280,8 +280,8 @@ class Executor:
             return False
         if (recorder := self._current_recorder()) is None:
             return False
-        if self._are_pages_due():
-            self._pages.begin(recorder.state, self._current_basis()[0])
+        if self._are_ranges_due():
+            self._ranges.begin(recorder.state, self._current_basis()[0])
             return True
         if not self._taken and leader.uncommitted_bytes <= UNCOMMITTED_BYTES_MAX:
             self._take()

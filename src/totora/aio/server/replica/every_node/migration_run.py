@@ -1,4 +1,4 @@
-"""`MigrationRun`: runs the migrations of a `Trial` in a thread, and ends them when their time is over."""
+"""`MigrationRun`: runs the migrations of a `TentativeMigration` in a thread, and ends them when their time is over."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`PageWriter`: decides when the leader appends its rows as pages (docs/design/divergence.md#checksums-of-bytes)."""
+"""`RangeWriter`: decides when the leader appends its rows in ranges (docs/design/divergence.md#checksums-of-bytes)."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from typing import Final
 from ....machines.classes.tables.store import Store
 from ....machines.effects.agreement import DueTypes
 from ....machines.effects.leader_state import LeaderState
-from ....machines.effects.row_ranges import next_pages, unequal_tables
+from ....machines.effects.row_ranges import next_ranges, unequal_tables
 from ....machines.objects import Objects
 from ....machines.store.changes import Name
 from ....ports import Timer
@@ -21,14 +21,14 @@ ASK_NS: Final = 250_000_000
 """While the leader waits for a confirmation, it asks at this interval."""
 
 
-class PageWriter:
-    """Pages replace the rows of all members. So a majority must first confirm the leader's state, unless it is the initial one.
+class RangeWriter:
+    """Ranges replace the rows of all members. So a majority must first confirm the leader's state, unless it is the initial one.
 
-    The next pages wait until the previous ones are applied. So commands continue in between, and the state tells where to go on.
+    The next ranges wait until the previous ones are applied. So commands continue meanwhile, and the state tells where to go on.
 
     The agreed types of a new version take the same way, because the members may have other releases by the next command.
 
-    on_confirmed: pages may have become due, although no entry was applied.
+    on_confirmed: ranges may have become due, although no entry was applied.
     """
 
     def __init__(
@@ -52,15 +52,15 @@ class PageWriter:
         self._timer: Timer | None = None
 
     def is_due(self) -> bool:
-        """Whether this node should append pages or types now. It begins to ask for a confirmation if that is missing."""
+        """Whether this node should append ranges or types now. It begins to ask for a confirmation if that is missing."""
         if self._progress.is_restoring or self._raft.role_name != "leader":
             return False
         return self._are_rows_due() or self._are_types_due()
 
     def _are_types_due(self) -> bool:
-        """The applied state may lack types that are in the log. So it asks again only when its last pages are applied."""
+        """The applied state may lack types that are in the log. So it asks again only when its last ranges are applied."""
         log = self._raft.log
-        appended = min(self._appender.pages_index, log.last_index)
+        appended = min(self._appender.ranges_index, log.last_index)
         return self._progress.applied_index >= appended and self._types.are_due(log.summary.machine_version)
 
     def _are_rows_due(self) -> bool:
@@ -69,7 +69,7 @@ class PageWriter:
         if self._tables_of != (equal.change_count, version):
             self._tables_of = equal.change_count, version
             self._tables = unequal_tables(self._objects.program, version)
-        if not self._tables or progress.applied_index < min(self._appender.pages_index, log.last_index):
+        if not self._tables or progress.applied_index < min(self._appender.ranges_index, log.last_index):
             return False
         return equal.is_untouched or self._is_confirmed()
 
@@ -99,9 +99,9 @@ class PageWriter:
             self._on_confirmed()
 
     def begin(self, state: LeaderState, basis: Basis) -> None:
-        """Give the next pages to the appender. All commands that were executed on `state` must be in the log."""
-        pages = next_pages(self._objects.program, self._tables, state.rows) if self._are_rows_due() else []
-        self._appender.begin_pages([*state.take_types(), *pages], basis)
+        """Give the next ranges to the appender. All commands that were executed on `state` must be in the log."""
+        ranges = next_ranges(self._objects.program, self._tables, state.rows) if self._are_rows_due() else []
+        self._appender.begin_ranges([*state.take_types(), *ranges], basis)
 
     def stop(self) -> None:
         if self._timer is not None:
