@@ -297,11 +297,11 @@ class Without(Transactional):
 )
 def test_attribute_stays_equal_only_if_each_release_keeps_its_bytes(kinds, stays):
     before, *later = (Objects([kind("Prices")]) for kind in kinds)
-    before.equal_rows.extend(("Prices", "prices"), ALL)
+    before.database.equal_rows.extend(("Prices", "prices"), ALL)
     for machine in later:
         machine.restore(before.capture().parts())
         before = machine
-    assert bool(before.equal_rows.extents) == stays
+    assert bool(before.database.equal_rows.extents) == stays
 
 
 @pytest.mark.parametrize("compares", [True, False])
@@ -314,7 +314,7 @@ def test_edit_that_merges_members_of_a_set_in_equal_rows_is_refused(compares):
     seat, halls = release(True)
     halls.seats[1] = {seat(1, 1), seat(1, 2)}
     before, after = Objects([halls]), Objects([release(compares)[1]])
-    before.equal_rows.extend(("Halls", "seats"), ALL)
+    before.database.equal_rows.extend(("Halls", "seats"), ALL)
     capture = before.capture()
     after.restore(iter(parts := list(capture.parts())))
     (footer,) = footer_of(capture.verify_all(parts), 1)
