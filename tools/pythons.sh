@@ -23,8 +23,8 @@ small='tests/machines tests/wire tests/threads/test_asyncio.py tests/aio/test_fu
        tests/aio/test_network.py tests/aio/test_program.py tests/aio/test_tls.py'
 # These long tests run with an older Python (.venv) and with a newer one.
 smallest=$small
-for file in machines/test_checksums machines/test_cycles machines/test_dictionary machines/test_pieces \
-    machines/test_restoring machines/test_stored_types wire/test_frames; do
+for file in machines/values/test_checksums machines/every_node/test_cycles machines/builtin/test_dictionary machines/store/test_pieces \
+    machines/saving/test_restoring machines/snapshots/test_stored_types wire/test_frames; do
     smallest="$smallest --ignore=tests/$file.py"
 done
 own=$(.venv/bin/python -c 'import sys; print("%d.%d" % sys.version_info[:2])')

@@ -14,7 +14,7 @@ from typing import Annotated, Any, TypeVar
 import msgspec
 import pytest
 
-from tests.machines.store import Label, Store
+from tests.machines.example_store import Label, Store
 from totora.core.version_numbers import program_of
 from totora.errors import ConfigurationError, SnapshotFailed
 from totora.machines import Objects, Replicated

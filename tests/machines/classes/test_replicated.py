@@ -11,7 +11,7 @@ from typing import Any, Literal, TypedDict
 import msgspec
 import pytest
 
-from tests.machines.store import Colour, Label, Shelf, Store
+from tests.machines.example_store import Colour, Label, Shelf, Store
 from totora.errors import ConfigurationError
 from totora.machines.builtin.plain import Counter
 from totora.machines.classes.replicated import Replicated, command, query
