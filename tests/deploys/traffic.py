@@ -118,18 +118,14 @@ class Traffic:
         )
 
     def _choose_clearing(self, program, seed):
-        """A write that leaves a false value, or fewer rows."""
-        places = [
-            each
-            for each in program.of("Shop")
-            if each.kind == "attribute" or (each.kind in ("table", "dictionary") and self.model.keys(each.id))
-        ]
+        """A write of a false value, or the deletion of a row. So tables are empty although they were used."""
+        places = [each for each in program.of("Shop") if each.kind in ("attribute", "table", "dictionary")]
         slot = self._choose_slot(places, seed)
-        if slot is None:
-            return "table", ("rows", 0), program.false_value(program.slot("rows")), 0
         if slot.kind == "attribute":
             return "attribute", (slot.id,), program.false_value(slot), 0
-        return "delete", (slot.id, self.model.keys(slot.id)[0]), None, 0
+        if keys := self.model.keys(slot.id):
+            return "delete", (slot.id, keys[0]), None, 0
+        return "table", (slot.id, 0), program.false_value(slot), 0
 
     async def _write(self, caller, step, is_in_force):
         """Each release gets a write that fits its types, because any of them may lead when the call arrives."""
