@@ -156,6 +156,7 @@ class Proposal(msgspec.Struct):
             timeouts = tuple((stop, when_ns - self.last_sent_ns) for stop, when_ns in self.deadlines)
         elif self.is_divisible and self.timeout_ns - self.last_sent_ns < remaining_ns:
             timeouts = ((self.sequence + self.count, self.timeout_ns - self.last_sent_ns),)
+        index, term = self.condition or (None, None)
         return Propose(
             self.request_id,
             self.session,
@@ -164,7 +165,8 @@ class Proposal(msgspec.Struct):
             self.opened_at,
             remaining_ns,
             self.body,
-            *(self.condition or (None, None)),
+            index,
+            term,
             self.is_divisible,
             timeouts,
             is_renewal,
