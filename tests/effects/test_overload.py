@@ -102,6 +102,18 @@ def test_divided_proposals_take_effect_once_if_their_leader_fails(place):
     run(scenario, place)
 
 
+def test_finished_calls_of_a_client_that_has_left_outlast_a_hanging_one():
+    async def scenario(world, app):
+        async with client_at(world, 1, other := world.machine()) as client:
+            calls = [work(other, number, ms, 1) for number, ms in enumerate((0, 400, 10**6), 1)]
+            await world.sleep(0.04)
+            await client.stop()
+        await asyncio.gather(*calls, work(app, 4, 0), return_exceptions=True)
+        assert list(await app.mill.counts()) == [0, 1, 2, 4]
+
+    run(scenario, size=1, limit_s=2)
+
+
 def test_repetition_joins_its_original():
     async def scenario(world, app):
         first, other = work(app, 1, 1_000), world.machine()

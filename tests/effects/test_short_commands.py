@@ -108,7 +108,7 @@ def test_command_is_classified(body, argument, result, expected, tmp_path, monke
     spec = importlib.util.spec_from_file_location("classified", file)
     monkeypatch.setitem(sys.modules, "classified", module := importlib.util.module_from_spec(spec))
     spec.loader.exec_module(module)
-    assert is_short(Objects([module.Shop()]).stored.commands["Shop.run"]) == expected
+    assert is_short(Objects([module.Shop()]).program.stored.commands["Shop.run"]) == expected
 
 
 class Stock(Transactional):

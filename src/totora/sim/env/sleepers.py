@@ -13,6 +13,7 @@ from queue import SimpleQueue
 from threading import Thread
 from typing import Final
 
+from ...ports import CallInterrupted
 from .clock import VirtualLoop
 from .gate import Gate
 
@@ -32,6 +33,8 @@ class Sleepers:
         def work() -> None:
             try:
                 job()
+            except CallInterrupted:
+                pass  # It was abandoned.
             finally:
                 self._paused.put(None)
 

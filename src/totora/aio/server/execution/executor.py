@@ -93,7 +93,7 @@ class Executor:
         self._calls = 0
         self._moment: Moment | None = None
         self._timer: Timer | None = None
-        self._is_working = self._is_soon = False
+        self._is_working = self._is_soon = self._is_short = False
 
     @property
     def is_active(self) -> bool:
@@ -287,7 +287,7 @@ class Executor:
             self._take()
         if not self._taken:
             return False
-        is_short = self._short.include({name for work in self._taken for name in work.names})
+        is_short = self._is_short = self._short.include({name for work in self._taken for name in work.names})
         moment, clock = self._next_moment(leader), self._context.clock
         self._runner.run(
             Job(recorder, self._taken, moment, clock, self._attempts, self._deadlines, is_short=is_short)
@@ -317,7 +317,7 @@ class Executor:
             if self._basis != self._current_basis() or self._gate.refusal is not None:
                 self._start_over()
                 return
-            may_divide = self._state.log.summary.rules >= Rule.DIVIDED_PROPOSALS
+            may_divide = not self._is_short and self._state.log.summary.rules >= Rule.DIVIDED_PROPOSALS
             self._parts = self._waiting.take_finished(self._context.clock if may_divide else None)
             if self._parts:
                 appender.begin(self._parts, self._basis[0])

@@ -27,6 +27,9 @@ PART_CALL_NS: Final = 100_000
 """Finished calls wait this long for the others of their proposal, plus the second time for each of those. Their sender
 must propose the rest again, which is not worth it for short commands."""
 
+ABSENT_NS: Final = 1_000_000_000
+"""They wait this much longer if the sender has not asked for them, because the session table keeps few batches for it."""
+
 
 class Failure(NamedTuple):
     """The error that a call gets in place of another execution. timer: the one that it has executed; 0: none."""
@@ -164,7 +167,8 @@ class Waiting:
             if clock is not None and stop > work.appended:
                 now = clock.now_ns()
                 work.due_ns = work.due_ns or now + PART_NS + PART_CALL_NS * work.rest.count
-                if now >= work.due_ns and self._last_attempt(work.rest).is_divisible:
+                is_awaited = self._last_attempt(work.rest).is_divisible
+                if work.proposal.is_divisible and now >= work.due_ns + (0 if is_awaited else ABSENT_NS):
                     parts.append(work.divide(stop))
                     self._repetitions.setdefault((work.rest.session, work.rest.sequence), ())
             break
