@@ -216,7 +216,8 @@ def test_status_text_output(cluster: Cluster) -> None:
     cluster.wait_until_replicated()
     ended = cluster("status")
     assert (ended.code, ended.err) == (0, "")
-    header, *rows = ended.lines
+    header, *rows = ended.lines[:4]
+    assert ended.lines[4:6] == ["", "the cluster survives 1 more failure"]
     assert header.split() == ["node", "address", "role", "term", "last", "commit", "applied"]
     leader, term = cluster.leader()
     assert [row.split()[2] for row in rows] == ["leader" if id == leader else "follower" for id in (1, 2, 3)]
@@ -242,7 +243,7 @@ def test_healthy_cluster_passes_the_check_and_has_nothing_to_acknowledge(cluster
     cluster.wait_until_replicated()
     checked = cluster("status", "--check")
     # A loaded host may be reported as slow, below the table.
-    assert checked.code == int(len(checked.lines) > 4)
+    assert checked.code == int(len(checked.lines) > 6)
     assert cluster("acknowledge", "--id", "2").lines == ["node 2 has nothing to acknowledge"]
 
 

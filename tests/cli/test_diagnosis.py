@@ -8,7 +8,7 @@ import msgspec
 import pytest
 
 from totora import NodeStatus, PeerStatus, RaftError, Unavailable
-from totora.aio.remote.diagnosis import diagnose, why_unavailable
+from totora.aio.remote.diagnosis import describe_margins, diagnose, why_unavailable
 from totora.cli.commands.status import report
 from totora.types import RoleName
 
@@ -173,6 +173,38 @@ def test_stopped_and_slow_nodes_are_reported(nodes):
     ]
 
 
+@pytest.mark.parametrize(
+    ("roles", "removed", "spare", "remedy"),
+    [
+        ("", (2, 3), 0, None),
+        ("voter", (), 0, None),
+        ("voter", (3,), 0, "start a third node with --join"),
+        ("voter learner", (), 0, "run `totora members promote 3`"),
+        ("voter joining!", (), 0, "start node 3 with --join"),
+        ("voter voter learner", (9,), 1, None),
+        ("voter leaving joining!", (), 1, None),
+        ("voter leaving! joining", (), 0, None),
+        ("voter voter voter", (), 1, None),
+        ("voter voter voter voter", (), 2, None),
+        ("voter voter voter voter!", (), 1, None),
+    ],
+)
+def test_margin_and_unfinished_replacement(roles, removed, spare, remedy):
+    """The leader cannot reach a peer with an exclamation mark."""
+    peers = tuple(
+        PeerStatus(id=id, address="a:1", linked="!" not in role, member=role.rstrip("!"))
+        for id, role in enumerate(roles.split(), 2)
+    )
+    found = {1: status(1, "leader", peers=peers, removed=removed)}
+    assert describe_margins(found)[0].startswith(f"the cluster survives {spare} more")
+    assert [remedy in each for each in diagnose(found)] == ([True] if remedy else [])
+
+
+def test_longest_history_is_shown():
+    found = HEALTHY | {id: status(id, history_index=3_000 // id, history_time_s=60.5) for id in (1, 3)}
+    assert describe_margins(found)[1] == "the history reaches back to entry 1,000 of 1970-01-01T00:01:01Z"
+
+
 # -- the table
 
 
@@ -183,6 +215,7 @@ def test_piped_output_is_one_table() -> None:
         "2     127.0.0.1:7002               leader          7  12,345,678  12,345,677  12,345,676",
         "3     node-three.example.org:7003  follower        7  12,345,678  12,345,677  12,345,676",
         "",
+        "the cluster survives 1 more failure",
         "node 1: connection refused",
     ]
 
@@ -203,7 +236,7 @@ def test_table_fits_terminal(found: dict[int, NodeStatus | RaftError], width: in
 def test_remark_is_wrapped_between_words() -> None:
     wrapped = lines(LEADERLESS, 40)
     assert " ".join(line.strip() for line in wrapped[wrapped.index("") + 1 :]) == " ".join(
-        diagnose(LEADERLESS, NODES)
+        describe_margins(LEADERLESS) + diagnose(LEADERLESS, NODES)
     )
 
 

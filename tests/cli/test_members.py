@@ -55,16 +55,17 @@ def test_addresses_that_differ_from_the_stored_ones_can_be_stored(cluster: Clust
 
 def test_status_explain(cluster: Cluster) -> None:
     """If there are problems, each has its own sentence."""
+    margin = "the cluster survives 1 more failure"
 
     def well() -> str | None:
         leader, term = cluster.leader()
         sentence = f"node {leader} leads in term {term}, linked with 3 of 3 voters; all is committed"
         ended = cluster("status", "--explain")
         assert ended.code == 0
-        return sentence if ended.lines == [sentence] else None
+        return sentence if ended.lines == [sentence, margin] else None
 
     sentence = eventually_in_thread("all is well", well)
-    assert cluster("status", "--explain", "--json").objects == [{"sentences": [sentence]}]
+    assert cluster("status", "--explain", "--json").objects == [{"sentences": [sentence, margin]}]
     nobody = ",".join(f"{id}={host}:{port}" for id, (host, port) in free_addresses(2).items())
     ended = totora("status", "--explain", "--nodes", nobody)
     assert ended.failed() == "totora status: no node answers"
@@ -140,6 +141,7 @@ def test_replace_dead_member(tmp_path: Path) -> None:
         assert early.code == 1
         assert "node 4 does not answer" in early.err
         assert early.err.splitlines()[-1].startswith("totora members replace: not done yet: ")
+        assert early.err.endswith("with --join, and run this command again\n")
         words = "node", "--id", "4", "--join", "--nodes", f"4={new[1]}", "--data", str(tmp_path / "new")
         with started(*words, "--json") as node:
 

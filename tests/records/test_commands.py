@@ -187,7 +187,7 @@ BAD_LINES = [
     (account("cy", "1"), "Expected `int`, got `str` - at `$.cents`"),
     (account("cy", 1) | {"value": {"cents": 1, "\x1b[2J": 1}}, r"no such field - at `$.\x1b[2J`"),
     (account("k0", 2), "is in line 1"),
-    (account("x" * (1 << 20), 1), "an entry has room for"),
+    ({"object": "prices", "key": "x" * (1 << 20), "value": 1}, "an entry has room for"),
     (
         {"object": "Ledger", "attribute": "cats", "key": 1, "value": {"lives": -1}},
         "greater than or equal to 0",

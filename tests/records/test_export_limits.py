@@ -1,4 +1,7 @@
-"""An export says what it lacks, and which of its lines no import can write."""
+"""An export says what it lacks, and a record of any size can be exported and imported."""
+
+import tracemalloc
+from typing import Any
 
 import pytest
 
@@ -6,12 +9,16 @@ from support.ports import free_addresses
 from support.waiting import HANG_S
 from tests.records.shop import Account, Running, running, saved
 from totora import Node, Replicated, Settings, Since, Table, Transactional, command
+from totora.cli.records.line_memory import excess_mib
 from totora.config import ENTRY_BYTES_MAX
-from totora.objects import Counter
+from totora.machines.program.records.exports import PIECE_BYTES
+from totora.machines.program.records.uploads import Uploads
+from totora.objects import Counter, Dict
 
 
 class Notes(Transactional):
     texts: Table[str, str]
+    others: Table[int, Any]
 
     @command
     def grow(self, name: str, text: str, times: int) -> None:
@@ -19,31 +26,85 @@ class Notes(Transactional):
 
 
 def notes():
-    return [Notes()]
+    return [Notes(), Dict(str, "pages")]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
-    ("text", "times", "fits"),
+    ("text", "times"),
     [
-        ("x", ENTRY_BYTES_MAX - 200, True),
-        ("x", ENTRY_BYTES_MAX - 100, False),
-        ("\u4e2d", ENTRY_BYTES_MAX // 3, False),
-        ("\x00", ENTRY_BYTES_MAX // 2, True),
+        ("x", ENTRY_BYTES_MAX - 200),
+        ("\u4e2d", ENTRY_BYTES_MAX // 3),
+        ("\x00", 2 * ENTRY_BYTES_MAX),
+        ("[", PIECE_BYTES - 5),
+        ("0123456", (17 << 20) // 7),
     ],
-    ids=["below", "above", "few characters", "long line"],
+    ids=["one entry", "few characters", "long line", "one piece", "more than an answer"],
 )
-def test_export_warns_exactly_if_the_import_fails(text, times, fits, tmp_path):
+def test_large_record_is_exported_imported_and_edited(text, times, tmp_path):
     file = tmp_path / "records.jsonl"
     with running(notes) as cluster:
-        cluster.objects[0].grow.wait("a", "x", 1)
-        cluster.objects[0].grow.wait("b", text, times)
-        said = cluster.run("export", file).stderr
-    assert ("cannot be imported" in said) == ('(line 2: Notes.texts["b"])' in said) == (not fits)
+        for name in "abc":
+            cluster.objects[0].grow.wait(name, text, times if name == "b" else 1)
+        cluster.objects[1].put.wait("a", "x" * (ENTRY_BYTES_MAX - 40))
+        cluster.run("export", file)
     with running(notes) as cluster:
-        assert fits or "line 2: " in cluster.run("import", file, code=1).stderr
-        if not fits:
-            file.write_text(file.read_text().splitlines()[0])
         cluster.run("import", file)
+        records = cluster.records()
+        assert [each["value"] for each in records] == [text, text * times, text, "x" * (ENTRY_BYTES_MAX - 40)]
+        edited = [each | {"value": each["value"][1:]} for each in records]
+        assert "changed 4" in cluster.run("import", saved(file, edited)).stdout
+        assert [each["value"] for each in cluster.records()] == [each["value"] for each in edited]
+        assert "(records).write_piece(" in cluster.run("log", "--key=b").stdout
+
+
+def large_line(tmp_path):
+    lines = [{"object": "Notes", "attribute": "texts", "key": str(n), "value": "x" * n} for n in (1, 2 << 20)]
+    return saved(tmp_path / "records.jsonl", lines)
+
+
+def test_pieces_are_sent_again_if_the_leader_lacks_them(tmp_path, monkeypatch):
+    add, offsets = Uploads.add, []
+
+    def forgetting(self, id, offset, piece):
+        if offset and not any(offsets):
+            self.clear()
+        offsets.append(offset)
+        return add(self, id, offset, piece)
+
+    monkeypatch.setattr(Uploads, "add", forgetting)
+    with running(notes) as cluster:
+        cluster.run("import", large_line(tmp_path))
+        assert [len(each["value"]) for each in cluster.records()] == [1, 2 << 20]
+
+
+def test_large_row_is_refused_first_if_every_node_executes(tmp_path):
+    with running(notes, execute_on="all") as cluster:
+        assert "line 2: " in cluster.run("import", large_line(tmp_path), code=1).stderr
+        assert cluster.records() == []
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("item", ["[]", "{}", "0.1", "[[[[0]]]]", f'"{"x" * 100}"'], ids=range(5))
+def test_memory_of_a_line_is_estimated_before_it_is_used(item, tmp_path):
+    def run(count, *words, code):
+        line = f'{{"object":"Notes","attribute":"texts","key":"a","value":[{f"{item}," * count}0]}}'
+        (file := tmp_path / "line").write_text(line)
+        tracemalloc.start()
+        try:
+            said = cluster.run("import", file, *words, code=code).stderr
+            return line, said, tracemalloc.get_traced_memory()[1]
+        finally:
+            tracemalloc.stop()
+
+    with running(notes) as cluster:
+        run(1, code=1)
+        line, said, peak_bytes = run(30_000, code=1)
+        assert "Expected `str`" in said
+        assert peak_bytes < excess_mib(line, 0) << 20
+        line, said, peak_bytes = run((8 << 20) // (len(item) + 1), "--line-memory=65", code=1)
+        assert "give --line-memory" in said
+        assert peak_bytes < 6 * len(line)
 
 
 class Plain(Replicated):

@@ -24,21 +24,28 @@ def lines(request, tmp_path):
 
 
 @contextmanager
-def node(folder, name):
-    """Run a node. Yields a function that runs a command with it, and returns the objects that it has printed."""
+def node(folder, name, earlier=None):
+    """Run a node. Yields a function that runs a command with it, and returns the objects that it has printed.
+
+    earlier: which side uses the released package, "node" or "client".
+    """
     variables = {"TOTORA_NODES": f"1=127.0.0.1:{free_addresses(1)[1][1]}", "PYTHONPATH": str(folder)}
 
+    released = variables | {"PYTHONPATH": f"{folder}/released/src:{folder}"}
+    of_node, of_client = (released if earlier == side else variables for side in ("node", "client"))
+
     def run(*words, stdin=""):
-        ended = totora(*words, "--objects=state:service", "--timeout=60", stdin=stdin, **variables)
+        ended = totora(*words, "--objects=state:service", "--timeout=60", stdin=stdin, **of_client)
         assert ended.code == 0, ended
         return ended.objects
 
-    with started("run", "state:service", "--id=1", "--data", folder / name, **variables):
+    with started("run", "state:service", "--id=1", "--data", folder / name, **of_node):
         yield run
 
 
-def test_file_matches_its_cluster_and_an_edit_causes_no_conflict(lines, tmp_path):
-    with node(tmp_path, "stopped") as run:
+@pytest.mark.parametrize("earlier", [None, "node", "client"])
+def test_file_matches_its_cluster_and_an_edit_causes_no_conflict(earlier, lines, tmp_path):
+    with node(tmp_path, "stopped", earlier) as run:
         assert run("export", "-") == lines
         next(line for line in lines if line.get("attribute") == "shelves")["value"]["count"] += 1
         (counts,) = run("import", "-", "--only-edited", "--json", stdin="\n".join(map(json.dumps, lines)))

@@ -204,6 +204,13 @@ class Batch:
             correction_s=self.correction_s,
         )
 
+    def upto(self, last_index: LogIndex) -> Batch:
+        """Return the batch without its entries after this one. This is for copies of a log."""
+        if self.last_index <= last_index:
+            return self
+        assert self.kind == Kind.ENTRIES, "other batches have one entry"
+        return self.with_payloads(list(map(bytes, self.payloads_between(self.first_index, last_index))))
+
     @property
     def utc_ns(self) -> int:
         """The time of the batch by the clocks of the members, in nanoseconds since the epoch."""

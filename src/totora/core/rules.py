@@ -114,6 +114,8 @@ class Rule(IntEnum):
     """The leader may append the calls of one proposal as several batches."""
     PASSING_RENEWALS = 8
     """Once the log requires these rules, renewals of leases between the pieces of effects do not make those void."""
+    LARGE_IMPORTS = 8
+    """An import can send records that exceed an entry in pieces."""
 
 
 RULES: Final[int] = max(Rule).value

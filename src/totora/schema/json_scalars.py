@@ -19,6 +19,7 @@ from collections.abc import Callable, Container
 from contextlib import suppress
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
+from functools import lru_cache
 from typing import Any, Final
 from uuid import UUID
 
@@ -44,7 +45,15 @@ def _without_repetition(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     return found
 
 
-_DECODE: Final = json.JSONDecoder(object_pairs_hook=_without_repetition, parse_float=Decimal).decode
+_SHORT_DECIMAL: Final = lru_cache(maxsize=1 << 14)(Decimal)
+
+
+def _decimal(text: str) -> Decimal:
+    """A Decimal needs over 100 bytes, so equal short ones are shared."""
+    return _SHORT_DECIMAL(text) if len(text) <= 5 else Decimal(text)
+
+
+_DECODE: Final = json.JSONDecoder(object_pairs_hook=_without_repetition, parse_float=_decimal).decode
 
 
 def parse(text: str) -> Any:

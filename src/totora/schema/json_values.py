@@ -95,16 +95,15 @@ class JsonForm:
 
         validate: pass pydantic models through their validators, as for input. Stored models have passed them before.
         """
-        try:
-            return (self._validating if validate else self._decode)(_PACK(self._exact.read(data)))
-        except _Invalid as error:
-            raise ValueError(f"{error.why} - at `${error.path}`" if error.path else error.why) from None
-        except RecursionError:
-            raise ValueError("it is nested too deeply") from None
-        except (MemoryError, ValueError):
-            raise
-        except Exception as error:  # `__post_init__` may raise anything.
-            raise ValueError(f"{type(error).__name__}: {error}") from error
+        return self.unpacked(self.packed(data), validate=validate)
+
+    def packed(self, data: Any) -> bytes:
+        """The first half of `from_json`, which gives MessagePack."""
+        return bytes(_checked(lambda each: _PACK(self._exact.read(each)), data))
+
+    def unpacked(self, packed: bytes, *, validate: bool = False) -> Any:
+        """The second half."""
+        return _checked(self._validating if validate else self._decode, packed)
 
     @cached_property
     def _decode(self) -> _Convert:
@@ -113,6 +112,19 @@ class JsonForm:
     @cached_property
     def _validating(self) -> _Convert:
         return validating_decoder_of(self._hint)
+
+
+def _checked(convert: _Convert, data: Any) -> Any:
+    try:
+        return convert(data)
+    except _Invalid as error:
+        raise ValueError(f"{error.why} - at `${error.path}`" if error.path else error.why) from None
+    except RecursionError:
+        raise ValueError("it is nested too deeply") from None
+    except (MemoryError, ValueError):
+        raise
+    except Exception as error:  # `__post_init__` may raise anything.
+        raise ValueError(f"{type(error).__name__}: {error}") from error
 
 
 def _is_compared_differently(info: mi.Type) -> bool:
@@ -290,39 +302,51 @@ class _Place:
     def _read_object(self, data: dict[str, Any]) -> Any:
         mark = next(iter(data)) if len(data) == 1 else ""
         if mark in MARKS and not any(mark in each.places for each in self._objects):
-            return self._read_pairs(data[mark]) if mark == PAIRS else read_marked(mark, data[mark])
+            return self._read_pairs(_pairs_in(data[mark])) if mark == PAIRS else read_marked(mark, data[mark])
         if self._objects:
             return _tagged(self._objects, data.get(self._objects[0].tag_field or "", UNSET)).read(data)
         if self._key is None or not self._key._has_integer_keys():
-            return self._read_pairs(list(map(list, data.items())))
-        return self._read_pairs([[int(key) if _INTEGER.fullmatch(key) else key, data[key]] for key in data])
+            return self._read_pairs(data.items())
+        return self._read_pairs((int(key) if _INTEGER.fullmatch(key) else key, data[key]) for key in data)
 
-    def _read_pairs(self, pairs: Any) -> msgspec.Raw:
-        if type(pairs) is not list or any(type(pair) is not list or len(pair) != 2 for pair in pairs):
-            raise ValueError(f"{PAIRS} needs an array of [key, value] arrays")
-        found: dict[bytes, bytes] = {}
+    def _read_pairs(self, pairs: Iterable[Any]) -> msgspec.Raw:
+        found, items = set[bytes](), bytearray()
         for key, value in pairs:
             try:
                 packed = _PACK((self._key or self._untyped).read(key))
                 if packed in found:
                     raise ValueError("this key is there twice")
-                found[packed] = _PACK((self._value or self._untyped).read(value))
+                found.add(packed)
+                items += packed + _PACK((self._value or self._untyped).read(value))
             except (ValueError, _Invalid) as error:
                 raise _within(f"[{key!r:.40}]", error) from None
-        return msgspec.Raw(b"\xdf" + len(found).to_bytes(4) + b"".join(map(b"".join, found.items())))
+        return msgspec.Raw(b"\xdf" + len(found).to_bytes(4) + items)
 
     def _read_array(self, data: list[Any]) -> Any:
         if self._arrays:
             return _tagged(self._arrays, data[0] if data else UNSET).read_array(data)
-        places, items = self._items or (), []
+        # Each item is packed at once, so that the data is not in memory twice.
+        places, items = self._items or (), bytearray(_array_head(len(data)))
         for index, item in enumerate(data):
             try:
-                items.append(
+                items += _PACK(
                     (places[index] if index < len(places) else self._item or self._untyped).read(item)
                 )
             except (ValueError, _Invalid) as error:
                 raise _within(f"[{index}]", error) from None
-        return items
+        return msgspec.Raw(items)
+
+
+def _pairs_in(data: Any) -> list[Any]:
+    if type(data) is not list or any(type(pair) is not list or len(pair) != 2 for pair in data):
+        raise ValueError(f"{PAIRS} needs an array of [key, value] arrays")
+    return data
+
+
+def _array_head(count: int) -> bytes:
+    if count < 16:
+        return bytes([0x90 + count])
+    return b"\xdc" + count.to_bytes(2) if count < 1 << 16 else b"\xdd" + count.to_bytes(4)
 
 
 def _order(item: Any) -> tuple[int, Any]:

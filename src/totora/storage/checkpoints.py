@@ -112,6 +112,6 @@ class CheckpointFiles(SnapshotFiles):
             for name in self.disk.list():
                 index = index_of(name, self.suffix)
                 if index is not None and index not in stay:
-                    self._known.pop(index, None)
+                    self._forget(index)
                     self.disk.remove(name)
             self.disk.sync_dir()

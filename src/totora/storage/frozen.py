@@ -61,6 +61,11 @@ class Frozen:
         )
         return sorted(found, key=lambda snapshot: snapshot.last_included_index)
 
+    @property
+    def times_ns(self) -> dict[LogIndex, int]:
+        """See `SnapshotFiles.times_ns`."""
+        return self._files.times_ns
+
     def parts(self, snapshot: Snapshot) -> Iterator[bytes]:
         """The parts of a snapshot, each verified. Raises StorageError."""
         return self._files.parts(snapshot)

@@ -11,10 +11,13 @@ cluster never reached (`core.skipping`).
 
 from __future__ import annotations
 
-from collections.abc import Generator, Iterable
+from collections.abc import Generator, Iterable, Iterator
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from itertools import takewhile
 from typing import Final
+
+import msgspec
 
 from ..core.batch import Batch, Kind, join_payloads
 from ..core.configuration import REMOVED_MAX, Configuration, Member
@@ -39,17 +42,23 @@ GROUP_BYTES: Final = 4 << 20
 
 @dataclass(frozen=True, slots=True)
 class RestorePlan:
-    """The planned restore of a backup: node `node_id` at `address` becomes the only member of a new cluster."""
+    """The planned restore of a backup: node `node_id` at `address` becomes the only member of a new cluster.
+
+    account: the part of the backup that it gets.
+    """
 
     account: BackupContents
     node_id: NodeId
     address: Address
 
 
-def plan(backup: Backup, node_id: NodeId, address: Address | None = None) -> RestorePlan:
+def plan(
+    backup: Backup, node_id: NodeId, address: Address | None = None, index: LogIndex | None = None
+) -> RestorePlan:
     """Verify the backup and return what `restore` would do. Nothing is changed.
 
     address: the address of the node. Default: its address in the backup.
+    index: the last entry to keep, which is not before the snapshot. Default: all.
 
     Raises StorageError for damage, and ConfigurationError if the address is neither given nor in the backup.
     """
@@ -63,7 +72,29 @@ def plan(backup: Backup, node_id: NodeId, address: Address | None = None) -> Res
     if address is None:
         assert member is not None, "a known node has an address"
         address = member.address
-    return RestorePlan(account, node_id, address)
+    return RestorePlan(account if index is None else _part_of(backup, account, index), node_id, address)
+
+
+def _part_of(backup: Backup, whole: BackupContents, index: LogIndex) -> BackupContents:
+    """What the backup contains up to this entry. The effects of later calls are void, as after a crash of the leader."""
+    snapshot, checkpoint = backup.details.snapshot, backup.details.checkpoint
+    summary = LogSummary(Configuration.unknown()) if snapshot is None else backup.snapshot()[0]
+    term, batches, entries = 0 if snapshot is None else snapshot.last_included_term, 0, 0
+    for batch in _batches_upto(backup, index):
+        summary.append(batch)
+        summary.settle(batch.last_index)
+        term, batches = batch.term, batches + 1
+        entries += batch.count if batch.kind == Kind.ENTRIES else 0
+    if checkpoint is not None and checkpoint.last_included_index > index:
+        checkpoint = None
+    details = msgspec.structs.replace(backup.details, index=index, term=term, checkpoint=checkpoint)
+    return replace(whole, details=details, batches=batches, entries=entries, summary=summary)
+
+
+def _batches_upto(backup: Backup, index: LogIndex) -> Iterator[Batch]:
+    return (
+        batch.upto(index) for batch in takewhile(lambda each: each.first_index <= index, backup.batches())
+    )
 
 
 def restore(
@@ -159,7 +190,7 @@ def _fill(
         CheckpointFiles(disk).copy(details.checkpoint, backup.checkpoint())
     founders = Configuration((Member(wanted.node_id, host, port),), frozenset((wanted.node_id,)))
     with _new_log(disk, random, store_id, founders, segment_bytes) as log:
-        _write_log(log, backup, base, single_member)
+        _write_log(log, _batches_upto(backup, details.index), base, single_member)
         first_batches = initial_batches(
             single_member, details.term + 1, details.index, wanted.account.summary, now_ns
         )
@@ -223,13 +254,15 @@ def _keep_snapshot(backup: Backup, disk: Disk, single_member: Configuration) -> 
     return Base(index, term, summary)
 
 
-def _write_log(log: WriteAheadLog, backup: Backup, base: Base | None, single_member: Configuration) -> None:
+def _write_log(
+    log: WriteAheadLog, batches: Iterable[Batch], base: Base | None, single_member: Configuration
+) -> None:
     """Write the entries of the users unchanged. Each configuration of the old cluster is replaced by that of the new one."""
     if base is not None:
         log.write([Persist(1, None, None, (), base.index, base)])
     group: list[Batch] = []
     size_bytes = 0
-    for batch in backup.batches():
+    for batch in batches:
         if batch.kind == Kind.CONFIGURATION:
             batch = batch.with_payloads([single_member.encode()])
         group.append(batch)

@@ -187,12 +187,14 @@ class BeginBackup(msgspec.Struct, frozen=True, array_like=True, tag=45):
 
     salvage: a node whose directory was deleted may answer with what it knows to be committed.
     wants_progress: the client understands `BackupProgress`. Earlier releases neither send nor read this field.
+    history: begin with the earliest state that the node has. Releases before 0.6.0 ignore it.
     """
 
     request_id: int
     remaining_ns: int
     salvage: bool = False
     wants_progress: bool = False
+    history: bool = False
 
 
 class BackupProgress(msgspec.Struct, frozen=True, array_like=True, tag=55):

@@ -63,22 +63,24 @@ async def back_up(
     timeout_s: float,
     *,
     salvage: bool = False,
+    history: bool = False,
     on_progress: Callable[[Address], None] = lambda address: None,
 ) -> BackupContents:
     """Copy from the first node that allows it. Returns a description of the backup, which was read back and checked.
 
     ports: Network, Clock, Random and the writer, which runs `begin` and all writes, and is closed at the end. timeout_s: of each
-        response or report of progress. salvage: see `BeginBackup`.
+        response or report of progress. salvage, history: see `BeginBackup`.
     on_progress: called about twice a second while the node at this address saves its state.
 
     Raises ConfigurationError, StorageError, and the error of the last node.
     """
+    request = partial(BeginBackup, salvage=salvage, wants_progress=True, history=history)
     why: RaftError = Unavailable("there is no node to ask")
     try:
         for address in addresses:
             try:
                 return await _Copy(
-                    ports, address, begin, round(timeout_s * 1e9), salvage, on_progress
+                    ports, address, begin, round(timeout_s * 1e9), request, on_progress
                 ).carry_out()
             except RaftError as error:
                 if _is_ours(error):
@@ -118,13 +120,13 @@ class _Copy:
         address: Address,
         begin: Callable[[Details], BackupWriter],
         timeout_ns: int,
-        salvage: bool,
+        request: Callable[[int, int], BeginBackup],
         on_progress: Callable[[Address], None],
     ) -> None:
         self._ports = ports
         self._address = address
         self._begin = begin
-        self._salvage = salvage
+        self._request = request
         self._timeout_ns = timeout_ns
         self._connection = NodeConnection(ports, address, ClientIdentity(b""), partial(on_progress, address))
         self._page_entries = PAGE_ENTRIES
@@ -145,10 +147,7 @@ class _Copy:
 
     async def _attempt(self) -> BackupContents:
         writer_of = self._ports.writer
-        started = await self._ask(
-            BackupStarted,
-            BeginBackup(self._next(), self._node_timeout_ns, self._salvage, wants_progress=True),
-        )
+        started = await self._ask(BackupStarted, self._request(self._next(), self._node_timeout_ns))
         details = Details(
             started.node_id,
             started.cluster_id,

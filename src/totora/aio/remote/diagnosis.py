@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import math
 import re
+import time
 from collections.abc import Iterator, Mapping
 from typing import Final, TypeAlias
 
 from ...errors import RaftError, Unavailable
 from ...session.differences import CHOOSE_A_STATE, NO_MAJORITY, describe_unacknowledged
-from ...types import BEHIND, SOURCE_CODE, Address, NodeId, NodeStatus, format_address
+from ...types import BEHIND, SOURCE_CODE, Address, NodeId, NodeStatus, PeerStatus, format_address
 
 Statuses: TypeAlias = Mapping[NodeId, NodeStatus | RaftError]
 """The status of each node that was asked, or the reason why there is none."""
@@ -25,6 +27,13 @@ ASK_S: Final = 1.0
 def format_nodes(ids: list[NodeId]) -> str:
     """`node 1`, `nodes 1, 2`."""
     return f"{'node' if len(ids) == 1 else 'nodes'} {', '.join(map(str, ids))}"
+
+
+def format_point(index: int, time_s: float) -> str:
+    """`entry 1,200 of 2027-01-31T14:05:09Z`. The time is rounded up, so that it includes the entry as a value of --at."""
+    return f"entry {index:,}" + (
+        time.strftime(" of %Y-%m-%dT%H:%M:%SZ", time.gmtime(math.ceil(time_s))) if time_s else ""
+    )
 
 
 def why_unreachable(error: RaftError) -> str:
@@ -83,6 +92,7 @@ def diagnose(found: Statuses, nodes: Mapping[NodeId, Address] | None = None) -> 
         lines += _problems_of(status)
     if leader is not None:
         lines += _stopped_voters(found, leader)
+        lines += _unfinished_replacement(leader)
     lines += _failed_migration(answered)
     lines += _disputed_versions(found)
     if leader is not None and leader.upgrade is not None and leader.upgrade.obstacle is not None:
@@ -186,10 +196,67 @@ def _disputed_versions(found: Statuses) -> Iterator[str]:
             return
 
 
+def by_history(found: Statuses) -> dict[NodeId, NodeStatus]:
+    """The nodes that can show past states, beginning with the one that reaches back farthest."""
+    known = {id: each for id, each in found.items() if isinstance(each, NodeStatus) and each.history_index}
+    return dict(sorted(known.items(), key=lambda item: (item[1].quarantined, item[1].history_index)))
+
+
+def describe_margins(found: Statuses) -> list[str]:
+    """How many failures the cluster survives, and how far back a mistake can be undone. Problems belong to `diagnose`."""
+    if not _answered(found):
+        return []
+    if (spare := spare_voters(found)) is None:
+        lines = ["no majority is known to work, so the cluster may survive no more failures"]
+    else:
+        lines = [f"the cluster survives {spare} more {'failure' if spare == 1 else 'failures'}"]
+    for each in list(by_history(found).values())[:1]:
+        lines.append(f"the history reaches back to {format_point(each.history_index, each.history_time_s)}")
+    return lines
+
+
+def spare_voters(found: Statuses) -> int | None:
+    """How many more voters may fail, as the leader or else a voter sees it. None: it reaches no majority."""
+    voters = (each for each in _answered(found) if each.member == "voter")
+    if (status := leader_of(found) or max(voters, key=lambda each: each.commit_index, default=None)) is None:
+        return None
+    others = _other_voters(status)
+    spare = sum(peer.linked for peer in others) - (1 + len(others)) // 2
+    return spare if spare >= 0 else None
+
+
+def _other_voters(status: NodeStatus) -> list[PeerStatus]:
+    """A member that is being replaced votes until its successor does."""
+    is_replacing = any(peer.member == "joining" for peer in status.peers)
+    return [
+        peer
+        for peer in status.peers
+        if peer.member == "voter"
+        or (peer.member == "leaving" and is_replacing and peer.id not in status.removed)
+    ]
+
+
+def _unfinished_replacement(leader: NodeStatus) -> Iterator[str]:
+    """Two voters are no problem only in a cluster that has never had, or been given, a third member."""
+    waiting = next((peer for peer in leader.peers if peer.member in ("learner", "joining")), None)
+    if len(_other_voters(leader)) != 1 or not (waiting or leader.removed):
+        return
+    if waiting is None:
+        remedy = "start a third node with --join, and run `totora members add`"
+    else:
+        start = "" if waiting.linked else f"start node {waiting.id} with --join, and "
+        is_learner = waiting.member == "learner"
+        remedy = start + (
+            f"run `totora members promote {waiting.id}`"
+            if is_learner
+            else f"wait until node {waiting.id} votes"
+        )
+    yield f"the cluster has only 2 voters, and stops if one fails: {remedy}"
+
+
 def _stopped_voters(found: Statuses, leader: NodeStatus) -> Iterator[str]:
     """Name the voters that neither the leader nor this host can reach, or that have lost their data, and what that means."""
-    voters = [peer for peer in leader.peers if peer.member == "voter"]
-    spare = sum(peer.linked for peer in voters) - (1 + len(voters)) // 2
+    voters, spare = [peer for peer in leader.peers if peer.member == "voter"], spare_voters(found)
     stopped = [
         f"node {peer.id} at {peer.address}"
         for peer in voters
@@ -199,7 +266,7 @@ def _stopped_voters(found: Statuses, leader: NodeStatus) -> Iterator[str]:
     emptied = [peer.id for peer in voters if not peer.linked and peer.id in empty]
     remedies = [f"start {' and '.join(stopped)}"] if stopped else []
     remedies += [f"remove node {id} with `totora members remove {id}`, and add it again" for id in emptied]
-    if remedies and spare >= 0:  # Otherwise the leader reports that it has no quorum.
+    if remedies and spare is not None:  # Otherwise the leader reports that it has no quorum.
         margin = f"can lose only {spare} more of its voters" if spare else "cannot lose another voter"
         yield f"the cluster {margin}: {'; '.join(remedies)}"
 

@@ -9,6 +9,7 @@ import msgspec
 from ...core.roles import Leader
 from ...session.engine import Engine
 from ...session.explain import explain
+from ...storage.snapshots import SnapshotFiles
 from ...types import NodeId, NodeStatus, PeerStatus, UpgradeStatus, format_address
 from ..api.members import lease_s_of, role_of
 from .health.delays import Delays
@@ -73,8 +74,22 @@ def describe(
         upgrade=upgrade,
         waiting_calls=waiting_calls,
         records_checksum=0 if replica is None else replica.context.local.records_checksum(),
+        removed=configuration.removed,
     )
+    if replica is not None:
+        status = _with_history(status, opened.snapshots, replica)
     return _with_delays(status if replica is None else _with_state(status, replica), delays)
+
+
+def _with_history(status: NodeStatus, files: SnapshotFiles, replica: Replica) -> NodeStatus:
+    if (oldest := files.oldest(status.first_index - 1, replica.auditor.audit.rejected)) is None:
+        return msgspec.structs.replace(
+            status, history_index=int(status.first_index == 1 <= status.commit_index)
+        )
+    index = oldest.last_included_index
+    return msgspec.structs.replace(
+        status, history_index=index, history_time_s=files.times_ns.get(index, 0) / 1e9
+    )
 
 
 def _with_delays(status: NodeStatus, delays: Delays) -> NodeStatus:

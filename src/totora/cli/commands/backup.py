@@ -13,13 +13,14 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
+from ...aio.points import Wanted, find_point
 from ...aio.remote.backup import back_up
 from ...aio.system.disk import RealDisk
 from ...aio.system.rate_limit import RateLimiter
 from ...aio.system.real import real_ports
 from ...aio.system.shared_directory import shared_disk
 from ...config import Settings, checked_member
-from ...errors import Unavailable
+from ...errors import Compacted, Unavailable
 from ...storage.backup import Backup, BackupWriter, open_backup
 from ...storage.backup_format import BackupContents, Details
 from ...storage.etcd_files import is_etcd_snapshot, refuse_etcd_directory
@@ -30,9 +31,11 @@ from ...storage.segment import opened
 from ...types import Address, NodeId, NodeStatus, format_address
 from ..etcd.flags import Flags
 from ..etcd.members import data_directory, founders
+from ..support.cluster_copy import nodes_to_copy
 from ..support.cluster_options import ClusterOptions, cluster_options
 from ..support.exits import Failed
 from ..support.options import INDEX, json_option, parse_address, parse_nodes
+from ..support.points import point_option
 from ..support.running import new_client, run, why_failed
 from ..support.text import ADD_OTHERS, NEW_NUMBERS, count, to_json
 
@@ -55,9 +58,12 @@ _SALVAGED: Final = (
     "--id", "node_id", type=INDEX, metavar="N", help="Copy from this node. Default: any node that answers."
 )
 @click.option("--force", is_flag=True, help="Replace FILE if it exists, once the new backup is complete.")
+@click.option("--history", is_flag=True, help="Begin with the earliest state that is kept, for --at.")
 @click.option("--verify", is_flag=True, help="Check FILE and print its content, without a cluster.")
 @cluster_options(30.0, nodes_required=False)
-def backup(options: ClusterOptions, file: Path, node_id: NodeId | None, force: bool, verify: bool) -> None:
+def backup(
+    options: ClusterOptions, file: Path, node_id: NodeId | None, force: bool, history: bool, verify: bool
+) -> None:
     """Copy everything that the cluster has committed to FILE, while it runs: the newest snapshot of a node and the log after
     it, or the whole log. Any member will do. The backup contains every entry that was acknowledged before the command started.
 
@@ -97,11 +103,12 @@ def backup(options: ClusterOptions, file: Path, node_id: NodeId | None, force: b
             begin,
             options.timeout_s,
             salvage=salvage,
+            history=history,
             on_progress=report,
         )
 
     async def copying() -> BackupContents:
-        ids = list(options.nodes) if node_id is None else [node_id]
+        ids = await nodes_to_copy(options, history=history) if node_id is None else [node_id]
         try:
             return await copy_from(ids)
         except Unavailable as error:
@@ -156,6 +163,7 @@ class _RestoreCommand(click.Command):
     callback=lambda context, option, text: None if text is None else parse_address(text),
     help="Address of that node. Default: the address of the member that had this ID.",
 )
+@point_option("--at", meaning="Leave out everything after this entry.")
 @click.option(
     "--nodes",
     metavar="ID=HOST:PORT,...",
@@ -209,6 +217,7 @@ def restore(
     data: Path | None,
     node_id: NodeId | None,
     address: Address | None,
+    at: Wanted | None,
     nodes: dict[NodeId, Address] | None,
     bump_revision: int,
     mark_compacted: bool,
@@ -241,6 +250,8 @@ def restore(
             raise click.UsageError("Missing option '--data'.")
         data = data_directory(flags)
     if _is_from_etcd(file):
+        if at is not None:
+            raise click.UsageError(f"{file} is a snapshot of etcd: --at needs a backup of totora")
         node_id, members = _members(node_id, address, nodes, flags)
         _require_new(data)
         from ..support.etcd_import import Imported  # It takes long to load.
@@ -252,13 +263,20 @@ def restore(
     else:
         has_etcd_options = bool(nodes or bump_revision or skip_hash_check or flags.values)
         planned = _restore_backup(
-            file, data, node_id, address, write=write, has_etcd_options=has_etcd_options
+            file, data, node_id, address, at, write=write, has_etcd_options=has_etcd_options
         )
-        _print_restore(file, planned, data, write, as_json)
+        _print_restore(file, planned, data, write, as_json, is_cut=at is not None)
 
 
 def _restore_backup(
-    file: Path, data: Path, id: NodeId | None, address: Address | None, *, write: bool, has_etcd_options: bool
+    file: Path,
+    data: Path,
+    id: NodeId | None,
+    address: Address | None,
+    at: Wanted | None,
+    *,
+    write: bool,
+    has_etcd_options: bool,
 ) -> RestorePlan:
     with _opened(file) as found:
         if has_etcd_options:
@@ -268,7 +286,10 @@ def _restore_backup(
         if id is None:
             raise click.UsageError("Missing option '--id'.")
         _require_new(data)
-        planned = plan(found, id, address)
+        try:
+            planned = plan(found, id, address, None if at is None else find_point(file, at).entry)
+        except Compacted as error:
+            raise Failed(f"{error}; use an earlier backup, or one from totora backup --history") from error
         if write:
             disk = shared_disk(data)
             restore_data(
@@ -277,15 +298,18 @@ def _restore_backup(
     return planned
 
 
-def _print_restore(file: Path, planned: RestorePlan, data: Path, write: bool, as_json: bool) -> None:
+def _print_restore(
+    file: Path, planned: RestorePlan, data: Path, write: bool, as_json: bool, *, is_cut: bool
+) -> None:
     id, where = planned.node_id, format_address(planned.address)
     if as_json:
         begun = {"written": write, "data": str(data), "id": id, "address": where}
         print(to_json(begun | _as_json(file, planned.account)))
         return
+    extent = f"the state after entry {planned.account.details.index:,}" if is_cut else "all of it"
     for line in _lines(file, planned.account):
         print(line)
-    print(f"node {id} at {where} becomes the only member of a new cluster with all of it, in {data}")
+    print(f"node {id} at {where} becomes the only member of a new cluster with {extent}, in {data}")
     print(NEW_NUMBERS)
     if write:
         print(f"done: start node {id}; {ADD_OTHERS}")

@@ -12,9 +12,9 @@ from ...aio.missing_declarations import Conflicts
 from ...aio.service import Service
 from ..support.exits import Failed
 from ..support.options import json_option
+from ..support.points import source_option
 from ..support.text import count, escape, to_json
 from ..support.user_code import import_named, objects_in, objects_option
-from .state import source_option
 
 
 @click.command("check-upgrade")

@@ -2,29 +2,38 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 import sys
 import tempfile
-from collections.abc import Callable, Generator, Sequence
+from collections.abc import AsyncIterator, Callable, Generator, Sequence
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
-from typing import IO
+from typing import IO, TypeAlias
 
 import click
 
+from ...aio.past import execute
+from ...aio.points import Point, Wanted
 from ...machines.objects import Objects
 from ...machines.program.records.sources import Record, Source, sources_of
+from ...machines.store.containers.pages import page_of
+from ...machines.store.steps import finish
 from ..records.cluster import connected
-from ..records.export_limits import LargeRecords, omitted
-from ..records.importing import entry_limit
 from ..records.line_format import Formats
+from ..records.line_memory import LINE_MEMORY_MIB, excess_mib
+from ..records.omissions import omitted, omitted_state
 from ..records.sqlite_file import require_no_journal, sqlite_file
 from ..support.cluster_options import ClusterOptions, cluster_options
 from ..support.exits import Failed
+from ..support.points import NO_SOURCE, point_option, source_option, source_with
 from ..support.progress import Progress
 from ..support.running import run
 from ..support.text import count, escape
 from ..support.user_code import import_named, objects_in, objects_option
+
+_Page: TypeAlias = Sequence[tuple[Source, Record]]
 
 
 @click.command()
@@ -44,49 +53,81 @@ from ..support.user_code import import_named, objects_in, objects_option
     help="Write an SQLite file instead, with a table for each Table and a column for each field. It cannot be imported.",
 )
 @click.option("--force", is_flag=True, help="Replace FILE if it exists, once the export is complete.")
-@cluster_options(30.0, has_json=False)
+@point_option("--at", meaning="Export the state after this entry, to undo a mistake.")
+@source_option(required=False)
+@cluster_options(30.0, nodes_required=False, has_json=False)
 def export(
-    options: ClusterOptions, file: str, sqlite: str | None, name: str, labels: tuple[str, ...], force: bool
+    options: ClusterOptions,
+    file: str,
+    sqlite: str | None,
+    name: str,
+    labels: tuple[str, ...],
+    force: bool,
+    at: Wanted | None,
+    source: Path | None,
 ) -> None:
     """Write the records of transactional objects and of Dict, Set and Counter to FILE, one line of JSON for each. Without
     FILE, they are printed. totora import reads them.
 
     All records are from one state, which includes every write that was acknowledged before. The cluster keeps serving.
-    FILE appears when it is complete.
+    FILE appears when it is complete. With --at or --data, this process holds the whole state, as with totora state.
     """
+    if source is None and not options.nodes:
+        raise click.UsageError(NO_SOURCE)
     if sqlite is not None:
         if file != "-" or sqlite in ("-", ""):
             raise click.UsageError("--sqlite takes the name of one file, in place of FILE")
         require_no_journal(file := sqlite)
-    program = import_named(name)
-    whole, notes = Objects(objects_in(program)), list[str]()
+    whole, notes = Objects(objects_in(import_named(name))), list[str]()
     _require_known(labels, list(sources_of(whole.listed.values())))
 
-    async def exporting(output: IO[bytes]) -> int:
+    async def write(output: IO[bytes], formats: Formats, total: int, pages: AsyncIterator[_Page]) -> int:
+        progress, step, done = Progress(), f"exporting {count(total, 'record')}", 0
+        progress(step, 0)
+        with sqlite_file(output.name, formats) if sqlite else _lines(output, formats, notes) as write_page:
+            async for page in pages:
+                write_page(page)
+                done += len(page)
+                if not output.isatty():
+                    progress(step, done / total)
+        return done
+
+    async def of_cluster(output: IO[bytes]) -> int:
         async with connected(options, whole) as cluster:
             sources = [each for each in cluster.sources if _is_selected(each, labels, cluster.version)]
-            for source in sources:
-                cluster.require_readable(source)
-            formats, progress, done = Formats(sources, cluster.id, cluster.version), Progress(), 0
-            large = LargeRecords(formats, cluster.sources, entry_limit(program))
-            async with cluster.export(sources) as (total, pages):
-                step = f"exporting {count(total, 'record')}"
-                progress(step, 0)
-                with sqlite_file(output.name, formats) if sqlite else _lines(output, large) as write:
-                    async for page in pages:
-                        write(page)
-                        done += len(page)
-                        if not output.isatty():
-                            progress(step, done / total)
+            for each in sources:
+                cluster.require_readable(each)
             if not labels and (others := omitted(whole, cluster, sources)):
                 notes.append(f"not exported: {escape(', '.join(others))}; use totora backup or totora state")
-            notes.extend(filter(None, [large.warning()]))
-            return done
+            async with cluster.export(sources) as (total, pages):
+                return await write(output, Formats(sources, cluster.id, cluster.version), total, pages)
+
+    async def of_past(output: IO[bytes], point: Point) -> int:
+        version = whole.program.records.program_version or 1
+        sources = [each for each in sources_of(whole.listed.values()) if _is_selected(each, labels, version)]
+        notes.append(f"this is the state after {point}")
+        if not labels and (others := omitted_state(whole, sources)):
+            notes.append(f"not exported: {escape(', '.join(others))}; totora restore --at brings that back")
+        formats = Formats(sources, point.cluster_id, version, point)
+        return await write(output, formats, sum(each.count() for each in sources), _pages(sources))
 
     with _output(file, may_replace=force) as output:
+        exporting = partial(of_cluster, output)
+        if at is not None or source is not None:
+            with source_with(options, source, at) as (path, point):
+                execute(path, whole, point.entry)
+            exporting = partial(of_past, output, point)
         # A write to a pipe may block, and only a file must be cleaned up.
-        done = run(lambda: exporting(output), "at once" if file == "-" else "in order", use_uvloop=False)
+        done = run(exporting, "at once" if file == "-" else "in order", use_uvloop=False)
     print(*notes, f"exported {count(done, 'record')}", sep="\n", file=sys.stderr)
+
+
+async def _pages(sources: Sequence[Source]) -> AsyncIterator[_Page]:
+    for source in sources:
+        records = finish(source.frozen())
+        while page := [(source, each) for each in page_of(records, lambda record: len(record[1]))]:
+            yield page
+            await asyncio.sleep(0)  # Signals are handled here.
 
 
 def _is_selected(source: Source, labels: Sequence[str], version: int) -> bool:
@@ -96,7 +137,8 @@ def _is_selected(source: Source, labels: Sequence[str], version: int) -> bool:
 def _require_known(labels: Sequence[str], sources: Sequence[Source]) -> None:
     if not sources:
         raise Failed(
-            "the objects have no records: only transactional objects, Dict, Set and Counter have them"
+            "the objects have no records: only transactional objects, Dict, Set and Counter have them; "
+            "totora restore --at brings back other objects"
         )
     for label in labels:
         if not any(label in (each.owner, each.label) for each in sources):
@@ -107,10 +149,19 @@ def _require_known(labels: Sequence[str], sources: Sequence[Source]) -> None:
 
 
 @contextmanager
-def _lines(
-    output: IO[bytes], large: LargeRecords
-) -> Generator[Callable[[Sequence[tuple[Source, Record]]], object]]:
-    yield lambda page: output.write("".join([large.line(source, record) for source, record in page]).encode())
+def _lines(output: IO[bytes], formats: Formats, notes: list[str]) -> Generator[Callable[[_Page], object]]:
+    need_mib = 0
+
+    def write(page: _Page) -> None:
+        nonlocal need_mib
+        lines = [f"{formats[source].write(record)}\n" for source, record in page]
+        if excess_mib(text := "".join(lines), LINE_MEMORY_MIB):
+            need_mib = max(need_mib, *(excess_mib(each, LINE_MEMORY_MIB) for each in lines))
+        output.write(text.encode())
+
+    yield write
+    if need_mib:
+        notes.append(f"to import this file, give --line-memory {need_mib}")
 
 
 @contextmanager

@@ -11,25 +11,28 @@ from typing import Any, Final
 
 import click
 
+from ...aio.points import Wanted
 from ...errors import VersionTooNew
 from ...machines.objects import Objects
 from ...machines.program.records.sources import Source
 from ..records.cluster import connected
 from ..records.differences import differences
-from ..records.importing import LINE_BYTES_MAX, Choices, Import, Outcome, entry_limit
+from ..records.importing import Choices, Import, entry_limit
 from ..records.line_format import Line
-from ..records.plan import new_plan
+from ..records.line_memory import COPIES, LINE_MEMORY_MIB, excess_mib
+from ..records.plan import Outcome, new_plan
 from ..support import lines
 from ..support.cluster_options import ClusterOptions, cluster_options
 from ..support.exits import Failed
 from ..support.lines import Splitter
+from ..support.points import point_option
 from ..support.progress import Progress
 from ..support.running import run
 from ..support.text import count, to_json
 from ..support.user_code import import_named, objects_in, objects_option
 
 CONFLICTS_SHOWN_MAX: Final = 10
-"""A dry run shows all."""
+"""A dry run and an undo show all."""
 
 
 @click.command("import")
@@ -38,9 +41,25 @@ CONFLICTS_SHOWN_MAX: Final = 10
 @click.option("--dry-run", is_flag=True, help="Check FILE and show the difference, but write nothing.")
 @click.option("--only-edited", is_flag=True, help="Leave out the lines that are as they were exported.")
 @click.option("--force", is_flag=True, help="Also write records that have changed since their export.")
+@point_option("--until", meaning="For a file of export --at: undo exactly the entries up to this one.")
+@click.option(
+    "--line-memory",
+    type=click.IntRange(1),
+    metavar="MIB",
+    default=LINE_MEMORY_MIB,
+    show_default=True,
+    help="Refuse a line that would need more memory.",
+)
 @cluster_options(30.0)
 def import_records(
-    options: ClusterOptions, file: BufferedReader, name: str, dry_run: bool, only_edited: bool, force: bool
+    options: ClusterOptions,
+    file: BufferedReader,
+    name: str,
+    dry_run: bool,
+    only_edited: bool,
+    force: bool,
+    until: Wanted | None,
+    line_memory: int,
 ) -> None:
     """Write the records in FILE, which has the format of totora export; - is the standard input.
 
@@ -48,21 +67,25 @@ def import_records(
     are written through the log, in batches that take effect completely or not at all. After an interruption, run the same
     command again.
 
+    A file of totora export --at returns the records that were deleted since. With --until, it returns those that the entries up
+    to there have deleted or changed. A record with another later change is listed and left out, and the rest is written.
+
     An import deletes nothing, and runs no command of yours: it updates no total, and emits no event.
 
     --json: an object with the number of lines for add, change, unchanged, not_edited and conflict, and with written. In a dry
-    run, an object for each difference comes first, with line, action, object, attribute, key, before and after.
+    run, an object for each difference comes first, with line, action, object, attribute, key, before and after. Lines of the
+    past may also count as expired, or with --until as not_concerned.
     """
     found = import_named(name)
-    whole, choices = Objects(objects_in(found)), Choices(force, only_edited, entry_limit(found))
+    whole, choices = Objects(objects_in(found)), Choices(force, only_edited, entry_limit(found), until)
     started: list[Import] = []
 
     async def importing() -> None:
         async with connected(options, whole) as cluster:
             with new_plan(cluster.sources) as plan:
                 started.append(work := Import(cluster, plan, choices))
-                await _check(work, file, dry_run=dry_run, as_json=options.as_json)
-                if work.planned and not dry_run and not work.counts[Outcome.CONFLICT]:
+                await _check(work, file, line_memory, dry_run=dry_run, as_json=options.as_json)
+                if work.planned and not dry_run and (work.undo or not work.counts[Outcome.CONFLICT]):
                     await _write(work)
 
     def account() -> str:
@@ -75,22 +98,30 @@ def import_records(
     _report(started[0], dry_run=dry_run, as_json=options.as_json)
 
 
-async def _check(work: Import, file: BufferedReader, *, dry_run: bool, as_json: bool) -> None:
-    splitter, show = Splitter(LINE_BYTES_MAX), _as_json if as_json else _as_text
+async def _check(
+    work: Import, file: BufferedReader, line_memory: int, *, dry_run: bool, as_json: bool
+) -> None:
+    splitter, show = (
+        Splitter((line_memory << 20) // COPIES, ": if it is one record, raise --line-memory"),
+        _as_json if as_json else _as_text,
+    )
     async for chunk in _chunks(file):
-        async for line, outcome, current in work.check(_lines(splitter, chunk)):
+        async for line, outcome, current in work.check(_lines(splitter, chunk, line_memory)):
             if dry_run:
                 for text in show(work, line, outcome, current):
                     sys.stdout.buffer.write(f"{text}\n".encode())
-            elif outcome is Outcome.CONFLICT and work.counts[outcome] <= CONFLICTS_SHOWN_MAX:
+            elif outcome is Outcome.CONFLICT and (work.undo or work.counts[outcome] <= CONFLICTS_SHOWN_MAX):
                 print(_conflict(work, line, current), file=sys.stderr)
     sys.stdout.buffer.flush()
     work.require_distinct()
+    for note in work.undo.notes() if work.undo else ():
+        print(note, file=sys.stderr)
 
 
 async def _write(work: Import) -> None:
     progress, step = Progress(), f"writing {count(work.planned, 'record')}"
     progress(step, 0)
+    work.on_conflict = lambda text: print(text, file=sys.stderr)
     try:
         await work.write(lambda done: progress(step, done))
     except VersionTooNew as error:
@@ -117,9 +148,13 @@ async def _chunks(file: BufferedReader) -> AsyncIterator[bytes]:
     yield b""
 
 
-def _lines(splitter: Splitter, chunk: bytes) -> Iterator[tuple[int, str]]:
+def _lines(splitter: Splitter, chunk: bytes, memory_mib: int) -> Iterator[tuple[int, str]]:
     """The lines that are not blank, with their numbers. Files that were joined may have a byte-order mark in any line."""
     for line in splitter.feed(chunk) if chunk else splitter.end():
+        if need_mib := excess_mib(line, memory_mib):
+            raise Failed(
+                f"line {splitter.number:,} has very many values: if it is one record, give --line-memory {need_mib}"
+            )
         if (text := line.removeprefix("\ufeff")).strip():
             yield splitter.number, text
 
@@ -133,6 +168,8 @@ def _shown(source: Source, value: bytes | None) -> Any:
 
 def _conflict(work: Import, line: Line, current: bytes | None) -> str:
     label = work.formats[line.source].label(line.record[0])
+    if work.undo and (later := work.undo.why_conflict(line)):
+        return f"line {line.number:,}: {label} {later}"
     if current is None:
         return f"line {line.number:,}: {label} was deleted since its export"
     why = "exists with another value" if line.exported is None else "has changed since its export"
@@ -160,8 +197,11 @@ def _as_json(work: Import, line: Line, outcome: Outcome, current: bytes | None) 
 def _report(work: Import, *, dry_run: bool, as_json: bool) -> None:
     counts = work.counts
     if as_json:
-        print(to_json({each.value: counts[each] for each in Outcome} | {"written": work.written}))
-    if conflicts := counts[Outcome.CONFLICT]:
+        shown = (
+            each for each in Outcome if counts[each] or each not in (Outcome.EXPIRED, Outcome.NOT_CONCERNED)
+        )
+        print(to_json({each.value: counts[each] for each in shown} | {"written": work.written}))
+    if (conflicts := counts[Outcome.CONFLICT]) and not work.undo:
         raise Failed(
             f"{count(conflicts, 'record')} would lose changes that are not in the file; nothing was written: "
             "export again, leave out the lines that you did not edit with --only-edited, or overwrite with --force"
@@ -173,5 +213,9 @@ def _report(work: Import, *, dry_run: bool, as_json: bool) -> None:
             if dry_run
             else f"added {added:,}, changed {changed:,}"
         )
-        left_out = f", {counts[Outcome.NOT_EDITED]:,} not edited" if counts[Outcome.NOT_EDITED] else ""
+        others = Outcome.NOT_EDITED, Outcome.EXPIRED, Outcome.NOT_CONCERNED
+        left_out = "".join(
+            f", {counts[each]:,} {each.value.replace('_', ' ')}" for each in others if counts[each]
+        )
+        left_out += f"; {count(conflicts, 'conflict')} left out" if conflicts else ""
         print(f"{summary}; {counts[Outcome.UNCHANGED]:,} unchanged{left_out}")

@@ -13,7 +13,7 @@ from click import ParamType
 
 from ...aio.api.members import Members
 from ...aio.client import Client
-from ...errors import OutcomeUnknown
+from ...errors import ChangeFailed, OutcomeUnknown
 from ...types import Address, Membership, NodeId, NodeStatus, format_address
 from ..support.cluster_options import ClusterOptions, cluster_options
 from ..support.exits import Commands, Failed
@@ -43,7 +43,8 @@ def members() -> None:
     """List the members of the cluster, and add, promote, remove or replace them, or set the leader lease, while it runs.
 
     First start a new node with the option --join. It receives the log, and votes once it has caught up. If the command times
-    out, the change continues. There is one change at a time.
+    out, the change continues. A node that does not answer for ten election timeouts stays a learner: start it, and run the same
+    command again. There is one change at a time.
     """
 
 
@@ -135,13 +136,18 @@ def _change(
     new_member: NodeId | None = None,
 ) -> None:
     """Make a change and print the new members. Report on stderr how much of the log `new_member` has received."""
+    finish = (
+        f"; to finish, start node {new_member} with --join, and run this command again" if new_member else ""
+    )
 
     async def changing(client: Client[Any]) -> Membership:
         watching = asyncio.ensure_future(_watch(client, new_member))
         try:
             return await change(client.members)
         except OutcomeUnknown as error:
-            raise Failed(f"not done yet: {error}") from error
+            raise Failed(f"not done yet: {error}{finish}") from error
+        except ChangeFailed as error:
+            raise Failed(f"{error}{finish if 'stays a learner' in error.why else ''}") from error
         finally:
             watching.cancel()
 

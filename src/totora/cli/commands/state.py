@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import nullcontext
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
 from typing import Any, get_args
@@ -11,39 +11,25 @@ from typing import Any, get_args
 import click
 
 from ...aio.past import execute, execute_for_key
+from ...aio.points import Wanted
 from ...machines.classes.metadata import is_ready_made
 from ...machines.objects import Objects
 from ...machines.values.attributes import Attribute, state_of
-from ...types import LogIndex
 from ..inspection.attributes import AttributeReader, View
 from ..inspection.names import is_selected, require_known
 from ..inspection.values import WantedKey
 from ..support.cluster_copy import copy_of_cluster
 from ..support.cluster_options import ClusterOptions, cluster_options
 from ..support.exits import Failed
-from ..support.options import INDEX
+from ..support.points import NO_SOURCE, point_option, source_option, source_with
 from ..support.text import escape, to_json
 from ..support.user_code import import_objects, objects_option
-
-
-def source_option(*, required: bool) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
-    return click.option(
-        "--data",
-        "--data-dir",
-        "source",
-        type=click.Path(path_type=Path),
-        metavar="DIRECTORY|FILE",
-        required=required,
-        help="Data directory of a stopped node, or a backup. It is not changed.",
-    )
 
 
 @click.command()
 @objects_option
 @source_option(required=False)
-@click.option(
-    "--at", "index", type=INDEX, metavar="N", help="Last entry to execute. Default: the last one in the log."
-)
+@point_option("--at", "index", meaning="Show the state after this entry, instead of the last one.")
 @click.option("--object", "owners", metavar="NAME", multiple=True, help="Only this object. Can be repeated.")
 @click.option(
     "--attribute", "attributes", metavar="NAME", multiple=True, help="Only this attribute. Can be repeated."
@@ -58,7 +44,7 @@ def state(
     options: ClusterOptions,
     name: str,
     source: Path | None,
-    index: LogIndex | None,
+    index: Wanted | None,
     owners: Sequence[str],
     attributes: Sequence[str],
     key: str | None,
@@ -72,7 +58,7 @@ def state(
     stored, with bytes as base64.
     """
     if source is None and not options.nodes:
-        raise click.UsageError("give --nodes for a running cluster, or --data for a backup or a stopped node")
+        raise click.UsageError(NO_SOURCE)
     whole = Objects(import_objects(name))
     require_known("--object", owners, whole.objects)
     selected = (each for owner, each in whole.objects.items() if is_selected(owner, owners))
@@ -80,7 +66,11 @@ def state(
         each.public: None for replica in selected for each in state_of(type(replica)).attributes.values()
     }
     require_known("--attribute", attributes, known)
-    with copy_of_cluster(options) if source is None else nullcontext(source) as path:
+    with ExitStack() as stack:
+        if index is None:
+            path = source or stack.enter_context(copy_of_cluster(options))
+        else:
+            path, (index, _, _) = stack.enter_context(source_with(options, source, index))
         if key is None:
             reached = execute(path, whole, index)
         else:

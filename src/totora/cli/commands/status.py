@@ -14,9 +14,11 @@ import msgspec
 from ...aio.remote.diagnosis import (
     Statuses,
     describe_calls,
+    describe_margins,
     describe_release,
     diagnose,
     leader_of,
+    spare_voters,
     summarize,
     why_unreachable,
 )
@@ -58,6 +60,7 @@ def status(options: ClusterOptions, explain: bool, check: bool) -> None:
     """Print the role, term, and last, commit and applied index of each node, and below them the problems of the cluster, for
     example why it has no leader. If there are snapshots, also the last entry in the newest one and the first entry that is kept.
     With a hold or after an upgrade, also the version of each node, the one in force, and whether going back is possible.
+    It also says how many more failures the cluster survives, and how far back the history for --at reaches.
 
     Without --check, it fails only if no node answers.
 
@@ -65,18 +68,24 @@ def status(options: ClusterOptions, explain: bool, check: bool) -> None:
     applied_index, durable_index, cluster_id, store_id, incarnation, volatile, peers, why, slow, member, upgrade, diverged,
     stuck, waiting_calls, abandoned_threads,
     unacknowledged, first_index (the first entry that is kept) and snapshot_index (the last entry in the newest snapshot; 0: there
-    is none). With --explain one object with sentences.
+    is none), history_index, history_time_s, and spare_voters (the failures that the cluster survives). With --explain
+    one object with sentences.
     """
     nodes, as_json = options.nodes, options.as_json
     found: Statuses = ask(options, lambda client: client.statuses(timeout_s=options.timeout_s))
     if explain:
-        problems = [*describe_release(found), *diagnose(found, nodes), *describe_calls(found)]
+        problems = [
+            *describe_margins(found),
+            *describe_release(found),
+            *diagnose(found, nodes),
+            *describe_calls(found),
+        ]
         leader = leader_of(found)
         lines = problems if leader is None else [summarize(leader), *problems]
         print(to_json({"sentences": lines}) if as_json else "\n".join(map(escape, lines)))
     elif as_json:
         for id, status in found.items():
-            print(_as_json(id, nodes[id], status))
+            print(_as_json(id, nodes[id], status, spare_voters(found)))
     else:
         colorful = is_colorful(sys.stdout)
         width = shutil.get_terminal_size().columns if sys.stdout.isatty() else None
@@ -88,9 +97,11 @@ def status(options: ClusterOptions, explain: bool, check: bool) -> None:
         raise Failed(problems[0] if len(problems) == 1 else f"{len(problems)} problems, first: {problems[0]}")
 
 
-def _as_json(id: NodeId, address: Address, status: NodeStatus | RaftError) -> str:
+def _as_json(id: NodeId, address: Address, status: NodeStatus | RaftError, spare: int | None) -> str:
     fields = (
-        {"error": why_unreachable(status)} if isinstance(status, RaftError) else msgspec.to_builtins(status)
+        {"error": why_unreachable(status)}
+        if isinstance(status, RaftError)
+        else msgspec.to_builtins(status) | {"spare_voters": spare}
     )
     return to_json({"id": id, "address": format_address(address), **fields})
 
@@ -112,7 +123,7 @@ def report(
         right=COLUMNS[3:],
         colorful=colorful,
     )
-    problems = [*release, *diagnose(found, nodes), *describe_calls(found)]
+    problems = [*describe_margins(found), *release, *diagnose(found, nodes), *describe_calls(found)]
     if problems:
         lines.append("")
     for problem in map(escape, problems):

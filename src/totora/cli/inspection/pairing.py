@@ -19,11 +19,14 @@ class EffectsOfCalls:
         self._reader: Final = EffectsReader()
         self._last_index: LogIndex = 0
         self._effects: list[Effects | None] | None = None
+        self.migrations: list[Effects] = []
+        """Those that take effect with the latest batch."""
 
     def add(self, batch: Batch) -> None:
         if batch.last_index <= self._last_index:
             return
         self._last_index = batch.last_index
+        self.migrations = self._reader.of_migrations(batch) or []
         try:
             self._effects = self._reader.read(batch)
         except ValueError:  # The log begins after their first piece.

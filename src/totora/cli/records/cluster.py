@@ -11,10 +11,14 @@ from typing import Any, Final
 import msgspec
 from msgspec.structs import replace
 
+from ...aio.api.backend import Backend
 from ...aio.client import Client, only_this_node, stay_at_node
 from ...config import SECONDS_MAX
+from ...core.rules import Rule
 from ...errors import ConfigurationError, InvalidRequest, RaftError
+from ...machines.classes.metadata import is_ready_made
 from ...machines.objects import Objects
+from ...machines.program.records.exports import PIECE_BYTES, Page
 from ...machines.program.records.records import Description
 from ...machines.program.records.sources import Record, Source, sources_of
 from ...machines.store.changes import RecordChange
@@ -25,6 +29,9 @@ from ...types import NodeStatus, parse_address
 from ..support.cluster_options import ClusterOptions
 from ..support.exits import Failed
 from ..support.running import new_client, why_failed
+
+UPLOAD_ATTEMPTS_MAX: Final = 5
+"""A new leader lacks the pieces that the previous one has got."""
 
 _END_S: Final = 1.0
 """The timeout for telling a node that an export has ended. Without that, the node frees it later."""
@@ -66,7 +73,7 @@ async def connected(options: ClusterOptions, whole: Objects) -> AsyncGenerator[C
 class Cluster:
     """id: that of the cluster. version: of the program, in force. sources: those of the objects here.
 
-    names: those of the sources that the node has in this version.
+    names: those of the sources that the node has in this version. own_objects: the names of those with classes of the user.
     """
 
     def __init__(
@@ -82,11 +89,19 @@ class Cluster:
         self._releases = sorted({each.upgrade.version for each in statuses if each.upgrade is not None})
         self._described = {each.name: each for each in description.sources}
         self._latest = description.latest
+        self._has_pieces = all(each.upgrade and each.upgrade.rules >= Rule.LARGE_IMPORTS for each in statuses)
         self._fittings: dict[Source, Fitting] = {}
         self.id: Final = str(Counter(each.cluster_id for each in statuses).most_common(1)[0][0])
         self.version: Final = description.version
         self.names: Final = list(self._described)
         self.sources: Final = list(sources_of(whole.listed.values()))
+        self.own_objects: Final = [
+            name for name, each in whole.listed.items() if not is_ready_made(type(each))
+        ]
+
+    @property
+    def log(self) -> Backend:
+        return self._client._backend()
 
     def require_readable(self, source: Source) -> None:
         """Raises Failed unless the node has the same types. Otherwise fields might be left out without an error."""
@@ -162,13 +177,31 @@ class Cluster:
 
         async def pages() -> AsyncIterator[list[tuple[Source, Record]]]:
             number = 1
-            while page := await self._records.page.using(read=_ANY_AGE)(id, number):
+            while page := await self._page(id, number):
                 yield [(sources[position], record) for position, record in page]
                 number += 1
 
+        async with self._exporting(id):
+            yield total, pages()
+
+    async def _page(self, id: bytes, number: int) -> Page:
+        ask = self._records.page.using(read=_ANY_AGE)
+        if not self._has_pieces:
+            return await ask(id, number)
+        if not (page := await ask(id, number, 0)):
+            return page
+        position, (key, first, ttl_ns) = page[-1]
+        pieces = [first]
+        while len(pieces[-1]) == PIECE_BYTES:
+            piece = (await ask(id, number, len(pieces)))[-1][1][1]
+            pieces.append(piece)
+        return (*page[:-1], (position, (key, b"".join(pieces), ttl_ns)))
+
+    @asynccontextmanager
+    async def _exporting(self, id: bytes) -> AsyncGenerator[None]:
         with only_this_node(self._client):
             try:
-                yield total, pages()
+                yield
             finally:
                 with suppress(RaftError):
                     await self._records.end_export.using(timeout_s=_END_S, read=_ANY_AGE)(id)
@@ -179,18 +212,42 @@ class Cluster:
         names, asked = tuple(positions), tuple((positions[source.name], key) for source, key in keys)
         values: list[bytes | None] = []
         while len(values) < len(asked):
-            values += await self._records.read(names, asked[len(values) :])
+            values += await self._records.read(names, asked[len(values) :], self._has_pieces)
+            if self._has_pieces and len(values[-1] or b"") == PIECE_BYTES:
+                values[-1] = await self._read_large(*keys[len(values) - 1])
         return values
 
+    async def _read_large(self, source: Source, key: bytes) -> bytes | None:
+        stay_at_node(self._client)
+        await self._records.begin_record(id := token_bytes(16), source.name, key)
+        async with self._exporting(id):
+            return next((record[1] for _, record in await self._page(id, 1)), None)
+
+    async def require_pieces(self) -> None:
+        """Raises InvalidRequest or VersionTooNew unless the cluster takes records in pieces."""
+        await self._records.write_piece(token_bytes(16), 0, b"", True)
+
     async def write(
-        self, changes: Sequence[tuple[Source, Record, bytes | None]], *, is_forced: bool
+        self, changes: Sequence[tuple[Source, Record, bytes | None]], *, is_forced: bool, piece_bytes: int = 0
     ) -> list[int]:
-        """Write records if they have the expected values. See `Records.write`."""
+        """Write records if they have the expected values. See `Records.write`. piece_bytes: 0: they fit into an entry."""
         positions = _positions([source for source, _, _ in changes])
         sent = tuple(
             RecordChange(positions[source.name], *record, expected) for source, record, expected in changes
         )
-        return await self._records.write(self.version, tuple(positions), sent, is_forced)
+        arguments = self.version, tuple(positions), sent, is_forced
+        if not piece_bytes:
+            return await self._records.write(*arguments)
+        id, data = token_bytes(16), msgspec.msgpack.encode(arguments)
+        for _ in range(UPLOAD_ATTEMPTS_MAX):
+            for offset in range(0, len(data), piece_bytes):
+                end = offset + piece_bytes
+                conflicts = await self._records.write_piece(id, offset, data[offset:end], end >= len(data))
+                if conflicts is None:
+                    break
+                if end >= len(data):
+                    return conflicts
+        raise InvalidRequest("the leader has lost the pieces of a large record several times: import again")
 
 
 def _positions(sources: Sequence[Source]) -> dict[tuple[str, str], int]:

@@ -6,19 +6,21 @@
 from __future__ import annotations
 
 import re
+import time
 from base64 import b64decode, b64encode
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from decimal import Decimal
 from difflib import get_close_matches
+from functools import partial
 from hashlib import blake2b
 from typing import Any, Final, NamedTuple
 
+from ...aio.points import Point
 from ...errors import RaftError
 from ...machines.program.records.sources import NO_KEY, DictSource, Record, SetSource, Source
 from ...machines.store.changes import TTL_NS_MAX
 from ...schema.json_scalars import parse
-from ...schema.json_values import JsonForm
 from ...schema.models import encode
 from ...schema.type_info import has_models
 from ..support.exits import Failed
@@ -35,6 +37,7 @@ class Line(NamedTuple):
 
     digest: of its value. exported: the digest of the value at its export; None: it was not exported under this key.
     is_from_here: it was exported from the cluster that imports it.
+    at: the entry after which it had its value; None: it is no line of the past. is_expired: its time has passed since.
     """
 
     number: int
@@ -43,23 +46,25 @@ class Line(NamedTuple):
     digest: str
     exported: str | None
     is_from_here: bool
+    at: int | None
+    is_expired: bool
 
 
 class LineFormat:
-    """The lines of one source. version: of the program, in force."""
+    """The lines of one source. version: of the program, in force. point: that of the exported state, if it is past."""
 
-    def __init__(self, source: Source, cluster_id: str, version: int) -> None:
+    def __init__(self, source: Source, cluster_id: str, version: int, point: Point | None = None) -> None:
         self.source: Final = source
-        self._version = version
+        self._version, self._point = version, point
         self._cluster = _hashed(cluster_id.encode())
         self._place = encode(source.name)
         self._is_set = isinstance(source, SetSource)
         self._has_models = has_models(source.value_hint)
         self._keys = None if source.key_hint is None else source.key_form
         self._head = {"object": source.owner} | ({"attribute": source.attribute} if source.attribute else {})
-        self._fields = {*self._head, "value", "exported"}
+        self._fields = {*self._head, "value", "exported", "at"}
         self._fields |= {"key"} if self._keys else {"encoded"} if self._is_set else set()
-        self._fields |= {"ttl_s"} if isinstance(source, DictSource) else set()
+        self._fields |= {"ttl_s", "expires_at"} if isinstance(source, DictSource) else set()
 
     def located(self, key: bytes) -> dict[str, Any]:
         """The fields of a line that say which record it is."""
@@ -89,7 +94,11 @@ class LineFormat:
         key, stored, ttl_ns = record
         source, data, value = self.source, self.located(key), self.decoded(key, stored)
         data["value"] = source.form.to_json(value)
-        if ttl_ns:
+        if self._point is not None:
+            data["at"] = self._point.entry
+        if ttl_ns and self._point is not None and self._point.time_s:
+            data["expires_at"] = min(round(self._point.time_s + ttl_ns / 1e9, 3), TTL_NS_MAX // 10**9)
+        elif ttl_ns:
             data["ttl_s"] = -(-ttl_ns // 1_000_000) / 1_000
         if self._is_set and stored != self._encoded_or_none(value):
             # A set compares bytes. Encoded in another way, this member would be a second one.
@@ -119,16 +128,30 @@ class LineFormat:
             raise ValueError(
                 f"a line of {source.label} has no `{min(unknown):.60}`{_hint(min(unknown), self._fields)}"
             )
-        key = NO_KEY if self._keys is None else encode(_converted(self._keys, data, "key"))
-        value = _converted(form, data, "value")
+        key = (
+            NO_KEY
+            if self._keys is None
+            else encode(_converted("key", self._keys.from_json, _taken(data, "key")))
+        )
+        # The parsed value is freed before the decoded one exists, because each may need many times the size of the line.
+        packed = _converted("value", form.packed, _taken(data, "value"))
+        value = _converted("value", form.unpacked, packed)
         stored, digest = source.encode(key, value, self._version), form.digest(value)
         if self._is_set:
             key = stored = self._member(data.get("encoded"), digest) or stored
         exported, is_from_here = self._stamp(data.get("exported"), key)
         if self._has_models and digest != exported:
             # Only as a check: a validator may change a value each time, and stored models have passed it already.
-            _converted(form, data, "value", validate=True)
-        return Line(number, source, (key, stored, _ttl_ns(data.get("ttl_s"))), digest, exported, is_from_here)
+            _converted("value", partial(form.unpacked, validate=True), packed)
+        if (at := data.get("at")) is not None and not (
+            type(at) in (int, Decimal) and 0 < at < 2**63 and at == int(at)
+        ):
+            raise ValueError("`at` is damaged: take it from the export again")
+        ttl_ns = _ns(data, "ttl_s")
+        if end_ns := _ns(data, "expires_at"):
+            ttl_ns = max(end_ns - time.time_ns(), 0)
+        record, is_expired = (key, stored, ttl_ns), bool(end_ns and not ttl_ns)
+        return Line(number, source, record, digest, exported, is_from_here, at and int(at), is_expired)
 
     def _member(self, text: Any, digest: str) -> bytes | None:
         """The bytes of a member as it was exported; None: there are none, or its value was edited."""
@@ -150,7 +173,7 @@ class LineFormat:
 
 def _is_absent(name: str, value: Any) -> bool:
     """Programs for tables, such as pandas, give each line the fields of all others, with the value null."""
-    return value is None and name in ("attribute", "key", "ttl_s", "encoded")
+    return value is None and name in ("attribute", "key", "ttl_s", "expires_at", "encoded")
 
 
 def _hashed(data: bytes) -> str:
@@ -162,28 +185,34 @@ def _hint(name: str, names: Iterable[str]) -> str:
     return f" (did you mean `{close[0]}`?)" if close else ""
 
 
-def _converted(form: JsonForm, data: dict[str, Any], field: str, *, validate: bool = False) -> Any:
+def _taken(data: dict[str, Any], field: str) -> Any:
     if field not in data:
         raise ValueError(f"`{field}` is missing")
+    return data.pop(field)
+
+
+def _converted(field: str, convert: Callable[[Any], Any], data: Any) -> Any:
     try:
-        return form.from_json(data[field], validate=validate)
+        return convert(data)
     except ValueError as error:
         raise ValueError(f"`{field}` is not valid: {error}") from error
 
 
-def _ttl_ns(seconds: Any) -> int:
-    if seconds is None:
+def _ns(data: dict[str, Any], field: str) -> int:
+    if (seconds := data.get(field)) is None:
         return 0
     if type(seconds) not in (int, Decimal) or not 0 <= seconds <= TTL_NS_MAX // 10**9:
-        raise ValueError(f"`ttl_s` is a number of seconds from 0 to {TTL_NS_MAX // 10**9:,}")
+        raise ValueError(f"`{field}` is a number of seconds from 0 to {TTL_NS_MAX // 10**9:,}")
     return max(int(seconds * 10**9), 1) if seconds else 0
 
 
 class Formats(dict[Source, LineFormat]):
     """The formats of all sources of a cluster."""
 
-    def __init__(self, sources: Iterable[Source], cluster_id: str, version: int) -> None:
-        super().__init__((each, LineFormat(each, cluster_id, version)) for each in sources)
+    def __init__(
+        self, sources: Iterable[Source], cluster_id: str, version: int, point: Point | None = None
+    ) -> None:
+        super().__init__((each, LineFormat(each, cluster_id, version, point)) for each in sources)
         self._named: dict[tuple[str, str | None], LineFormat] = {
             (source.owner, source.attribute): each for source, each in self.items()
         }
@@ -195,6 +224,8 @@ class Formats(dict[Source, LineFormat]):
             if type(data) is not dict:
                 raise ValueError("it is no JSON object")
             return self._format_of(data).read(number, data)
+        except MemoryError:
+            raise Failed(f"line {number:,}: there is not enough memory for its value") from None
         except (ValueError, RaftError) as error:
             is_indented = text.strip() in ("{", "[")
             remedy = "; the file needs one whole record on each line" if is_indented or text[0] == "[" else ""

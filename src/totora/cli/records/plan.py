@@ -5,10 +5,32 @@ from __future__ import annotations
 import sqlite3
 from collections.abc import Generator, Iterable, Iterator, Sequence
 from contextlib import closing, contextmanager
+from enum import Enum
 from typing import NamedTuple
 
 from ...machines.program.records.sources import Record, Source
 from ..support.exits import Failed
+
+
+class Outcome(Enum):
+    """What an import does with a line. The last two are only for lines of the past."""
+
+    ADD = "add"
+    CHANGE = "change"
+    UNCHANGED = "unchanged"
+    NOT_EDITED = "not_edited"
+    CONFLICT = "conflict"
+    EXPIRED = "expired"
+    NOT_CONCERNED = "not_concerned"
+
+
+class Touch(NamedTuple):
+    """An entry has written or deleted a record. is_undone: it belongs to the mistake that the user has named."""
+
+    entry: int
+    command: str
+    is_deleted: bool
+    is_undone: bool
 
 
 class Write(NamedTuple):
@@ -18,6 +40,7 @@ class Write(NamedTuple):
     source: Source
     record: Record
     expected: bytes | None
+    is_new: bool
 
 
 class Plan:
@@ -27,7 +50,29 @@ class Plan:
         database.execute("PRAGMA journal_mode = OFF")
         database.execute("CREATE TABLE lines (number INTEGER PRIMARY KEY, source, key)")
         database.execute(
-            "CREATE TABLE writes (number INTEGER PRIMARY KEY, source, key, value, ttl_ns, expected)"
+            "CREATE TABLE writes (number INTEGER PRIMARY KEY, source, key, value, ttl_ns, expected, is_new)"
+        )
+        database.execute(
+            "CREATE TABLE touches (source, key, entry, command, deleted, undone, PRIMARY KEY (source, key, deleted, undone))"
+        )
+
+    def add_touches(self, touches: Iterable[tuple[Source, bytes | None, Touch]]) -> None:
+        """Remember the latest touch of each kind for these keys. None, which is stored as 0, stands for all keys."""
+        rows = ((self._positions[source], 0 if key is None else key, *each) for source, key, each in touches)
+        self._database.executemany("REPLACE INTO touches VALUES (?, ?, ?, ?, ?, ?)", rows)
+
+    def touches(self, source: Source, key: bytes) -> list[Touch]:
+        """Those of a record, the latest first."""
+        query = "SELECT * FROM touches WHERE source = ? AND key IN (?, 0) ORDER BY entry DESC"
+        return [Touch(*row[2:]) for row in self._database.execute(query, (self._positions[source], key))]
+
+    def count_unlisted(self) -> int:
+        """The number of records that undone entries have written, and that have no line."""
+        written = "SELECT source, key FROM touches WHERE undone AND NOT deleted"
+        return int(
+            self._database.execute(
+                f"SELECT count(*) FROM ({written} EXCEPT SELECT source, key FROM lines)"
+            ).fetchone()[0]
         )
 
     def add_lines(self, lines: Iterable[tuple[int, Source, bytes]]) -> None:
@@ -36,8 +81,11 @@ class Plan:
         self._database.executemany("INSERT INTO lines VALUES (?, ?, ?)", rows)
 
     def add_writes(self, writes: Iterable[Write]) -> None:
-        rows = ((each.number, self._positions[each.source], *each.record, each.expected) for each in writes)
-        self._database.executemany("INSERT INTO writes VALUES (?, ?, ?, ?, ?, ?)", rows)
+        rows = (
+            (each.number, self._positions[each.source], *each.record, each.expected, each.is_new)
+            for each in writes
+        )
+        self._database.executemany("INSERT INTO writes VALUES (?, ?, ?, ?, ?, ?, ?)", rows)
 
     def repeated(self) -> tuple[int, int, Source, bytes] | None:
         """The numbers of two lines for the same record, its source and its key; None: there are none."""
@@ -48,10 +96,10 @@ class Plan:
 
     def writes(self) -> Iterator[Write]:
         """In the order of the file."""
-        for number, source, key, value, ttl_ns, expected in self._database.execute(
+        for number, source, key, value, ttl_ns, expected, is_new in self._database.execute(
             "SELECT * FROM writes ORDER BY number"
         ):
-            yield Write(number, self._sources[source], (key, value, ttl_ns), expected)
+            yield Write(number, self._sources[source], (key, value, ttl_ns), expected, is_new)
 
 
 @contextmanager

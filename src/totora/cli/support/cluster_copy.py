@@ -10,20 +10,22 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from ...aio.remote.backup import back_up
+from ...aio.remote.diagnosis import by_history
 from ...aio.system.disk import RealDisk
 from ...aio.system.real import real_ports
 from ...errors import Unavailable
 from ...storage.backup import BackupWriter
+from ...types import NodeId
 from .cluster_options import ClusterOptions
 from .exits import Failed
-from .running import run, why_failed
+from .running import new_client, run, why_failed
 
 
 @contextmanager
-def copy_of_cluster(options: ClusterOptions) -> Generator[Path]:
+def copy_of_cluster(options: ClusterOptions, *, history: bool = False) -> Generator[Path]:
     """A backup with every entry that was acknowledged before this call. Only this user can read it.
 
-    Raises UsageError, Failed, RaftError, OSError.
+    history: see `BeginBackup`. Raises UsageError, Failed, RaftError, OSError.
     """
     options.require_nodes()
 
@@ -31,7 +33,8 @@ def copy_of_cluster(options: ClusterOptions) -> Generator[Path]:
         ports = real_ports(None, options.security.contexts())
         begin = partial(BackupWriter, RealDisk(folder), "cluster.backup")
         try:
-            await back_up(list(options.nodes.values()), ports, begin, options.timeout_s)
+            addresses = [options.nodes[id] for id in await nodes_to_copy(options, history=history)]
+            await back_up(addresses, ports, begin, options.timeout_s, history=history)
         except Unavailable as error:
             raise Failed(await why_failed(options, error)) from error
 
@@ -39,6 +42,14 @@ def copy_of_cluster(options: ClusterOptions) -> Generator[Path]:
         run(partial(copy, folder), "in order")
         with _exiting_on_sigterm():
             yield Path(folder, "cluster.backup")
+
+
+async def nodes_to_copy(options: ClusterOptions, *, history: bool) -> list[NodeId]:
+    """The nodes in the order in which a backup tries them. A member that has joined lately has a short history."""
+    if not history:
+        return list(options.nodes)
+    async with new_client(options) as client:
+        return list(by_history(await client.statuses()) | options.nodes)
 
 
 @contextmanager

@@ -68,12 +68,13 @@ class Splitter:
     """Splits a stream of bytes into lines, and returns each line as soon as it is complete.
 
     number: the number of lines so far. limit_bytes: the maximum length of a line, which also limits the buffer.
+    remedy: the end of the message about a longer line.
     """
 
-    def __init__(self, limit_bytes: int = ENTRY_BYTES_MAX) -> None:
+    def __init__(self, limit_bytes: int = ENTRY_BYTES_MAX, remedy: str = "") -> None:
         self.number = 0
-        self._limit_bytes = limit_bytes
-        self._rest = b""
+        self._limit_bytes, self._remedy = limit_bytes, remedy
+        self._rest = bytearray()
         self._to_utf8 = _ToUtf8()
 
     def feed(self, chunk: bytes) -> Iterator[str]:
@@ -81,7 +82,8 @@ class Splitter:
         return self._split(self._to_utf8.feed(chunk))
 
     def _split(self, text: bytes) -> Iterator[str]:
-        *lines, self._rest = (self._rest + text).split(b"\n")
+        self._rest += text
+        *lines, self._rest = self._rest.split(b"\n") if b"\n" in text else [self._rest]
         for line in lines:
             yield self._line(line.removesuffix(b"\r"))
         if len(self._rest) > self._limit_bytes + 1:
@@ -90,13 +92,13 @@ class Splitter:
     def end(self) -> Iterator[str]:
         """Yield the last line if it has no end. Raises Failed if it is invalid."""
         yield from self._split(self._to_utf8.feed(b"", is_last=True))
-        rest, self._rest = self._rest, b""
+        rest, self._rest = self._rest, bytearray()
         if rest:
             yield self._line(rest.removesuffix(b"\r"))
 
-    def _line(self, line: bytes) -> str:
+    def _line(self, line: bytearray) -> str:
         if len(line) > self._limit_bytes:
-            raise Failed(f"line {self.number + 1:,} is longer than {self._limit_bytes:,} bytes")
+            raise Failed(f"line {self.number + 1:,} is longer than {self._limit_bytes:,} bytes{self._remedy}")
         try:
             text = line.decode()
         except UnicodeDecodeError as error:

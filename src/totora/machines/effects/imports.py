@@ -7,9 +7,12 @@ writes them (docs/design/import.md#who-checks-an-entry).
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import Any
+from typing import Any, Final
 
-from ...errors import CommandFailed
+import msgspec
+
+from ...config import ENTRY_BYTES_MAX
+from ...errors import CommandFailed, EntryTooLarge
 from ..program.program import Program
 from ..program.records.records import compare
 from ..program.records.sources import RowSource
@@ -20,9 +23,28 @@ from ..transactions.local_failures import is_local
 from ..transactions.running import require_moment
 from .leader_state import LeaderState
 
+_DECODE_WRITE: Final = msgspec.msgpack.Decoder(tuple[int, list[Name], list[RecordChange], bool]).decode
+
+
+def record_piece(state: LeaderState, id: bytes, offset: int, data: bytes, is_last: bool) -> list[int] | None:
+    """See `Records.write_piece`. The effects of the last piece have the whole records, so no other node needs the pieces."""
+    uploads = state.program.records.uploads
+    if (whole := uploads.add(id, offset, data)) is None:
+        return None
+    if not is_last:
+        return []
+    uploads.pop(id, None)
+    return record_import(state, *_DECODE_WRITE(whole), is_in_pieces=True) if whole else []
+
 
 def record_import(
-    state: LeaderState, version: int, names: Sequence[Name], changes: Sequence[RecordChange], is_forced: bool
+    state: LeaderState,
+    version: int,
+    names: Sequence[Name],
+    changes: Sequence[RecordChange],
+    is_forced: bool,
+    *,
+    is_in_pieces: bool = False,
 ) -> list[int] | None:
     """Like `Records.write`, on the leader's state. None: the entry has no rows, so every node executes it."""
     program = state.program
@@ -33,7 +55,9 @@ def record_import(
         replica = program.objects.get(names[change.source][0])
         is_row = replica is not None and replica.__totora_transactional__
         (rows if is_row else others).append((position, change))
-    if not rows:
+        if not is_row and (size_bytes := max(len(change.key), len(change.value))) > ENTRY_BYTES_MAX:
+            raise EntryTooLarge(size_bytes, ENTRY_BYTES_MAX, "a record of a ready-made object")
+    if not rows and not is_in_pieces:
         return None
     sources = program.records.sources_for(names, rows)
     conflicts, accepted = finish(compare(sources, rows, version, is_forced))

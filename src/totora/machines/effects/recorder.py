@@ -25,7 +25,7 @@ from ..program.records.records import RECORDS
 from ..store.changes import Change, KeyUsed, TimerFired
 from ..store.effects import EVERYWHERE, Effects, checked_item
 from ..transactions.running import HERE, Moment
-from .imports import record_import
+from .imports import record_import, record_piece
 from .leader_state import LeaderState
 
 INTERRUPTED_MAX: Final = 3
@@ -246,6 +246,10 @@ class Recorder:
     def _import(self, call: bytes) -> Effects | None:
         self._begin(self._name, 0)
         entry = self._decoded(call)
+        if self._name == f"{RECORDS}.write_piece":
+            return self._with_result(
+                record_piece(self.state, entry.id, entry.offset, entry.data, entry.is_last)
+            )
         conflicts = record_import(self.state, entry.version, entry.names, entry.changes, entry.is_forced)
         return None if conflicts is None else self._with_result(conflicts)
 

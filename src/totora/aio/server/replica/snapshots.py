@@ -179,21 +179,19 @@ class Snapshots:
         self._pieces += 1
         self._read(snapshot, offset, size_bytes, done)
 
-    def choose(self, chosen: Callable[[Snapshot | None], None]) -> None:
+    def choose(self, chosen: Callable[[Snapshot | None], None], *, history: bool) -> None:
         """The snapshot that a backup of this node begins with. `chosen` is called later. None: the log is complete.
 
-        With a state machine, it is the newest one. Otherwise the entries are the state, and it is the oldest one after which the
-        log is kept.
+        It is the newest one. For the history, or if the entries are the state, it is the oldest one after which the log is kept.
         """
 
         def done(found: list[Snapshot] | None, error: BaseException | None) -> None:
             base_index = self._engine.raft.log.base_index
-            found = [each for each in found or () if each.last_included_index >= base_index]
-            whole = self._machine is None and base_index == 0
-            if whole or not found:
-                chosen(None)
+            if self._replica is None or history:
+                rejected = () if self._replica is None else self._replica.auditor.audit.rejected
+                chosen(self._files.oldest(base_index, rejected))
             else:
-                chosen(found[-1] if self._machine is None else found[0])
+                chosen(next((each for each in found or () if each.last_included_index >= base_index), None))
 
         self._worker.submit(self._files.found, done)
 

@@ -386,10 +386,12 @@ class Requests:
         timeout_s: float | None,
         resolve: Callable[[BackupStarted | RaftError], None],
         on_progress: Callable[[], None] | None = None,
+        *,
+        history: bool = False,
     ) -> None:
         """The snapshot and the entries that a backup of the committed state consists of. `resolve` is called once.
 
-        on_progress: see `Checkpoints.request`.
+        on_progress: see `Checkpoints.request`. history: see `BeginBackup`.
         """
 
         def confirmed(outcome: LogIndex | RaftError) -> None:
@@ -415,7 +417,9 @@ class Requests:
 
         def saved(commit_index: LogIndex, checkpoint: Snapshot | None) -> None:
             # Later commands are left out, because the program that restores the backup would execute them.
-            self.describe_backup(resolve, checkpoint, max(commit_index, index_of(checkpoint)))
+            self.describe_backup(
+                resolve, checkpoint, max(commit_index, index_of(checkpoint)), history=history
+            )
 
         self.confirm_read(timeout_s, confirmed)
 
@@ -424,6 +428,8 @@ class Requests:
         resolve: Callable[[BackupStarted], None],
         checkpoint: Snapshot | None = None,
         last_index: LogIndex = 0,
+        *,
+        history: bool = False,
     ) -> None:
         """Like `begin_backup`, up to `last_index`; 0: for all that this node knows to be committed."""
 
@@ -442,7 +448,7 @@ class Requests:
                 )
             )
 
-        self._snapshots.choose(chosen)
+        self._snapshots.choose(chosen, history=history)
 
     def read_piece(
         self, snapshot: Snapshot, offset: int, size_bytes: int, resolve: Callable[[bytes | RaftError], None]

@@ -127,7 +127,9 @@ def _serve_as_member(
                 client,
                 message,
                 lambda id, begun: msgspec.structs.replace(begun, request_id=id),
-                partial(node.begin_backup, on_progress=report if wants_progress else None),
+                partial(
+                    node.begin_backup, on_progress=report if wants_progress else None, history=message.history
+                ),
             )
         case AwaitCommit(after=after):
             _request(node, client, message, CommitReached, partial(node.report_commit, after))

@@ -13,6 +13,9 @@ from .sources import Record
 EXPORTS_MAX: Final = 4
 """Each may keep one former state in memory. A further one ends the export that was read least recently."""
 
+PIECE_BYTES: Final = 4 << 20
+"""A longer value is read in pieces, because the size of an answer is limited. It is part of the protocol."""
+
 IDLE_NS: Final = 600_000_000_000
 """An export ends if the log gets this much older without a request for a page, because its client may be gone."""
 

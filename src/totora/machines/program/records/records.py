@@ -10,6 +10,7 @@ from zlib import crc32
 import msgspec
 
 from ....core.rules import Rule
+from ....core.version_numbers import library_version
 from ....errors import InvalidRequest
 from ....schema.schema import Schema
 from ...classes.metadata import group_of, waiters_of
@@ -18,8 +19,9 @@ from ...store.changes import Name, RecordChange
 from ...store.containers.pages import page_of
 from ...store.steps import Steps, in_steps
 from ...transactions.running import require_moment
-from .exports import Exports, Page
+from .exports import PIECE_BYTES, Exports, Page
 from .sources import Record, Source, sources_of
+from .uploads import Uploads
 
 RECORDS: Final = "(records)"
 """The name of the object. No class can have it."""
@@ -59,11 +61,17 @@ class Description(msgspec.Struct, frozen=True):
 class Records(Replicated):
     """It has no replicated state. latest: the version of this program. type_in_force: see `PreviousRelease.type_of`."""
 
-    __totora_uncompared__: ClassVar[tuple[str, ...]] = ("exports", "type_in_force", "_checksum", "_sources")
+    __totora_uncompared__: ClassVar[tuple[str, ...]] = (
+        "exports",
+        "uploads",
+        "type_in_force",
+        "_checksum",
+        "_sources",
+    )
 
     def __init__(self) -> None:
         super().__init__(RECORDS)
-        self.exports = Exports()
+        self.exports, self.uploads = Exports(), Uploads()
         self.latest = 1
         self.type_in_force: Callable[[Name], Schema | None] = lambda _: None
         self._checksum = 0
@@ -128,9 +136,20 @@ class Records(Replicated):
         return sum(source.count() for source in sources)
 
     @query
-    def page(self, id: bytes, number: int) -> Page:
-        """See `Exports.page`."""
-        return self.exports.page(id, number)
+    def begin_record(self, id: bytes, name: Name, key: bytes) -> None:
+        """Like `begin_export`, for one record."""
+        value = self._find((name,))[0].get(key)
+        self.exports.begin(id, iter([] if value is None else [(0, (key, value, 0))]))
+
+    @query
+    def page(self, id: bytes, number: int, piece: int | None = None) -> Page:
+        """See `Exports.page`. piece: give only this part of `PIECE_BYTES` of each value, counted from 0."""
+        page = self.exports.page(id, number)
+        if piece is None or not page:
+            return page
+        position, (key, value, ttl_ns) = page[-1]  # A long value ends its page.
+        part = value[piece * PIECE_BYTES : (piece + 1) * PIECE_BYTES]
+        return (*(() if piece else page[:-1]), (position, (key, part, ttl_ns)))
 
     @query
     def end_export(self, id: bytes) -> None:
@@ -140,10 +159,17 @@ class Records(Replicated):
     # -- import
 
     @query
-    def read(self, names: tuple[Name, ...], keys: tuple[tuple[int, bytes], ...]) -> tuple[bytes | None, ...]:
-        """The values of the first of these keys, as many as fit into a page. None: the record does not exist."""
+    def read(
+        self, names: tuple[Name, ...], keys: tuple[tuple[int, bytes], ...], may_cut: bool = False
+    ) -> tuple[bytes | None, ...]:
+        """The values of the first of these keys, as many as fit into a page. None: the record does not exist.
+
+        may_cut: give at most `PIECE_BYTES` of a value.
+        """
         sources = self._find(names)
         values = (sources[position].get(key) for position, key in keys)
+        if may_cut:
+            values = (value and value[:PIECE_BYTES] for value in values)
         return tuple(page_of(values, lambda value: len(value or b"")))
 
     @command
@@ -175,6 +201,14 @@ class Records(Replicated):
                 if source.attribute is not None:
                     waiters_of(source.replica).wake()
         return conflicts
+
+    @command(since=library_version(Rule.LARGE_IMPORTS))
+    def write_piece(self, id: bytes, offset: int, data: bytes, is_last: bool) -> list[int] | None:
+        """Take a piece of the encoded arguments of `write`, and do that with the last one. None: send all pieces again.
+
+        A leader does that in `record_piece`. If every node executed it, the pieces would have to be in the snapshots.
+        """
+        raise InvalidRequest("every node executes the commands of this program")
 
     def require_valid(self, version: int, changes: Sequence[RecordChange]) -> None:
         """Raises InvalidRequest if no state would accept these arguments of `write`."""

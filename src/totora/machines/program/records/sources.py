@@ -126,6 +126,10 @@ class Source(ABC):
         """The value in a new cluster. Only a client may ask, because it executes no commands."""
         return None
 
+    def unique_values(self, value: bytes | None) -> list[tuple[str, bytes]]:
+        """What no other record may have if one has this value: the names of unique indexes, each with the packed fields."""
+        return []
+
     # -- records
 
     @abstractmethod
@@ -207,6 +211,11 @@ class RowSource(Source):
 
     def initial(self, key: bytes) -> bytes | None:
         return self.get(key)
+
+    def unique_values(self, value: bytes | None) -> list[tuple[str, bytes]]:
+        if (indexes := self._attribute.indexes) is None or (fields := indexes.fields_in(value)) is None:
+            return []
+        return [(each.label, head) for each in indexes.unique if (head := each.unique_head(fields))]
 
     def count(self) -> int:
         return self.store.rows.count

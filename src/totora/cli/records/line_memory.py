@@ -1,0 +1,29 @@
+"""The memory that an import needs for a line. It is estimated first, so that a wrong file cannot fill the memory."""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+LINE_MEMORY_MIB: Final = 512
+"""The default of --line-memory."""
+
+COPIES: Final = 8
+"""The text of a line is in memory about so many times: read, parsed, decoded, and encoded."""
+
+_COLLECTION_BYTES: Final = 200
+_ITEM_BYTES: Final = 64
+_BEFORE_STRING: Final = re.compile(r'([^"]*)(?:"(?:[^"\\]+|\\.)*+"?)?')
+
+
+def excess_mib(line: str, limit_mib: int) -> int:
+    """The estimate for a line that needs more than the limit, and otherwise 0."""
+    need_bytes = COPIES * (len(line) if line.isascii() else len(line.encode()))
+    if need_bytes + _objects_bytes(line) <= limit_mib << 20:
+        return 0
+    need_bytes += sum(_objects_bytes(each[1]) for each in _BEFORE_STRING.finditer(line))
+    return (need_bytes >> 20) + 1 if need_bytes > limit_mib << 20 else 0
+
+
+def _objects_bytes(text: str) -> int:
+    return _COLLECTION_BYTES * (text.count("[") + text.count("{")) + _ITEM_BYTES * text.count(",")

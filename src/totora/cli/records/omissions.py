@@ -1,0 +1,34 @@
+"""The data that an export lacks."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from ...machines.builtin.leases import Leases
+from ...machines.classes.events import event_logs_of
+from ...machines.objects import Objects
+from ...machines.program.records.sources import Source
+from ...machines.snapshots.contents import is_used
+from ...machines.values.attributes import state_of
+from .cluster import Cluster
+
+
+def omitted(whole: Objects, cluster: Cluster, exported: Sequence[Source]) -> list[str]:
+    """The objects and attributes of this program, and those of the cluster, that are not among the exported sources."""
+    names, owners = {each.name for each in exported}, {each.owner for each in exported}
+    found = [
+        name for name, each in whole.listed.items() if name not in owners and not isinstance(each, Leases)
+    ]
+    others = (name for name in cluster.names if name not in names)
+    found += [f"{owner}.{attribute}" if owner in owners else owner for owner, attribute in others]
+    return list(dict.fromkeys(found))
+
+
+def omitted_state(whole: Objects, exported: Sequence[Source]) -> list[str]:
+    """The same for objects that have their state here: all else that `totora state` shows, unless it is unused."""
+    owners = {each.owner for each in exported}
+    found = [name for name, each in whole.in_use().items() if name not in owners and is_used(each)]
+    for name in sorted(owners):
+        attributes = state_of(type(replica := whole.objects[name])).attributes
+        found += [f"{name}.{attributes[log.attribute].public}" for log in event_logs_of(replica)]
+    return found

@@ -1,0 +1,72 @@
+"""The options --at and --data, which choose a state of the past."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Generator
+from contextlib import contextmanager
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Any, Final
+
+import click
+
+from ...aio.points import Point, Wanted, find_point
+from ...errors import Compacted
+from .cluster_copy import copy_of_cluster
+from .cluster_options import ClusterOptions
+from .options import INDEX
+
+NO_SOURCE: Final = "give --nodes for a running cluster, or --data for a backup or a stopped node"
+
+
+def source_option(*, required: bool) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
+    return click.option(
+        "--data",
+        "--data-dir",
+        "source",
+        type=click.Path(path_type=Path),
+        metavar="DIRECTORY|FILE",
+        required=required,
+        help="Data directory of a stopped node, or a backup. It is not changed.",
+    )
+
+
+def point_option(*names: str, meaning: str) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
+    """An option that takes an index or a time."""
+    forms = "An index, or a time such as 2027-01-31T14:05Z, which is local without an offset."
+    return click.option(*names, metavar="N|TIME", callback=_parse, help=f"{meaning} {forms}")
+
+
+def _parse(context: click.Context, option: click.Parameter, text: Any) -> Wanted | None:
+    if text is None:
+        return None
+    if ":" not in text and "-" not in text[1:]:
+        return int(INDEX.convert(text, option, context))
+    try:
+        time = datetime.fromisoformat(text).astimezone(UTC)
+    except (ValueError, OverflowError, OSError):
+        raise click.BadParameter(f"{text!r} is no index, and no time such as 2027-01-31T14:05Z.") from None
+    if time > datetime.now(UTC):
+        raise click.BadParameter(f"{text} is in the future: check its offset.")
+    return time
+
+
+@contextmanager
+def source_with(
+    options: ClusterOptions, source: Path | None, wanted: Wanted | None
+) -> Generator[tuple[Path, Point]]:
+    """The source, or else a copy of the cluster, and the point in it. Raises Compacted if that is no longer kept."""
+    if source is not None:
+        yield source, find_point(source, wanted)
+        return
+    # The newest snapshot comes first, because an older one needs a longer replay, and possibly deleted code.
+    for history in (False, True):
+        with copy_of_cluster(options, history=history) as copy:
+            try:
+                point = find_point(copy, wanted)
+            except Compacted:
+                if history:
+                    raise
+                continue
+            yield copy, point
+            return

@@ -1,0 +1,44 @@
+"""`Uploads`: the pieces of imports that exceed an entry. Only the leader keeps them, and nothing here is replicated."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from typing import Final
+
+from ....errors import EntryTooLarge
+from .exports import IDLE_NS
+
+UPLOADS_MAX: Final = 4
+UPLOADS_BYTES_MAX: Final = 2 << 30
+"""For all uploads together. It has room for the largest row and the one that it replaces."""
+
+
+@dataclass
+class _Upload:
+    data: bytearray = field(default_factory=bytearray)
+    idle_since_ns: int | None = None
+
+
+class Uploads(dict[bytes, _Upload]):
+    """By the random IDs that their clients chose, the least recently used first. `expire` may run in another thread."""
+
+    def add(self, id: bytes, offset: int, piece: bytes) -> bytearray | None:
+        """All pieces so far. None: an earlier one is missing, as after a change of the leader. A piece may come twice."""
+        data = self.pop(id, _Upload()).data
+        if not 0 <= offset <= len(data):
+            return None
+        for other in list(self)[: 1 - UPLOADS_MAX]:
+            self.pop(other, None)
+        size_bytes = offset + len(piece) + sum(len(each.data) for each in list(self.values()))
+        if size_bytes > UPLOADS_BYTES_MAX:
+            raise EntryTooLarge(size_bytes, UPLOADS_BYTES_MAX, "what imports have sent in pieces")
+        data[offset:] = piece
+        self[id] = _Upload(data)
+        return data
+
+    def expire(self, age_ns: int) -> None:
+        for id, upload in self.copy().items():
+            if upload.idle_since_ns is None:
+                upload.idle_since_ns = age_ns
+            elif age_ns - upload.idle_since_ns > IDLE_NS:
+                self.pop(id, None)
