@@ -110,6 +110,8 @@ class Rule(IntEnum):
 
     OWN_THREAD = 8
     """A transaction can be used only by its own thread, and its iterators only until it ends."""
+    SCHEDULES = 8
+    """Timers can repeat, and those that fail are kept."""
     DIVIDED_PROPOSALS = 8
     """The leader may append the calls of one proposal as several batches."""
     PASSING_RENEWALS = 8

@@ -94,6 +94,8 @@ def diagnose(found: Statuses, nodes: Mapping[NodeId, Address] | None = None) -> 
         lines += _stopped_voters(found, leader)
         lines += _unfinished_replacement(leader)
     lines += _failed_migration(answered)
+    if answered and (timers := max(answered, key=lambda each: each.applied_index).failed_timers):
+        lines.append(timers)
     lines += _disputed_versions(found)
     if leader is not None and leader.upgrade is not None and leader.upgrade.obstacle is not None:
         lines.append(

@@ -112,4 +112,7 @@ def _with_state(status: NodeStatus, replica: Replica) -> NodeStatus:
         stuck=tuple(f"node {status.id} {each}" for each in replica.context.supervisor.problems()),
         abandoned_threads=replica.context.supervisor.lingering,
         code_disagrees=auditor.code_disagrees,
+        failed_timers=None
+        if replica.context.progress.is_restoring
+        else replica.context.local.failed_timers(),
     )

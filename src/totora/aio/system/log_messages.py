@@ -69,7 +69,7 @@ EVENTS: Final[Mapping[str, str]] = {
     "machine_version": "uses version {version} of the state machine from entry {index:,} on",
     "migration_failed": "keeps the previous version until `totora finalize`, because at entry {index:,} {cause}",
     "migration_not_tried": "raises the version to {version} without a trial, so a failed migration stops all nodes: {cause}",
-    "timer_failed": "got {cause} from the timer for {command} at entry {index:,}, which is not repeated: {place}",
+    "timer_failed": "got {cause} from the timer for {command} at entry {index:,}: {place}",
     "timer_behind": "keeps setting timers for {command} at times that have passed, by {lag_s:,.3f} s at entry {index:,}, so they "
     "run without a pause: check how the command computes its next time",
     "lease_orphaned": "{what} with token {token} is no longer renewed, and will expire: its thread or task has ended without "

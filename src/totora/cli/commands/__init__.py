@@ -30,6 +30,7 @@ GROUPS: Final = {
         "call": "Run a command or a query of your objects.",
         "export": "Write the records of your objects as JSON Lines.",
         "import": "Write the records in a file to the cluster.",
+        "failed-timers": "List, retry and discard timers that have failed.",
     },
     "Operate a cluster": {
         "status": "Show the state of each node, and problems.",

@@ -15,6 +15,7 @@ from ...machines.builtin.queues import Queue
 from ...machines.classes.events import event_logs_of
 from ...machines.classes.idempotency import ID_BYTES, Keys
 from ...machines.classes.replicated import Replicated
+from ...machines.classes.schedules import Schedules
 from ...machines.classes.tables.table import Table
 from ...machines.classes.timers import Timers
 from ...machines.objects import Objects
@@ -151,6 +152,12 @@ class AttributeReader:
                 return lambda data: self._calls.read(data) or decode_untyped(data)
             case Timers(), "dues":
                 return time_of
+            case Schedules(), "failures":
+                return lambda each: {
+                    "call": self._calls.read(each.call),
+                    "error": each.error,
+                    "time": time_of(each.time_ns),
+                }
             case Keys(), "keys":
                 return lambda kept: {"fingerprint": kept[0].hex(), "age_ns": kept[1]}
             case Keys() as keys, "outcomes":

@@ -23,7 +23,9 @@ from ...machines.store.changes import (
     TableCleared,
     TimerCancelled,
     TimeRead,
+    TimerFailed,
     TimerFired,
+    TimerRepeats,
     TimerSet,
     TypeAgreed,
 )
@@ -82,7 +84,7 @@ class EffectsFormat:
                 reader = self._attributes(change.owner, change.stream)
                 place = {"object": change.owner, "attribute": reader.name, "position": change.position}
                 return {"kind": "event", **place, "value": reader.value(change.event)}
-            case TimerSet():
+            case TimerSet() | TimerRepeats():
                 call = self._calls.read(change.call)
                 return {"kind": "timer", "id": change.id, "due": time_of(change.due_ns), "call": call}
             case TimerCancelled():
@@ -91,7 +93,7 @@ class EffectsFormat:
                 return {"kind": "fire", "id": change.id}
             case RecordsImported():
                 return {"kind": "import"}
-            case RowsWritten() | TimeRead() | QueriesWoken() | KeyUsed() | TypeAgreed():
+            case RowsWritten() | TimeRead() | TimerFailed() | QueriesWoken() | KeyUsed() | TypeAgreed():
                 return None
             case _:
                 assert_never(change)

@@ -9,7 +9,7 @@ from typing import Any, Final, ParamSpec, cast
 from uuid import UUID
 
 from ...core.rules import Rule
-from ...errors import ConfigurationError
+from ...errors import ConfigurationError, VersionTooNew
 from ..transactions.randomness import Random
 from ..transactions.running import Moment, follows, running_here
 from ..transactions.transaction import current, writing
@@ -25,6 +25,7 @@ _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _MICROSECOND: Final = timedelta(microseconds=1)
 
 DELAY_MAX_S: Final = 100 * 365 * 86_400
+PERIOD_MIN_NS: Final = 1_000_000
 
 
 class Context:
@@ -124,12 +125,28 @@ class Context:
         delay_ns_of(max(when - self.now, timedelta()))
         return self._add(max(0, (when - _EPOCH) // _MICROSECOND * 1_000), command, args, kwargs)
 
+    def every(
+        self, period_s: float | timedelta, command: Call[P, Any], /, *args: P.args, **kwargs: P.kwargs
+    ) -> int:
+        """Like `after`, but the timer repeats until it is cancelled, also after a failed run. Missed periods run once.
+
+        A command with the same arguments has only one such timer. Setting it again returns the same ID and changes the period,
+        but never delays the next run.
+        """
+        if (period_ns := delay_ns_of(period_s)) < PERIOD_MIN_NS:
+            raise ValueError(f"the period of a timer is at least 0.001 seconds, not {period_s!r}")
+        if self._command("timers").batch.rules < Rule.SCHEDULES:
+            raise VersionTooNew(0, "earlier releases have no repeating timers", Rule.SCHEDULES.value)
+        return self._add(self._now_ns + period_ns, command, args, kwargs, period_ns)
+
     def cancel(self, timer: int) -> bool:
         """Cancel the timer with this ID. Returns False if it has run or was cancelled."""
         self._command("timers")
         return self._timers.cancel(timer)
 
-    def _add(self, due_ns: int, command: object, args: Sequence[Any], kwargs: Mapping[str, Any]) -> int:
+    def _add(
+        self, due_ns: int, command: object, args: Sequence[Any], kwargs: Mapping[str, Any], period_ns: int = 0
+    ) -> int:
         moment = self._command("timers")
         if not isinstance(command, Call) or not command._method.changes:
             raise ConfigurationError(
@@ -141,6 +158,8 @@ class Context:
             require_arguments(method.name, method.function, replica, *args, **kwargs)
             return self._timers.add(moment, due_ns, b"")
         call = self._group.stored.encode(replica, method.name, args, kwargs)
+        if period_ns:
+            return self._timers.add_repeating(due_ns, call, period_ns, self._group.stored.identity(call))
         if due_ns < self._now_ns:
             return self._timers.add_late(moment, due_ns, call)
         return self._timers.add(moment, due_ns, call, is_own=self._is_builtin)

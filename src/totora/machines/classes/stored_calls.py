@@ -171,6 +171,11 @@ class StoredCalls:
             self._codecs[message, version] = codec, codec.of_version(version)
         return self._codecs[message, version]
 
+    def identity(self, call: bytes) -> bytes:
+        """Equal for the calls that an idempotency key takes as the same, also in later releases."""
+        fingerprint, digest = self.fingerprints(self.decoded_timer(call), "")
+        return name_of_call(call).encode() + (digest or fingerprint)
+
     def fingerprints(self, message: Any, key: str) -> tuple[bytes, bytes]:
         """See `Fingerprints.of_call`."""
         kind = type(message)

@@ -9,14 +9,15 @@ Every group of objects has one. It is part of a snapshot only after its first us
 from __future__ import annotations
 
 from collections.abc import Container, Mapping
+from hashlib import sha256
 from itertools import islice, takewhile
 from numbers import Number
 from typing import Any, ClassVar, Final, cast
 
 from ...core.rules import Rule
 from ...core.version_numbers import library_of
-from ...errors import EntryTooLarge
-from ..store.changes import TimerCancelled, TimeRead, TimerSet
+from ...errors import EntryTooLarge, describe_error
+from ..store.changes import TimerCancelled, TimeRead, TimerRepeats, TimerSet
 from ..store.containers.backlog import Backlog
 from ..store.containers.deadlines import Deadlines
 from ..store.steps import Steps, in_steps, portions
@@ -25,10 +26,10 @@ from ..transactions.transaction import at_commit, current, staged
 from .late_chains import LateChains
 from .metadata import group_of, name_of_call
 from .replicated import Replicated, command
+from .schedules import SCHEDULES, Schedules, failure_of
 
 TIMERS: Final = "(timers)"
 """The name of the object. No class can have it."""
-
 
 POSTPONE_NS: Final = 5_000_000_000
 """A timer whose command needs a later release on other members is tried again after this time."""
@@ -49,6 +50,9 @@ COUNTERS: Final = ("last", "now_ns", "age_ns")
 OWN_IDS: Final = 1 << 62
 """Where the IDs of the timers begin that totora's own objects set in their commands, once the log requires rules 7.
 Every node executes those, so a leader does not know them when it gives out the IDs of later commands."""
+
+REPEATING_IDS: Final = OWN_IDS + (1 << 61)
+"""Where the IDs of repeating timers begin. Each follows from its call, so that no call can have two."""
 
 
 class _Changes:
@@ -84,6 +88,10 @@ class Timers(Replicated):
         self._deadlines = Deadlines(self.dues)
         self._size_bytes = sum(map(len, self.calls.values()))
         self._chains = LateChains()
+
+    @property
+    def _schedules(self) -> Schedules:
+        return cast(Schedules, group_of(self).objects[SCHEDULES])
 
     def time_at(self, utc_ns: int, age_ns: int, rules: int) -> int:
         """The time for a batch with this clock reading, this age and these rules."""
@@ -121,9 +129,31 @@ class Timers(Replicated):
 
         lag_ns: see `TimerSet`. is_own: its call belongs to one of totora's objects.
         """
+        self._reserve(call)
+        counters = staged(self, COUNTERS)
+        if is_own and current() is None and library_of(moment.batch.machine_version) >= Rule.EFFECTS:
+            id = OWN_IDS + moment.batch.first_index + moment.own_timers  # An entry sets at most one.
+            moment.own_timers += 1
+        else:
+            # A restored log skips indexes, so no ID is given out twice.
+            id = max(counters.last + 1, moment.batch.first_index)
+            counters.last = id
+        self._changes().is_pending[id] = True
+        at_commit(TimerSet(id, due_ns, call, lag_ns), self.insert, id, due_ns, call, lag_ns)
+        return id
+
+    def add_repeating(self, due_ns: int, call: bytes, period_ns: int, identity: bytes) -> int:
+        """Like `add`. identity: equal for all encodings of the call."""
+        self._reserve(call)
+        id = REPEATING_IDS + (int.from_bytes(sha256(identity).digest()[:8]) >> 3)
+        self._changes().is_pending[id] = True
+        at_commit(change := TimerRepeats(id, due_ns, call, period_ns), self.repeat, change)
+        return id
+
+    def _reserve(self, call: bytes) -> None:
         if len(call) > CALL_BYTES_MAX:
             raise EntryTooLarge(len(call), CALL_BYTES_MAX, "the call of a timer")
-        changes, counters = self._changes(), staged(self, COUNTERS)
+        changes = self._changes()
         if len(self.dues) + changes.added >= TIMERS_MAX:
             # Overloaded would tell the caller that the command had no effect.
             raise OverflowError(f"{TIMERS_MAX:,} timers are pending already: cancel some, or let them run")
@@ -132,22 +162,19 @@ class Timers(Replicated):
                 f"the calls of the pending timers would exceed {CALLS_BYTES_MAX:,} bytes: cancel some, "
                 "or pass keys instead of large arguments"
             )
-        if is_own and current() is None and library_of(moment.batch.machine_version) >= Rule.EFFECTS:
-            id = OWN_IDS + moment.batch.first_index + moment.own_timers  # An entry sets at most one.
-            moment.own_timers += 1
-        else:
-            # A restored log skips indexes, so no ID is given out twice.
-            id = max(counters.last + 1, moment.batch.first_index)
-            counters.last = id
-        changes.is_pending[id] = True
         changes.added += 1
         changes.added_bytes += len(call)
-        at_commit(TimerSet(id, due_ns, call, lag_ns), self.insert, id, due_ns, call, lag_ns)
-        return id
+
+    def repeat(self, timer: TimerRepeats) -> None:
+        group_of(self).depend_on(Rule.SCHEDULES)
+        self._schedules.periods[timer.id] = timer.period_ns
+        self.insert(timer.id, min(timer.due_ns, self.dues.get(timer.id, timer.due_ns)), timer.call, 0)
 
     def insert(self, id: int, due_ns: int, call: bytes, lag_ns: int) -> None:
         if id < OWN_IDS:
             self.last = max(self.last, id)
+        elif id in self.calls:  # A repeating timer is set again.
+            self._size_bytes -= len(self.calls[id])
         self.calls[id] = call
         self._size_bytes += len(call)
         self._deadlines.put(id, due_ns)
@@ -180,11 +207,18 @@ class Timers(Replicated):
 
     def _remove(self, id: int) -> None:
         self._deadlines.drop(id)
+        if id >= REPEATING_IDS:
+            self._schedules.periods.pop(id, None)
         self._chains.pop(id)
         self._size_bytes -= len(self.calls.pop(id, b""))
 
     def cancel_calls(self, commands: Container[str]) -> Steps[None]:
-        """Remove the timers of the commands with these names."""
+        """Remove the timers of the commands with these names, also those that have failed."""
+        for ids in portions(list(self._schedules.failed_runs)):
+            for id in ids:
+                if name_of_call(self._schedules.failures[id].call) in commands:
+                    self._schedules.remove(id)
+            yield len(ids)
         found: list[int] = []
         for calls in portions(self.calls.items()):
             found += [id for id, call in calls if name_of_call(call) in commands]
@@ -223,12 +257,18 @@ class Timers(Replicated):
         due_ns, moment = self.dues.get(id), require_moment("a timer")
         if due_ns is None or due_ns > self.read_time(moment):
             return
-        call = self.begin_firing(id := self.fired_by(id, moment))
+        id = self.fired_by(id, moment)
+        due_ns, period_ns = self.dues[id], self._schedules.periods.get(id)
+        call = self.begin_firing(id)
+        if period_ns:
+            self.repeat(next_run(id, due_ns, call, period_ns, self.now_ns))
         try:
             yield from group_of(self).stored.execute_timer(call)
         except Exception as error:
             if group_of(self).stored.may_repeat(call, error):
                 self.insert(id, self.now_ns + POSTPONE_NS, call, 0)
+            elif moment.batch.rules >= Rule.SCHEDULES:
+                self._schedules.keep(failure_of(id, call, describe_error(error)), self.now_ns)
             raise
         finally:
             self.end_firing()
@@ -243,6 +283,11 @@ class Timers(Replicated):
         behind, self._chains.firing, self._chains.behind = self._chains.behind, None, None
         if behind is not None and (running := running_here()) is not None:
             running.timer_behind(*behind)
+
+
+def next_run(id: int, due_ns: int, call: bytes, period_ns: int, now_ns: int) -> TimerRepeats:
+    """Missed periods are skipped. It is set before the command runs, which may fail or cancel it."""
+    return TimerRepeats(id, now_ns + period_ns - (now_ns - due_ns) % period_ns, call, period_ns)
 
 
 def _as_int(id: Any) -> Any:

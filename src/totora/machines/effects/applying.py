@@ -29,7 +29,9 @@ from ..store.changes import (
     TableCleared,
     TimerCancelled,
     TimeRead,
+    TimerFailed,
     TimerFired,
+    TimerRepeats,
     TimerSet,
     TypeAgreed,
 )
@@ -108,6 +110,10 @@ class EffectsApplier:
                 raise AssertionError("it may need several steps")
             case TimerSet():
                 timers.insert(change.id, change.due_ns, change.call, change.lag_ns)
+            case TimerRepeats():
+                timers.repeat(change)
+            case TimerFailed():
+                self._program.schedules.keep(change, timers.now_ns)
             case TimerCancelled():
                 timers.cancel(change.id)
             case TimerFired():

@@ -17,8 +17,17 @@ from ..builtin.queues import Queue
 from ..classes.events import COUNTERS as EVENT_COUNTERS
 from ..classes.events import event_logs_of
 from ..classes.timers import COUNTERS as TIMER_COUNTERS
+from ..classes.timers import next_run
 from ..program.program import Program
-from ..store.changes import Change, RowsWritten, TableCleared, TimerCancelled, TimerSet, TypeAgreed
+from ..store.changes import (
+    Change,
+    RowsWritten,
+    TableCleared,
+    TimerCancelled,
+    TimerRepeats,
+    TimerSet,
+    TypeAgreed,
+)
 from ..store.containers.rows import CHUNK_MAX
 from ..store.effects import Effects, checked_item
 from ..transactions.draft import Draft, Encoded, RowStore
@@ -63,6 +72,7 @@ class LeaderState:
             for owner, names in _counted(program)
         }
         self.timers: Final[dict[int, tuple[int, bytes] | None]] = {}
+        self._periods: Final[dict[int, int]] = {}
         self._candidates: Final[list[tuple[int, int]]] = []
         self.keys: Final[set[str]] = set()
         self.changes: list[Change] = []
@@ -86,6 +96,7 @@ class LeaderState:
     def settle(self) -> None:
         """All its commands are applied, so the applied state has their timers and keys."""
         self.timers.clear()
+        self._periods.clear()
         self._candidates.clear()
         self.keys.clear()
 
@@ -103,6 +114,11 @@ class LeaderState:
     def postpone_timer(self, id: int, due_ns: int, call: bytes) -> None:
         """Set a timer again that the current call has removed."""
         self.commit([TimerSet(id, due_ns, call, 0)], [], {})
+
+    def repeat_timer(self, id: int, due_ns: int, call: bytes, now_ns: int) -> None:
+        """Set the next run of the timer that the current call has removed, if it has a period."""
+        if period_ns := self._periods.get(id) or self.program.schedules.periods.get(id):
+            self.keep([next_run(id, due_ns, call, period_ns, now_ns)], [], {})
 
     def earliest_timer(self, id: int, due_ns: int) -> int:
         """The timer to fire for an entry of this one. Entries come in the order of the applied timers.
@@ -156,6 +172,12 @@ class LeaderState:
             if type(change) is TimerSet:
                 self.timers[change.id] = change.due_ns, change.call
                 heappush(self._candidates, (change.due_ns, change.id))
+            elif type(change) is TimerRepeats:
+                due_ns = (
+                    min(change.due_ns, pending[0]) if (pending := self.timer(change.id)) else change.due_ns
+                )
+                self.timers[change.id], self._periods[change.id] = (due_ns, change.call), change.period_ns
+                heappush(self._candidates, (due_ns, change.id))
             elif type(change) is TimerCancelled:
                 self.timers[change.id] = None
         if staged:

@@ -7,6 +7,7 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from ...core.batch import Batch
+from ...core.rules import Rule
 from ...errors import CommandInterrupted, InvalidRequest, Overloaded, VersionTooNew
 from ...ports import CallInterrupted
 from ...schema.depth import CALL_DEPTH_MAX, TOO_DEEP, is_too_deep
@@ -19,7 +20,8 @@ from ..builtin.queues import Queue
 from ..classes.call_types import CallType
 from ..classes.idempotency import KEYS, full_fingerprint
 from ..classes.metadata import as_owner, name_of_call, object_name
-from ..classes.timers import POSTPONE_NS, TIMERS
+from ..classes.schedules import failure_of
+from ..classes.timers import POSTPONE_NS, REPEATING_IDS, TIMERS
 from ..program.program import Program
 from ..program.records.records import RECORDS
 from ..store.changes import Change, KeyUsed, TimerFired
@@ -298,28 +300,36 @@ class Recorder:
         if found[0] > (now_ns := reading.run(timers.read_time, (self._moment,))):
             return Effects(state.changes)
         id = state.earliest_timer(id, found[0])
-        call = (state.timer(id) or found)[1]
-        role = self._role(call)
+        due_ns, call = state.timer(id) or found
+        self._name = name_of_call(call)
+        # The command of a retried timer may be gone. It then fails again.
+        role = self._roles.get(self._name, Role.USER)
         is_user = role is Role.USER
         self._count_job(role)
         state.timers[id] = None
         state.changes.append(TimerFired(id, is_executed=is_user))
+        state.repeat_timer(id, due_ns, call, now_ns)
         if is_user:
             try:
-                self._execute_timer(id, call)
+                self._execute_timer(id, due_ns, call)
             except (VersionTooNew, TimerSuspected) as error:
                 delay_ns = SUSPENDED_NS if isinstance(error, TimerSuspected) else POSTPONE_NS
                 state.postpone_timer(id, now_ns + delay_ns, call)
                 raise
         return Effects(state.changes)
 
-    def _execute_timer(self, id: int, call: bytes) -> None:
+    def _execute_timer(self, id: int, due_ns: int, call: bytes) -> None:
         stored = self._program.stored
         try:
-            self._begin(self._name, id)
+            # Crashes during one run of a repeating timer must not count against all later ones.
+            self._begin(self._name, id + due_ns if id >= REPEATING_IDS else id)
             self._program.stored.start(stored.decoded_timer(call))
         except CallInterrupted:
             raise
         except BaseException as error:
             stored.report_timer_error(call, self._as_exception(error))
+            if self._moment.batch.rules >= Rule.SCHEDULES and not isinstance(
+                error, VersionTooNew | TimerSuspected
+            ):
+                self.state.changes.append(failure_of(id, call, self._raised(error).text))
             raise

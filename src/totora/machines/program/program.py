@@ -23,6 +23,7 @@ from ..classes.listing import Baseline, Handle, Since, replicas_of
 from ..classes.metadata import as_owner, is_ready_made, lifetime_of, object_name
 from ..classes.migrations import migrations_of
 from ..classes.replicated import Replicated, is_plain, methods_of
+from ..classes.schedules import Schedules
 from ..classes.stored_calls import StoredCalls
 from ..classes.tables.store import tables_of
 from ..classes.timers import Timers
@@ -57,6 +58,8 @@ class Program:
         self.timers, self.keys, self.records = Timers(), Keys(), Records()
         common = Since(library_version(Rule.TIMERS), self.timers, self.keys, EventReader()).replicated
         common += Since(library_version(Rule.IMPORTS), self.records).replicated
+        self.schedules: Final = Schedules()
+        common += Since(library_version(Rule.SCHEDULES), self.schedules).replicated
         self.objects, self.listed = _by_name([*replicas, *common]), _by_name(replicas)
         self.stores: Final = tables_of(self.objects)
         self.database: Final = Database({name: store.table for name, store in self.stores.items()})

@@ -165,6 +165,8 @@ class Versions:
             self._group.version
         ) < Rule.TIMERS:
             versions.append(library_version(Rule.TIMERS))
+        if self._program.schedules.periods or self._program.schedules.failed_runs:
+            versions.append(library_version(Rule.SCHEDULES))
         return joined(*versions) if any(versions) else 0
 
 

@@ -75,6 +75,21 @@ class TimerFired(_Change, tag=6):
     is_executed: bool
 
 
+class TimerRepeats(_Change, tag=10):
+    """If this timer is pending with an earlier time, it keeps that."""
+
+    id: int
+    due_ns: int
+    call: bytes
+    period_ns: int
+
+
+class TimerFailed(_Change, tag=11):
+    id: int
+    call: bytes
+    error: str
+
+
 class EventEmitted(_Change, tag=7):
     owner: str
     stream: str
@@ -201,6 +216,8 @@ Change: TypeAlias = (
     | TimerSet
     | TimerCancelled
     | TimerFired
+    | TimerRepeats
+    | TimerFailed
     | EventEmitted
     | QueriesWoken
     | KeyUsed

@@ -300,7 +300,7 @@ def _partial_change(command: str, attributes: list[str], error: Exception) -> st
 
 def _failed_timer(command: str, error: Exception) -> str:
     return (
-        f"the timer for {command} raised {describe_error(error)}. No caller gets this error, and the timer is not repeated: "
+        f"the timer for {command} raised {describe_error(error)}. No caller gets this error, so an operator must retry it: "
         "correct the command, or catch the errors that you expect"
     )
 

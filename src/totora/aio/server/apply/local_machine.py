@@ -135,6 +135,9 @@ class LocalMachine:
         """`why_not_back` and `back_unless` of the status."""
         return None, None
 
+    def failed_timers(self) -> str | None:
+        return None
+
     def records_checksum(self) -> int:
         return 0
 
@@ -214,6 +217,9 @@ class LocalObjects(LocalMachine):
     ) -> tuple[str | None, str | None]:
         why = self.objects.why_not_back(summary.machine_version, summary.rules, runs_once=runs_once)
         return why, None if why else self.objects.versions.previous.condition(in_force)
+
+    def failed_timers(self) -> str | None:
+        return self.objects.program.schedules.describe()
 
     def records_checksum(self) -> int:
         return self.objects.program.records.names_checksum()

@@ -97,6 +97,10 @@ class Application:
         if not self._progress.is_restoring:
             yield from self._of_queues()
             yield self._of_tables()
+            failed = Sample(len(self._objects.program.schedules.failed_runs))
+            yield Metric(
+                "totora_failed_timers", "gauge", "Failed timers that wait for an operator.", (failed,)
+            )
 
     def _of_calls(self) -> Iterator[Metric]:
         calls = self._calls.values()
