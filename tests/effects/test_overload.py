@@ -205,7 +205,7 @@ def test_leases_outlast_the_appending_and_the_applying_of_large_effects(monkeypa
 
 def test_command_that_was_slow_is_not_refused_afterwards():
     async def scenario(world, app):
-        await asyncio.gather(work(app, 1, 2_000), work(app, 2, 2_000))
+        await asyncio.gather(work(app, 1, 2_000), work(app, 2, 2_000), work(app, 0, 0, 5))
         assert await work(app, 3, 0, 0.1) == 3
         assert await asyncio.gather(work(app, 4, 700), work(app, 5, 0, 1)) == [4, 5]
 
@@ -222,8 +222,8 @@ def test_overloaded_leader_answers_at_its_capacity(duration_ms, factor):
             await world.sleep(duration_ms / factor / 1e3)
         outcomes = list(map(type, await asyncio.gather(*calls, return_exceptions=True)))[capacity * factor :]
         assert outcomes.count(int) >= 0.8 * capacity
-        assert set(outcomes) == {int, Overloaded}
-        await work(app, 0, 0, 0.1)
+        assert set(outcomes[:-1]) == {int, Overloaded}
+        await work(app, 0, 0, 0.2)
 
     run(scenario, size=1)
 

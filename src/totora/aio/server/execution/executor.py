@@ -147,7 +147,9 @@ class Executor:
                 continue
             elif self._may_pass(work := Work(proposal), now) and not waiting.has_client(proposal):
                 passing.append(proposal)
-            elif not waiting.add(work):
+            elif waiting.add(work):
+                self._deadlines.latest = proposal.session, proposal.sequence + proposal.count - 1
+            else:
                 self._engine.refuse(proposal, "overloaded")
         if passing:
             self._engine.append(ProposedTogether(passing))
