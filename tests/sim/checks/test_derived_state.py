@@ -32,8 +32,8 @@ def simulation(*kinds, workload="kv", record=None):
     """A short run with small segments, in which these faults begin after the first election."""
     plan = Plan(seed=0, seconds=6, faults=kinds, size=3, transport="tcp", workload=workload)
     made = Simulation(plan, faults=[Fault(kind, 3 * S, 3 * S, 1) for kind in kinds], record=record)
-    execute_on = made.world.settings.execute_on
-    made.world.settings = Settings(segment_bytes=4096, snapshot_bytes=1024, execute_on=execute_on)
+    kept = {name: getattr(made.world.settings, name) for name in ("execute_on", "command_timeout_s")}
+    made.world.settings = Settings(segment_bytes=4096, snapshot_bytes=1024, **kept)
     return made
 
 
