@@ -110,6 +110,8 @@ class Rule(IntEnum):
 
     OWN_THREAD = 8
     """A transaction can be used only by its own thread, and its iterators only until it ends."""
+    FINISHED_MIGRATIONS = 8
+    """A migration fails if it returns a coroutine or a generator."""
     SCHEDULES = 8
     """Timers can repeat, and those that fail are kept."""
     DIVIDED_PROPOSALS = 8

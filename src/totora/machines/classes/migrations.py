@@ -9,12 +9,14 @@ from typing import Final, TypeVar
 from ...core.version_numbers import program_of
 from ...errors import ConfigurationError
 from ...schema.evolution import require_version
+from .marks import note_mark
 from .parameters import function_signature
 
 F = TypeVar("F", bound=Callable[..., None])
 
 _ATTRIBUTE: Final = "__totora_migration__"
 _TABLE: Final = "__totora_migrated_table__"
+_DEFERRED: Final = inspect.CO_COROUTINE | inspect.CO_GENERATOR | inspect.CO_ASYNC_GENERATOR
 
 
 class MigrationFailed(ConfigurationError):
@@ -63,10 +65,11 @@ def migration(version: int, *, table: str | None = None) -> Callable[[F], F]:
         if not _is_plain_method(function, 1 if table is None else 3):
             takes = "only self" if table is None else "self, a key and a value"
             raise ConfigurationError(
-                f"the migration {function.__name__} must be a plain method that takes {takes}"
+                f"the migration {getattr(function, '__name__', function)} must be a plain method that takes {takes}"
             )
         setattr(function, _ATTRIBUTE, version)
         setattr(function, _TABLE, table)
+        note_mark(function, "migration")
         return function
 
     return mark
@@ -78,10 +81,27 @@ def table_of(function: object) -> str | None:
 
 
 def _is_plain_method(function: object, parameter_count: int) -> bool:
-    deferred = inspect.CO_COROUTINE | inspect.CO_GENERATOR | inspect.CO_ASYNC_GENERATOR
-    if not inspect.isfunction(function) or function.__code__.co_flags & deferred:
+    if not inspect.isfunction(function) or function.__code__.co_flags & _DEFERRED:
         return False
     return len(function_signature(function).parameters) == parameter_count
+
+
+def require_plain_migrations(kind: type) -> None:
+    """Raises ConfigurationError if a decorator above `@migration` keeps a call from running it."""
+    for name in migrations_of(kind):
+        if getattr(kind, name).__code__.co_flags & _DEFERRED:
+            raise ConfigurationError(
+                f"a decorator makes the migration {kind.__name__}.{name} asynchronous or a generator: remove it"
+            )
+
+
+def require_finished(result: object) -> None:
+    """Raises TypeError if the body of a migration has not run. Only the result shows whether a wrapper runs it."""
+    if inspect.iscoroutine(result):
+        result.close()
+    elif not (inspect.isgenerator(result) or inspect.isasyncgen(result)):
+        return
+    raise TypeError("its body has not run: remove `async` and `yield`")
 
 
 def migrations_of(kind: type, since: int = 1) -> dict[str, int]:

@@ -30,12 +30,26 @@ def require_arguments(name: str, function: Callable[..., Any], *args: Any, **kwa
         raise TypeError(f"{name}(): {error}") from None
 
 
-def require_parameters(name: str, function: Callable[..., Any]) -> None:
-    """Raises ConfigurationError if the calls of this method cannot be encoded."""
+def _is_cached(function: object) -> bool:
+    return hasattr(function, "cache_clear")  # As those of functools and cachetools.
+
+
+def require_runnable(name: str, function: Any) -> None:
+    """Raises ConfigurationError if a call of this method might not run its body."""
     if inspect.iscoroutinefunction(function) or inspect.isasyncgenfunction(function):
         raise ConfigurationError(
             f"{name} is asynchronous, but commands and queries run synchronously: remove `async`"
         )
+    if isinstance(function, classmethod) or not function_signature(function).parameters:
+        raise ConfigurationError(f"{name} must be a method that takes self")
+    if _is_cached(inspect.unwrap(function, stop=_is_cached)):
+        raise ConfigurationError(
+            f"{name} has a cache, which would keep the result of an earlier state: remove it"
+        )
+
+
+def require_parameters(name: str, function: Callable[..., Any]) -> None:
+    """Raises ConfigurationError if the calls of this method cannot be encoded."""
     _, *parameters = function_signature(function).parameters.values()
     for parameter in parameters:
         if parameter.kind in (parameter.VAR_POSITIONAL, parameter.VAR_KEYWORD):

@@ -52,10 +52,11 @@ from ..transactions.transaction import current, writing
 from ..values.attributes import NOTHING_CHANGED, AttributeChanges, state_of
 from ..values.hints import shortened
 from .binding import NOT_SENT, Caller, own_io_of
+from .marks import note_mark, require_visible
 from .metadata import Metadata, is_ready_made
-from .migrations import migrations_of, table_of
+from .migrations import migrations_of, require_plain_migrations, table_of
 from .names import object_here
-from .parameters import own_annotations, require_arguments, require_parameters
+from .parameters import own_annotations, require_arguments, require_parameters, require_runnable
 from .wrapper import Options, Wrapper, refuse_options
 
 P = ParamSpec("P")
@@ -99,9 +100,15 @@ class Replicated:
     ) -> None:
         """Raises ConfigurationError for classes that cannot be replicated."""
         super().__init_subclass__()
+        require_visible(cls)
+        require_plain_migrations(cls)
         cls.__totora_changes__ = cls.__totora_changes__.then(AttributeChanges(renamed, removed))
-        for name, method in vars(cls).items():
+        for name, method in {
+            name: each for base in reversed(cls.__mro__) for name, each in vars(base).items()
+        }.items():
             if isinstance(method, Method):
+                require_runnable(f"{cls.__name__}.{name}", method.function)
+            if isinstance(method, Method) and name in vars(cls):
                 require_parameters(f"{cls.__name__}.{name}", method.function)
         for name in () if cls.__totora_transactional__ else migrations_of(cls):
             if table_of(getattr(cls, name)) is not None:
@@ -433,6 +440,7 @@ class Method(Generic[P, R]):
         self.version = joined(since, changed, removed, *added.values())
         self.messages: dict[str | tuple[type, str], type] = {}
         update_wrapper(cast(Any, self), function, updated=())
+        note_mark(self, "command" if changes else "query")
 
     def __set_name__(self, owner: type, name: str) -> None:
         self.name = name

@@ -10,7 +10,7 @@ from ...core.version_numbers import includes, joined, library_of, library_versio
 from ..builtin.leases import LEASES
 from ..classes.events import skip_positions
 from ..classes.metadata import is_ready_made, lifetime_of, object_name
-from ..classes.migrations import MigrationFailed, table_of
+from ..classes.migrations import MigrationFailed, require_finished, table_of
 from ..classes.replicated import Replicated, prepare
 from ..classes.tables.migration import migrate_rows
 from ..classes.tables.store import stores_of
@@ -18,7 +18,7 @@ from ..classes.transactional import Transactional, atomic_transaction
 from ..snapshots.agreed_values import end_agreement
 from ..snapshots.contents import is_used, used_attributes
 from ..store.steps import Steps
-from ..transactions.running import follows, running_here
+from ..transactions.running import HERE, follows, running_here
 from .previous_release import PreviousRelease
 from .program import Program
 
@@ -176,10 +176,11 @@ def run_migration(replica: Replicated, name: str, version: int, *, is_tentative:
     try:
         if (table := table_of(method)) is not None:
             yield from migrate_rows(atomic_transaction(replica), stores_of(replica)[table], method)
-        elif isinstance(replica, Transactional):
-            method()
-        else:
-            method()
+            return
+        result = method()
+        if HERE.call.new_command is not None or follows(Rule.FINISHED_MIGRATIONS):
+            require_finished(result)
+        if not isinstance(replica, Transactional):
             _prepare_migrated(replica)
     except BaseException as error:
         is_local = isinstance(error, MemoryError) or not isinstance(error, Exception)
