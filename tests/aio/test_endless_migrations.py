@@ -107,7 +107,7 @@ def test_migration_is_named_and_does_not_keep_a_node_from_stopping(tmp_path, cap
 
     caplog.set_level(logging.WARNING, "totora")
     run(scenario())
-    assert "in spin. Calls wait meanwhile" in caplog.text
+    assert "in spin. Commands wait meanwhile" in caplog.text
 
 
 def test_node_stops_if_a_migration_of_its_applied_state_cannot_be_interrupted(tmp_path, monkeypatch):

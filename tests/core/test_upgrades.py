@@ -70,6 +70,19 @@ def test_reads_wait_until_the_outcome_is_committed(end: ev.UpgradeEnded, entries
     assert c.nodes[1].log.last_index == last_index + entries
 
 
+def test_reads_continue_only_during_the_attempt_that_allows_them() -> None:
+    c = redeployed()
+    c.read(1)
+    c.step(1, ev.UpgradeBegun(allows_reads=True))
+    c.deliver()
+    assert read_indexes(c) == [c.nodes[1].log.last_index]
+    c.step(1, CANCELLATION)
+    c.step(1, ev.UpgradeBegun())
+    c.read(1)
+    c.advance(300)
+    assert len(read_indexes(c)) == 1
+
+
 def test_held_version_and_rules_rise_with_one_entry() -> None:
     c = redeployed(hold=True)
     log = list(c.log(1))

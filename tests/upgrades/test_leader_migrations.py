@@ -203,13 +203,16 @@ def test_later_release_can_delete_a_migration():
     run(scenario)
 
 
-def test_queries_wait_for_the_version_while_the_pieces_are_committed(small_pieces):
+def test_queries_see_one_version_while_the_pieces_are_committed(small_pieces):
     async def scenario(site):
         await site.world.stop_all()
         await site.start(THIRD, 1, 2, 3)
         await site.world.until(lambda: RUNS, step_s=1e-4)
-        views = await asyncio.gather(*(each[0].view.using(timeout_s=60)() for each in site.objects.values()))
-        assert [(version, len(users)) for version, _, users in views] == [(3, 400)] * 3
+        seen = set()
+        while (3, 400, False) not in seen:
+            views = await asyncio.gather(*(each[0].view() for each in site.objects.values()))
+            seen |= {(version, len(users), set(users.values()) == {"User"}) for version, _, users in views}
+        assert seen == {(1, 600, True), (3, 400, False)}
 
     run(scenario)
 
@@ -269,7 +272,9 @@ def test_slow_migration_costs_no_leadership():
         finalizing = site.world.task(site.finalize())
         await site.world.sleep(10)
         leader.query_ns = lambda: 0
-        assert "calls wait" in leader.running.status().why
+        assert "commands wait" in leader.running.status().why
+        views = [await each[0].view.using(timeout_s=1)() for each in site.objects.values()]
+        assert [(version, set(users.values())) for version, _, users in views] == [(1, {"User"})] * 3
         await finalizing
         await site.expect_migrated()
         assert (leader.raft.current_term, len(RUNS)) == (term, 1)

@@ -29,7 +29,10 @@ def upgrade_changed(state: State, event: UpgradeBegun | UpgradeEnded | Migration
     if not isinstance(leader, Leader):
         return
     if isinstance(event, UpgradeBegun):
-        if (leader.upgrade is None or leader.is_comparing) and not leader.is_leaving:
+        if event.allows_reads:
+            leader.allows_reads = True
+            advance_reads(state, leader)
+        elif (leader.upgrade is None or leader.is_comparing) and not leader.is_leaving:
             begin_upgrade(state, leader)
     elif leader.upgrade is None:
         return

@@ -57,9 +57,12 @@ def _explain_cluster(raft: Raft, linked: AbstractSet[NodeId], now: int) -> str |
             return f"node {raft.id} was just elected and has not committed an entry of term {raft.current_term} yet"
         case Leader(transfer=transfer) if transfer is not None:
             return f"node {raft.id} is handing over to node {transfer.target}"
-        case Leader(upgrade=batch) if batch is not None and needs_trial(raft.state, batch.machine_version):
+        case Leader(upgrade=batch, allows_reads=allows_reads) if batch is not None and needs_trial(
+            raft.state, batch.machine_version
+        ):
             version = program_of(batch.machine_version)
-            return f"calls wait while node {raft.id} tries the migrations to version {version}"
+            waiting = "commands" if allows_reads else "calls"
+            return f"{waiting} wait while node {raft.id} tries the migrations to version {version}"
         case Leader() as leader:
             held_up = (
                 list(_commit_blockers(raft, leader, now)) if raft.commit_index < raft.log.last_index else []

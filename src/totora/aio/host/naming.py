@@ -44,7 +44,7 @@ _REMEDIES: Final[dict[Kind, str]] = {
     "query in a thread": "It ends at the timeout of its caller. If that is not intended, let it read fewer rows",
     "migration": "This node answers nothing meanwhile. If the migration never ends, stop the node with two signals, and "
     "start it with a corrected migration",
-    "migration at the leader": "Calls wait meanwhile. The attempt fails when --migration-timeout, or "
+    "migration at the leader": "Commands wait meanwhile. The attempt fails when --migration-timeout, or "
     "Settings.migration_timeout_s, is over",
     "hook": "This node answers nothing meanwhile. If that never ends, stop the node with two signals, and start it with "
     "corrected code",

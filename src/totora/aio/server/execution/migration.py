@@ -12,8 +12,10 @@ from functools import partial
 from typing import Final
 
 from ....core.batch import Batch
-from ....core.events import MigrationProposed
+from ....core.events import MigrationProposed, UpgradeBegun
+from ....core.roles import Leader
 from ....core.version_numbers import program_of
+from ....core.versions import awaits_first_version
 from ....machines.classes.migrations import MigrationFailed, timed_out
 from ....machines.effects.migrating import MigrationRecorder
 from ....machines.objects import Objects
@@ -25,6 +27,9 @@ from ...host.supervisor import SupervisedCall, Terms
 from ..apply.migration import MIGRATION_DRAWS
 from ..replica.context import Context
 from .appender import Pieces, piece_bytes_for
+
+FIRST_READS_NS: Final = 2_000_000_000
+"""The first reads of a leader wait this long. So after a restart of all nodes, they see the result of a short migration."""
 
 
 class LeaderMigration:
@@ -62,10 +67,12 @@ class LeaderMigration:
         self._pieces: Final[list[bytes]] = []
         self._outgoing: Final = Pieces(context.engine, context.settings, self._pieces.__iter__)
         self._is_soon = self.is_over = False
+        self._reads_ns: Final = now_ns + FIRST_READS_NS
 
     def start(self) -> None:
         context, call = self._context, SupervisedCall(self._context.supervisor)
         self._call = call
+        self._clock.call_soon(partial(context.guard, self._allow_reads))
         if call.run(self._record, 0):
             self._clock.call_soon(partial(context.guard, self._ended))
         else:
@@ -120,8 +127,20 @@ class LeaderMigration:
         self._give_up()
         self._failed(error)
 
+    def _allow_reads(self) -> None:
+        leader = self._context.raft.role
+        if (
+            not isinstance(leader, Leader)
+            or leader.allows_reads
+            or awaits_first_version(self._context.raft.state)
+        ):
+            return
+        if (leader.has_read or self._clock.now_ns() >= self._reads_ns) and self._goes_on():
+            self._context.engine.upgrade(UpgradeBegun(allows_reads=True))
+
     def review(self) -> None:
         """Take the next step, if the thread has ended."""
+        self._allow_reads()
         if not self._goes_on() or self._call is not None or self._is_soon:
             return
         if self._error is None:
