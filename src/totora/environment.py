@@ -11,6 +11,9 @@ from .config import checked_nodes
 from .errors import ConfigurationError
 from .types import Address, NodeId
 
+DEV_CLOCK: Final = "TOTORA_DEV_CLOCK"
+"""The file through which the processes of `totora run --dev` stop their time at a breakpoint."""
+
 DEV_NODES: Final = "TOTORA_DEV_NODES"
 """The node of `totora run --dev` or of a test. For a `Service`, it replaces all other configuration."""
 

@@ -310,7 +310,7 @@ def test_dev_ignores_variables_set_by_the_module():
 def test_dev_prints_variables_for_services_and_the_command_line():
     address = free_address()
     ended = totora("run", "state:service", "--dev", "--bind", address, "--", "true")
-    assert f"export TOTORA_DEV_NODES=1={address} TOTORA_NODES=1={address}\n" in ended.err
+    assert f"export TOTORA_DEV_NODES=1={address} TOTORA_NODES=1={address} TOTORA_DEV_CLOCK=" in ended.err
 
 
 def test_dev_ends_if_the_node_cannot_start():

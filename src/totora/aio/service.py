@@ -7,7 +7,7 @@ import logging
 import os
 import threading
 from collections.abc import Callable, Generator, Iterable, Mapping
-from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
+from contextlib import AbstractContextManager, ExitStack, closing, contextmanager, suppress
 from dataclasses import replace
 from datetime import timedelta
 from functools import partial
@@ -16,7 +16,7 @@ from weakref import WeakSet
 
 from ..config import Settings, checked_nodes, is_loopback, with_execute_on
 from ..core.version_numbers import program_of
-from ..environment import DEV_NODES, ClusterConfig
+from ..environment import DEV_CLOCK, DEV_NODES, ClusterConfig
 from ..errors import ConfigurationError, NodeStopped
 from ..machines.classes.context import delay_ns_of
 from ..machines.classes.listing import Handle, replicas_of
@@ -26,6 +26,7 @@ from ..machines.classes.state_guard import guard
 from ..machines.objects import Objects
 from ..ports import Ports
 from ..types import Address, NodeId, format_address
+from ..wire.exceptions import keeping_tracebacks
 from .api.cleanups import finish_cleanups
 from .api.execution import HelperThreads
 from .api.portal import Portal
@@ -33,6 +34,7 @@ from .client import Client
 from .system.contexts import background_context
 from .system.native_threads import is_own_thread, uses_gevent
 from .system.process_identity import this_process
+from .system.real import real_ports
 from .system.tls import tls_contexts
 
 if TYPE_CHECKING:
@@ -199,6 +201,10 @@ class Service:
             return None
         if process in self._opened:
             return None
+        if ports is None and os.environ.get(DEV_NODES) and DEV_CLOCK in os.environ:
+            from .system.breakpoints import dev_ports
+
+            ports = partial(dev_ports, partial(real_ports, None, None, config.nodes))
         client = _ServiceClient(config, objects, self.settings, ports)
         self._opened.setdefault(process, background_context().run(client.__enter__))
         return client
@@ -224,6 +230,7 @@ class Service:
         from .host.user_code.mistakes import warning_of_mistakes
         from .node import Node  # Clients do not load the server.
         from .server.advancing import client_ports
+        from .system.breakpoints import Breakpoints
 
         if self._test is not None:
             raise ConfigurationError("service.testing() is active already: use one block at a time")
@@ -243,11 +250,14 @@ class Service:
             objects=objects,
             settings=replace(for_new_cluster(self.settings), transport="tcp"),
         )
+        breakpoints = stack.enter_context(closing(Breakpoints()))
+        node._ports = partial(breakpoints.ports, node._ports)
+        stack.enter_context(keeping_tracebacks())
         node._version = version or 0
         with _without_event("volatile"):
             stack.enter_context(node)
         stack.enter_context(_variable(DEV_NODES, f"1={format_address(node.address)}"))
-        ports = partial(client_ports, node._started().timers)
+        ports = partial(client_ports, node._started().timers, breakpoints)
         self._test = ClusterConfig({1: node.address}), objects, ports
         self._test_node = node
         stack.callback(self._end_test)

@@ -62,9 +62,11 @@ def instance_check(hint: Any) -> Callable[[Any], object]:
     return lambda value: decode(encode_marked(value))
 
 
-def _mark(model: Any) -> dict[str, Any]:
+def _mark(model: Any) -> Any:
     """The fields and the classes of a model. Raises ValueError if a value without a type would change."""
     kind, data = model.__class__, field_values(model)
+    if not is_model(kind):  # A frozen time.
+        return data
     for name, decode in _untyped_fields(kind).items():
         value, copy = vars(model)[name], decode(encode(data[name]))
         if copy != value and repr(copy) != repr(value):  # NaN does not equal itself.

@@ -14,6 +14,7 @@ import msgspec
 
 from .evolution import evolution_of
 from .field_types import as_text, field_type, has_text, union_of
+from .frozen_time import real_time
 
 UNSET_KEY: Final = "__unset__"
 
@@ -94,10 +95,12 @@ def first_names(model: Any) -> dict[str, str]:
     return {name: renamed.get(name, name) for name in model_hints(model)}
 
 
-def field_values(value: Any) -> dict[str, Any]:
-    """The fields of a model, as an `enc_hook` of msgspec. Raises TypeError for other values."""
+def field_values(value: Any) -> Any:
+    """The fields of a model or a frozen time, as an `enc_hook` of msgspec. Raises TypeError for other values."""
     kind: Any = type(value)
     if not is_model(kind):
+        if (time := real_time(value)) is not None:
+            return time
         msgspec.msgpack.encode(value)  # Raises the usual error, whose text replicas may compare.
     names, texts, values = model_hints(kind), _text_fields(kind), vars(value)
     if value.model_extra:
@@ -108,10 +111,10 @@ def field_values(value: Any) -> dict[str, Any]:
         raise TypeError(f"{kind.__name__} has no value for the field {error}") from None
 
 
-def model_data(value: Any) -> dict[str, Any]:
+def model_data(value: Any) -> Any:
     """`field_values`, and the names of those that were not set."""
     data = field_values(value)
-    if unset := data.keys() - value.model_fields_set:
+    if type(data) is dict and (unset := data.keys() - value.model_fields_set):
         data[UNSET_KEY] = sorted(map(first_names(value.__class__).__getitem__, unset))
     return data
 

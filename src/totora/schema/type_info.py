@@ -18,6 +18,7 @@ import msgspec
 from msgspec import inspect as mi
 
 from .field_types import Scalar, as_text, union_of
+from .frozen_time import allow_frozen_annotations
 from .model_unions import ModelUnion, with_unions
 from .models import is_model, model_hints
 
@@ -60,6 +61,7 @@ def type_info(hint: Any) -> mi.Type:
 
 def _expanded(hint: Any, model_info: Callable[[type, str | None, str | int | None], mi.Type]) -> mi.Type:
     """`msgspec.inspect.type_info` without stand-ins. model_info: the type for a model with a tag field and a tag."""
+    allow_frozen_annotations()
 
     def expand(part: Any) -> Any:
         match part:

@@ -6,11 +6,13 @@ A message names classes, but only those that the receiver has imported are used.
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable, Iterable
-from contextlib import suppress
+from collections import deque
+from collections.abc import Callable, Generator, Iterable
+from contextlib import contextmanager, suppress
 from enum import Enum
+from itertools import chain
 from traceback import walk_tb
-from types import CodeType, FrameType, FunctionType
+from types import CodeType, FrameType, FunctionType, TracebackType
 from typing import Any, Final, get_type_hints
 
 import msgspec
@@ -58,6 +60,46 @@ class Raised(msgspec.Struct, frozen=True, array_like=True):
     frames: str = ""
 
 
+TRACEBACKS_MAX: Final = 1_000
+
+_originals: Final[dict[object, deque[tuple[Raised, TracebackType | None, BaseException | None]]]] = {}
+
+
+@contextmanager
+def keeping_tracebacks() -> Generator[None]:
+    """For a test: an exception that this process encodes and decodes keeps its frames and its cause, for debuggers.
+
+    The encoding has no identity, so equal exceptions from the same line all get the frames of the latest one.
+    """
+    _originals[block := object()] = deque(maxlen=TRACEBACKS_MAX)
+    try:
+        yield
+    finally:
+        del _originals[block]
+
+
+def _keep_traceback(raised: Raised, error: Exception) -> None:
+    traceback = error.__traceback__
+    while traceback is not None and _module_of(traceback.tb_frame).startswith("totora."):
+        traceback = traceback.tb_next
+    cause = error.__cause__ if error.__suppress_context__ else error.__context__
+    for kept in list(_originals.values()) if traceback and not isinstance(cause, RemoteTraceback) else ():
+        kept.appendleft((escaped(raised), traceback, cause))
+
+
+def _add_traceback(raised: Raised, error: Exception) -> None:
+    BaseException.__setattr__(error, "__cause__", remote := RemoteTraceback(raised.frames))
+    for original, traceback, cause in chain.from_iterable(map(list, list(_originals.values()))):
+        if (original.text, original.arguments, original.frames) == (
+            raised.text,
+            raised.arguments,
+            raised.frames,
+        ):
+            BaseException.with_traceback(error, traceback)
+            remote.__cause__ = cause
+            return
+
+
 class RemoteTraceback(Exception):
     """The `__cause__` of a recreated exception, which shows where it was raised."""
 
@@ -81,7 +123,10 @@ def encode_exception(position: int, error: Exception, *, is_nested: bool = False
     with suppress(Exception):
         typed = _typed(error, is_encoded=None not in (arguments, fields), is_nested=is_nested)
     kind = _name_of(type(error))
-    return Raised(position, kind, describe_error(error), arguments, fields, typed, _frames(error, mark_of))
+    raised = Raised(position, kind, describe_error(error), arguments, fields, typed, _frames(error, mark_of))
+    if _originals:
+        _keep_traceback(raised, error)
+    return raised
 
 
 def _name_of(kind: type) -> str:
@@ -225,7 +270,7 @@ def decode_exception(raised: Raised, packages: frozenset[str]) -> Exception:
         with suppress(Exception):  # The class may differ from that of the node.
             error = _recreated(kind, raised, packages)
     if raised.frames:
-        BaseException.__setattr__(error, "__cause__", RemoteTraceback(raised.frames))
+        _add_traceback(raised, error)
     return error
 
 

@@ -10,6 +10,7 @@ from typing import Any, TypeAlias, TypeVar
 
 from ...errors import ConfigurationError, RaftError
 from ...session.requests import Err, Ok, Result
+from ...wire.exceptions import RemoteTraceback
 
 R = TypeVar("R")
 
@@ -48,7 +49,9 @@ def own_copy(error: Exception) -> Exception:
         return error  # It was raised for this caller alone.
     duplicate = copy(error)
     duplicate.__cause__ = error.__cause__
-    return duplicate
+    # In a test, an error of a command has the frames of that command.
+    is_remote = isinstance(error.__cause__, RemoteTraceback)
+    return duplicate.with_traceback(error.__traceback__) if is_remote else duplicate
 
 
 def settle(future: asyncio.Future[R], outcome: R | Exception) -> None:

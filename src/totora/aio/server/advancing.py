@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
@@ -12,7 +11,7 @@ from ...core.roles import Leader
 from ...errors import ConfigurationError
 from ...ports import Ports
 from ...session.clocks import Clocks
-from ..system.clock import LoopClock
+from ..system.breakpoints import Breakpoints, PausingClock
 from ..system.real import real_ports
 from .timer_runner import TimerRunner
 
@@ -58,15 +57,15 @@ def _skip_to(runner: TimerRunner, time_ns: int) -> None:
         runner.context.engine.clocks.skipped_ns += time_ns - now_ns
 
 
-def client_ports(runner: TimerRunner | None) -> Ports:
+def client_ports(runner: TimerRunner | None, breakpoints: Breakpoints) -> Ports:
     """The ports of a test's client. Its wall clock, from which `Once` takes the period, advances with the node's."""
     assert runner is not None, "a service has objects"
-    return replace(real_ports(None, None), clock=_AdvancedClock(runner.context.engine.clocks))
+    return replace(real_ports(None, None), clock=_AdvancedClock(runner.context.engine.clocks, breakpoints))
 
 
-class _AdvancedClock(LoopClock):
-    def __init__(self, clocks: Clocks) -> None:
-        super().__init__(asyncio.get_running_loop())
+class _AdvancedClock(PausingClock):
+    def __init__(self, clocks: Clocks, breakpoints: Breakpoints) -> None:
+        super().__init__(breakpoints)
         self._clocks: Final = clocks
 
     def wall_ns(self) -> int:

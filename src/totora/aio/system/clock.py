@@ -29,6 +29,19 @@ def _time_source() -> Callable[[], int]:
         return time.monotonic_ns
 
 
+def _awake_source() -> Callable[[], int]:
+    """`time.monotonic_ns`, under a name that freezegun does not replace."""
+    if sys.platform == "linux":
+        return partial(time.clock_gettime_ns, time.CLOCK_MONOTONIC)
+    elif sys.platform == "darwin":
+        return partial(time.clock_gettime_ns, time.CLOCK_UPTIME_RAW)
+    else:
+        return partial(time.monotonic_ns)
+
+
+awake_ns: Final = _awake_source()
+
+
 class _CallSoon(Protocol):
     def __call__(self, callback: Callable[[], None]) -> None: ...
 
@@ -42,7 +55,7 @@ class LoopClock:
         """That of the start. Timers set further timers, so they must not keep the variables of a caller alive."""
         # Not methods: these are called at each step of a commit.
         self.now_ns: Callable[[], int] = _time_source()
-        self.awake_ns: Callable[[], int] = time.monotonic_ns
+        self.awake_ns: Callable[[], int] = awake_ns
         self.call_soon: _CallSoon = cast(Any, loop.call_soon)
         self._distant: dict[_Timer, int] = {}
         """The times of the timers that may be due after the next check for sleep."""
@@ -62,7 +75,7 @@ class LoopClock:
         return timer
 
     def _slept_ns(self) -> int:
-        return self.now_ns() - time.monotonic_ns()
+        return self.now_ns() - self.awake_ns()
 
     def _check_sleep(self, before_ns: int) -> None:
         """Set the distant timers again if the host has slept, and repeat this while there are any."""

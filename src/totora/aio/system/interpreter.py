@@ -7,7 +7,8 @@ import os
 import resource
 import sys
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Generator
+from contextlib import contextmanager
 from types import FrameType
 from typing import Final
 
@@ -23,15 +24,26 @@ POSTPONED_S_MAX: Final = 60.0
 _NEVER: Final = 1 << 30
 
 
-def frame_of(thread: int) -> FrameType | None:
-    """The innermost frame of a thread. A collection during this call would deadlock Python 3.11 (CPython issue 106883)."""
+@contextmanager
+def _frames() -> Generator[dict[int, FrameType]]:
+    """The innermost frame of each thread. A collection meanwhile would deadlock Python 3.11 (CPython issue 106883)."""
     was_enabled = gc.isenabled()
     gc.disable()
     try:
-        return sys._current_frames().get(thread)
+        yield sys._current_frames()
     finally:
         if was_enabled:
             gc.enable()
+
+
+def frame_of(thread: int) -> FrameType | None:
+    with _frames() as frames:
+        return frames.get(thread)
+
+
+def any_thread(test: Callable[[FrameType], bool]) -> bool:
+    with _frames() as frames:
+        return any(map(test, frames.values()))
 
 
 def stopwatch() -> Callable[[], int]:

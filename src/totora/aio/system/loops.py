@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 
+from .clock import awake_ns
 from .native_threads import uses_gevent
 
 
@@ -16,4 +17,9 @@ def new_event_loop(*, use_uvloop: bool = True) -> asyncio.AbstractEventLoop:
             pass
         else:
             return uvloop.new_event_loop()
-    return asyncio.new_event_loop()
+    loop = asyncio.new_event_loop()
+    if isinstance(
+        loop, asyncio.BaseEventLoop
+    ):  # Its timers must also run while a test freezes `time.monotonic`.
+        vars(loop)["time"] = lambda: awake_ns() / 1e9
+    return loop

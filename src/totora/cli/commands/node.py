@@ -16,6 +16,7 @@ from ...errors import ConfigurationError
 from ...machines.classes.listing import Handle, Since
 from ...machines.classes.replicated import Replicated
 from ...machines.objects import Objects
+from ...ports import Ports
 from ..support.children import first_of
 from ..support.exits import Failed
 from ..support.listeners import ListenerOptions
@@ -84,6 +85,7 @@ def run_node(
     companion: Callable[[Node[Any]], Coroutine[Any, Any, int]] | None = None,
     *,
     combine: Callable[[Sequence[Replicated | Handle]], Objects] = Objects,
+    ports: Callable[[], Ports] | None = None,
 ) -> NoReturn:
     """Run a node until SIGTERM or Ctrl-C, and raise SystemExit. Otherwise raises the error that stopped it.
 
@@ -110,6 +112,7 @@ def run_node(
             objects=None if objects is None else combine(objects),
             data_dir=options.data,
             join=options.join,
+            ports=ports,
             bind=bind,
             tls=security.contexts(),
             insecure_plaintext=security.insecure_plaintext,

@@ -15,6 +15,8 @@ import msgspec
 
 from ...aio.node import Node
 from ...aio.service import Service, for_new_cluster
+from ...aio.system.breakpoints import dev_ports
+from ...aio.system.real import node_ports
 from ...config import checked_nodes, is_loopback
 from ...environment import DEV_NODES, REPLACED_ARGUMENTS, ClusterConfig, variable_of
 from ...types import Address, NodeId, format_address
@@ -162,4 +164,5 @@ def _run_dev_node(service: Service, options: NodeOptions, directory: DevDirector
     with directory.reporting_refusal():
         settings = for_new_cluster(service.settings)
         combine = partial(checked_objects, 1, execute_on=settings.execute_on)
-        run_node(options, service.objects, settings, report_start, combine=combine)
+        ports = partial(dev_ports, partial(node_ports, data, None))
+        run_node(options, service.objects, settings, report_start, combine=combine, ports=ports)

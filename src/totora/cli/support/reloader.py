@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import json
 import os
+import shlex
 import shutil
 import sys
 import traceback
@@ -22,6 +23,8 @@ from typing import Final
 import click
 
 from ...aio.host.user_code.program import LIBRARIES
+from ...aio.system.breakpoints import SHARED_BYTES
+from ...environment import DEV_CLOCK
 from ...errors import ConfigurationError
 from .children import Child, first_of, run_server, supervised
 from .exits import Failed
@@ -90,15 +93,17 @@ class DevDirectory:
 async def run_with_reloads(command: Sequence[str], grace_s: float, advice: str) -> int:
     """Run the node, and the command if there is one. Returns the exit code.
 
-    advice: printed once, when the node has started.
+    advice: printed once with the variable of the clock, when the node has started.
 
     Raises Failed.
     """
     with TemporaryDirectory(prefix="totora-dev-") as path:
+        (clock := Path(path, "clock")).write_bytes(bytes(SHARED_BYTES))
+        os.environ[DEV_CLOCK] = str(clock)
         async with aclosing(_Reloader(DevDirectory(Path(path)))) as reloader:
             code = await reloader.restart()
             if code is None:
-                _print(advice)
+                _print(f"{advice} {DEV_CLOCK}={shlex.quote(str(clock))}")
             while code is None:
                 # Clients refuse another cluster than their first one, so a reset also restarts the command.
                 server = [run_server(command, {}, grace_s)] if command else []

@@ -16,11 +16,13 @@ from msgspec import NODEFAULT, UNSET
 
 from ....schema.annotations import field_hints, members_of
 from ....schema.defaults import is_constant
+from ....schema.frozen_time import real_class
 from ....schema.lossless import check_zone
 from ....schema.model_unions import ModelUnion
 from ....schema.type_info import fields_of
 from ..layout import Branch, Layout, Variant, layout_of
 
+_ZONED: Final = (datetime, time)
 _SIMPLE: Final = frozenset((NoneType, bool, int, float, str))
 _JSON_SCALARS: Final = _SIMPLE | {bytes}
 _NO_VALUE_HASH: Final[tuple[object, ...]] = (None, object.__hash__)
@@ -57,9 +59,7 @@ class _Place:
         self.flat: Final[dict[type, Callable[[Any], object]]] = {}
         self.unsure: Final[dict[type, list[tuple[Branch, _Place]]]] = {}
         self.is_simple: Final = _is_simple(layout)
-        self.is_plain: Final = not any(
-            _is_record(each) or each.kind in (datetime, time) for each in layout.within()
-        )
+        self.is_plain: Final = not any(_is_record(each) or each.kind in _ZONED for each in layout.within())
         self.is_shallow: Final = self.is_plain and all(
             _is_simple(branch.layout) for each in layout.values() for branch in each.branches
         )
@@ -137,7 +137,7 @@ class Comparison:
             )
         if has_classes and written == read:
             return None
-        if type(written) is not kind and not _may_become(written, kind, place):
+        if real_class(type(written)) is not kind and not _may_become(written, kind, place):
             return changed(written, read)
         if isinstance(read, set | frozenset):
             return self._of_members(written, read, place.inner.get(kind, {}).get(0, self._untyped))
