@@ -145,6 +145,7 @@ SITUATIONS = [
         [RUNNING | {"totora_unacknowledged_differences": "1x30", "totora_diverged": "0x30"}],
     ),
     ("MigrationFailed", "shop", [RUNNING | {"totora_migration_failed": "1x30"}]),
+    ("FailedTimers", "shop", [RUNNING | {"totora_failed_timers": "1x30"}]),
     ("SlowExecution", "shop", [RUNNING | {"totora_unapplied_entries": "20000x30"}]),
     ("SlowDisk", "shop", [RUNNING | SLOW_WRITES]),
     ("SlowEventLoop", "shop", [RUNNING | {'totora_slow part="event_loop"': "1x30"}]),
