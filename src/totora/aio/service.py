@@ -31,6 +31,7 @@ from .api.cleanups import finish_cleanups
 from .api.execution import HelperThreads
 from .api.portal import Portal
 from .client import Client
+from .system.clock import awake_ns
 from .system.contexts import background_context
 from .system.native_threads import is_own_thread, uses_gevent
 from .system.process_identity import this_process
@@ -96,6 +97,7 @@ class Service:
         """By `this_process`. Those of parent processes stay, so that their finalizers do not touch what the parents still use."""
         self._test: tuple[ClusterConfig, Objects, Callable[[], Ports]] | None = None
         self._test_node: Node[Any] | None = None
+        self._now_ns = awake_ns
         self._replicas: Final = replicas_of(objects)
         if not self._replicas:
             raise ConfigurationError("a service needs objects, as in Service(bookings, locks)")
@@ -162,7 +164,9 @@ class Service:
             binding_of(replica).portal = self._portal
             guard(replica, _refuse_access)
             if replica.__totora_transactional__:
-                as_owner(replica).helpers = HelperThreads(replica, self.settings.request_timeout_s)
+                as_owner(replica).helpers = HelperThreads(
+                    replica, self.settings.request_timeout_s, self._now_ns
+                )
 
     def _portal(self) -> Portal:
         """The event loop of this process's client, which is started if necessary."""
@@ -251,6 +255,7 @@ class Service:
             settings=replace(for_new_cluster(self.settings), transport="tcp"),
         )
         breakpoints = stack.enter_context(closing(Breakpoints()))
+        self._now_ns = breakpoints.now_ns
         node._ports = partial(breakpoints.ports, node._ports)
         stack.enter_context(keeping_tracebacks())
         node._version = version or 0
