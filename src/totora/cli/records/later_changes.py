@@ -46,7 +46,6 @@ class LaterChanges:
         self._cluster, self._plan, self._until = cluster, plan, until
         self._sources: Final = {each.name: each for each in cluster.sources}
         self._effects: Final = EffectsOfCalls()
-        self._unseen: Final = {TIMERS, *cluster.own_objects} if cluster.own_objects else set[str]()
         self._is_undone = until is not None
         self.at: Final = at
         self.index = at
@@ -135,5 +134,5 @@ class LaterChanges:
             )
         elif source is not None:
             yield source.name, NO_KEY if isinstance(source, CounterSource) else values[0], command == "remove"
-        elif owner in self._unseen:
+        elif (own := self._cluster.own_objects) and (owner in own or (owner, command) == (TIMERS, "fire")):
             self.gap = "the log lacks the changes of commands that every node executes"
