@@ -120,7 +120,7 @@ def test_a_value_is_written_as_the_version_in_force_reads_it():
     ],
 )
 def test_an_import_waits_where_the_previous_version_may_differ(kind, row, version, must_wait):
-    (described,) = replica(kind, row, version).records.describe.direct().sources
+    (described,) = replica(kind, row, version).program.records.describe.direct().sources
     assert (described.waits_for is not None) == must_wait
 
 
