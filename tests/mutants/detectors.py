@@ -25,7 +25,7 @@ DETECTED_MIN: Final = 0.9
 def locations() -> dict[str, list[Function]]:
     """Return the test functions with each name."""
     found = defaultdict(list)
-    for path in sorted(TESTS.glob("*/test_*.py")):
+    for path in sorted(TESTS.glob("*/**/test_*.py")):
         for name in re.findall(r"^def (test_\w+)", path.read_text(), re.MULTILINE):
             found[name].append(Function(path.relative_to(TESTS).as_posix(), name))
     return dict(found)
