@@ -136,7 +136,7 @@ class Replicated:
         own: Metadata | None = getattr(self, "__totora__", None)
         if own is None:  # A subclass has not called `super().__init__()` yet.
             return super().__repr__()
-        if own.guards:
+        if own.guards or (own.helpers is not None and own.helpers.is_here()):
             return f"<{own.name}>"
         state = (
             f" {each.public}={shortened(each.shown(getattr(self, each.name, None)))}"
