@@ -68,8 +68,3 @@ def allows_plain_writes(program):
     return all(
         each.kind.startswith(("add", "rename")) and "derived" not in each.kind for each in program.changes
     )
-
-
-def may_misread_result(field, *, is_retry_at_own_release):
-    """Whether a caller may get the default for a field of a result. Callers and nodes do not compare these types."""
-    return not field.declares_name and not is_retry_at_own_release

@@ -9,7 +9,6 @@ import json
 from contextlib import suppress
 from dataclasses import dataclass
 
-from tests.deploys import manual
 from tests.deploys.model import Failure, cells, same
 from tests.deploys.programs import NUMBER_MAX, Slot, choose
 from totora import InvalidRequest, NotAppended, NotUnique, RaftError
@@ -213,7 +212,7 @@ class Traffic:
             self.model.write(caller.program, (slot.id, self.number), arguments)
             self.receipts.append((request, writer, results[writer.number]))
             if error is None:
-                self._compare_result(caller, result, writer, results[writer.number], False)
+                self._compare_result(caller, result, writer, results[writer.number])
         return Outcome(f"calls with the key {self.number} and {arguments}", error)
 
     async def _retry(self, caller, seed):
@@ -221,24 +220,17 @@ class Traffic:
         outcome = Outcome(
             f"repeats the call with the key {request[0]}", is_excused=caller.program is not writer
         )
-        is_own = all(self.hosts.program(id) is caller.program for id in self.hosts.members)
         try:
             result = await self._send(caller, *request)
         except RaftError as error:
             outcome.error = error
         else:
-            self._compare_result(caller, result, writer, expected, is_own)
+            self._compare_result(caller, result, writer, expected)
         return outcome
 
-    def _compare_result(self, caller, result, writer, expected, is_retry_at_own_release):
+    def _compare_result(self, caller, result, writer, expected):
         for id, value in caller.plain(result).items():
-            fields = [slot for each in self.programs if (slot := each.slot(id))]
             if id not in expected or same(value, expected[id]):
-                continue
-            if any(
-                manual.may_misread_result(each, is_retry_at_own_release=is_retry_at_own_release)
-                for each in fields
-            ):
                 continue
             details = (
                 f"release {caller.program.number} gets {result}, but {writer.number} has returned {expected}"

@@ -107,7 +107,7 @@ def test_order_does_not_matter_in_and_around_keys():
         require_match(calls.take_keys, "a", *(({Point(n): 1 for n in order}, {}) for order in ORDERS))
         require_match(calls.take_keys, "b", *(({}, {frozenset(order): 1}) for order in ORDERS))
         require_match(calls.take_keys, "c", *(({Point(1): dict.fromkeys(order)}, {}) for order in ORDERS))
-        assert library_of(cluster.advance(1).machine(1).stored.version) == Rule.UNORDERED_RETRIES
+        assert library_of(cluster.advance(1).machine(1).group.version) == Rule.UNORDERED_RETRIES
 
 
 def test_usual_calls_do_not_require_new_rules():
@@ -116,7 +116,7 @@ def test_usual_calls_do_not_require_new_rules():
         require_match(calls.take, "a", *([{"b": set(order), "a": 1.0}] for order in ORDERS))
         with pytest.raises(KeyReused):
             calls.take.using(key="a").wait({"b": [16, 8, 0], "a": 1.0})  # The order of a list matters.
-        assert library_of(cluster.advance(1).machine(1).stored.version) == Rule.TIMERS
+        assert library_of(cluster.advance(1).machine(1).group.version) == Rule.TIMERS
 
 
 @pytest.mark.parametrize(
@@ -132,7 +132,7 @@ def test_key_of_an_error_with_a_lone_surrogate(rules, error, executions, monkeyp
             with pytest.raises(error):
                 calls.fail.using(key="k").wait(r'"\ud83d"')
         assert calls.take.wait(None) == executions + 1
-        assert library_of(cluster.advance(1).machine(1).stored.version) >= rules * (executions == 1)
+        assert library_of(cluster.advance(1).machine(1).group.version) >= rules * (executions == 1)
 
 
 class Failing(Replicated):

@@ -119,6 +119,7 @@ SAMPLES: Final[tuple[WireMessage, ...]] = (
     m.StateReport((m.StateView(7, 3, False),), "entry 5 has another result", wants_answer=True),
     m.HealthReport(5, 300_000_000, wants_answer=True),
     m.ClockReport(1_800_000_000_000_000_000),
+    m.InterfaceReport(b"interface"),
     m.RequestClock(5_000_000_000),
     m.ClockAnswer(5_000_000_000, 1_800_000_000_000_000_000),
     c.ReadRanges(97, 5_000_000_000, (1, 10, 12, 12), 1_000_000_000, True),

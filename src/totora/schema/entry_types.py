@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import hashlib
 import re
+import zlib
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from functools import cached_property
@@ -19,6 +20,7 @@ from ..core.version_numbers import includes, is_undecided, library_of, program_o
 from ..errors import ConfigurationError
 from ..types import Number
 from .catalog import Catalog, Command, ObjectTypes
+from .interface import Interface
 from .schema import Schema
 from .schema_reader import schema_of
 from .type_info import has_models
@@ -93,6 +95,7 @@ class EntryTypes:
     version: the latest version of the state machine that the program knows; 0: there is no state machine.
     values: the form of the values of each object, by the name of the object.
     objects, baseline, needs_marks: see `Catalog`.
+    interface: that of the objects; None: there are none.
     """
 
     fingerprint: bytes
@@ -102,6 +105,17 @@ class EntryTypes:
     objects: Mapping[str, ObjectTypes] = field(default_factory=dict)
     baseline: int = 1
     needs_marks: bool = True
+    interface: Interface | None = field(default=None, compare=False)
+
+    @property
+    def interface_digest(self) -> int:
+        return 0 if self.interface is None else self.interface.digest
+
+    @cached_property
+    def object_bits(self) -> int:
+        """A bit for the name of each transactional object. A client that shares none with a node has another program."""
+        names = (name for name, types in self.objects.items() if types.is_transactional)
+        return sum({1 << zlib.crc32(name.encode()) % 61 for name in names})
 
     @cached_property
     def catalog(self) -> Catalog:

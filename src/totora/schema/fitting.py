@@ -157,7 +157,7 @@ class Fitting:
         for field, paired in pairs:
             value = values.get(field.name)
             if paired is None:
-                if value is not None and not _has_default(field, value):
+                if value is not None and not has_default(field, value):
                     raise Unfit(f".{field.attribute}")
                 values.pop(field.name, None)
                 continue
@@ -177,7 +177,7 @@ class Fitting:
         return values
 
 
-def _has_default(field: Field, value: bytes) -> bool:
+def has_default(field: Field, value: bytes) -> bool:
     """0, 0.0 and False are equal, but are different values of a type that has several of them."""
     members = members_of(field.kind)
     is_ambiguous = "any" in members or sum(each in members for each in ("bool", "int", "float")) > 1

@@ -11,6 +11,7 @@ from typing import Final, Protocol
 
 from ..core.batch import HEADER_BYTES
 from ..core.events import Proposed
+from ..core.messages import Propose
 from ..types import FAR_NS
 
 HOLD_NS: Final = 5_000_000
@@ -37,6 +38,14 @@ class Executes(Protocol):
     def abandon(self) -> None:
         """This node no longer leads."""
         ...
+
+
+class Admits(Protocol):
+    """Checks the calls of other releases (`aio.server.requests.admission`)."""
+
+    def for_leader(self, message: Propose) -> Propose: ...
+
+    def admit(self, message: Propose, proposal: Proposed) -> bool: ...
 
 
 class Arrivals:

@@ -8,7 +8,7 @@ from typing import Protocol
 from ..core import effects as fx
 from ..core.configuration import Configuration, Member
 from ..core.effects import Persist
-from ..core.messages import HealthReport, Message, StateReport
+from ..core.messages import Message, Report
 from ..core.summary import Snapshot
 from ..types import LogIndex, NodeId, RoleName, Term
 from .forwarded import ClientKey
@@ -44,8 +44,8 @@ class EffectHandler(SnapshotHandler, Protocol):
         """A peer runs with an old copy of its data directory. why: the evidence."""
         ...
 
-    def reported(self, peer: NodeId, report: StateReport | HealthReport) -> None:
-        """A peer has sent a report about its state machine or its health."""
+    def reported(self, peer: NodeId, report: Report) -> None:
+        """A peer has sent a report about its state machine, its health or its release."""
         ...
 
     def reconfigured(self, configuration: Configuration, link_peers: Sequence[Member]) -> None: ...

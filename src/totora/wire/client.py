@@ -253,9 +253,13 @@ class CommitReached(msgspec.Struct, frozen=True, array_like=True, tag=50):
 
 
 class SubscribeResults(msgspec.Struct, frozen=True, array_like=True, tag=51):
-    """From now on, answer appends of this client with `CommandsDone`, after the state machine of this node has applied them."""
+    """From now on, answer appends of this client with `CommandsDone`, after the state machine of this node has applied them.
+
+    interface: the encoded `Interface` of the client. Empty: it is that of the node, or one of them has none.
+    """
 
     request_id: int
+    interface: bytes = b""
 
 
 class CommandsDone(msgspec.Struct, frozen=True, array_like=True, tag=52):

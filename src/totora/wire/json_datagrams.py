@@ -62,6 +62,7 @@ class _Envelope(msgspec.Struct, frozen=True):
     held_version: Number | None = None
     program: Number = 0
     stored_types: Number = 0
+    interface: Number = 0
 
 
 class _Refusal(msgspec.Struct, frozen=True):
@@ -143,6 +144,7 @@ class Datagram:
             held_version=envelope.held_version,
             program=envelope.program,
             stored_types=envelope.stored_types,
+            interface=envelope.interface,
         )
 
     def message(self) -> Message | None:
@@ -215,6 +217,7 @@ def encode_datagram(hello: Hello, hears: bool, content: Message | Refusal | None
             hello.held_version,
             hello.program,
             hello.stored_types,
+            hello.interface,
         )
     )
     rest = memoryview(text)[1:]

@@ -9,6 +9,7 @@ from ...core.messages import Message, Propose
 from ...core.rules import Rule
 from ...errors import ProtocolError
 from ...ports import Clock, Stream, Timer
+from ...schema.interface import Interface
 from ...types import Address, NodeId
 from ...wire import codec
 from ...wire.client import Receiving
@@ -224,6 +225,7 @@ class Accepted(StreamEnd):
     """A stream that another node or a client process opened, to receive from it.
 
     wants_results: a client that wants the results of its commands.
+    interface: its calls; None: they are those of this node.
     waits_until_ns: until then, it may wait for one of those results.
     renewals: the request IDs of its latest renewals of leases.
     delivered: called with each message after the handshake.
@@ -241,6 +243,7 @@ class Accepted(StreamEnd):
         super().__init__(owner, clock, handshake_timeout_ns)
         self.hello: Hello | None = None
         self.wants_results = False
+        self.interface: Interface | None = None
         self.renewals: tuple[int, ...] = ()
         self.waits_until_ns = self._last_command_id = 0
         self._clock = clock

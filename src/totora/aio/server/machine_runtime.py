@@ -22,6 +22,7 @@ from .replica.context import Context
 from .replica.every_node.replay import replay
 from .replica.node_context import NodeContext
 from .replica.replica import Replica
+from .requests.admission import Admission
 from .requests.requests import Requests
 from .requirements import Requirements
 from .timer_runner import TimerRunner
@@ -48,6 +49,7 @@ class MachineRuntime:
         self.replica = Replica(self.context, node.opened, links.links.send)
         self.executor: Executor | None = None
         self.timers: TimerRunner | None = None
+        self.admission: Admission | None = None
 
     def new_observers(self, requests: Requests) -> Iterable[Observer]:
         context = self.context
@@ -92,6 +94,8 @@ class ObjectsRuntime(MachineRuntime):
             self.executor = Executor(
                 context, objects, threads, confirmation, around.on_slow, links.peers.have_same_types
             )
+        if links.releases is not None:
+            self.admission = Admission(context, objects.program, links.releases)
         self._needed_version = objects.needed_version
         self._application = Application(objects, context.progress, context.clock)
 

@@ -15,6 +15,7 @@ from ..links.interface import Client, PeerLinks
 from ..links.tcp import Links
 from ..links.udp import UdpLinks
 from .earlier_releases import types_taken_from
+from .health.releases import Releases
 from .peers import Peers
 from .replica.node_context import NodeContext
 from .requests.client_access import ClientAccess
@@ -52,6 +53,8 @@ class NodeLinks:
         kind = UdpLinks if settings.transport == "udp" else Links
         self.links: Final[PeerLinks] = kind(self._ports, settings, self)
         self.peers: Final = new_peers(self.links)
+        own = self._opened.types.program.interface
+        self.releases: Final = None if own is None else Releases(context, own, self.links.send)
 
     def rolled_back(self, peer: NodeId, why: str) -> None:
         self._node.rolled_back(peer, why)
@@ -72,6 +75,8 @@ class NodeLinks:
         self.peers.stored_types[peer] = handshake.stored_types
         self.peers.note_start(peer, handshake.start_id)
         self._log("info", "link_up", peer=peer)
+        if self.releases is not None:
+            self.releases.link_up(peer, handshake.interface)
         self._guard(
             self._engine.link_up,
             peer,
@@ -86,6 +91,8 @@ class NodeLinks:
     def link_lost(self, peer: NodeId) -> None:
         self.peers.handshakes.pop(peer, None)
         self._log("info", "link_lost", peer=peer)
+        if self.releases is not None:
+            self.releases.link_lost(peer)
         self._guard(self._engine.link_lost, peer)
 
     def client_refusal(self, client: Client) -> str | None:

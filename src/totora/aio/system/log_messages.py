@@ -50,6 +50,7 @@ EVENTS: Final[Mapping[str, str]] = {
     "query_interrupted": "interrupted {call} after {duration_s:.1f} s, because its caller's timeout has passed: {place}",
     "command_interrupted": "interrupted {call} after {duration_s:g} s, the limit of --command-timeout, so it has failed: {place}",
     "ended_in_command": "ended its last run while it executed {call}. If that happens twice with one call, the call fails",
+    "release_needed": "transfers its leadership to node {peer}, because a call needs the release of that node",
     "handing_over": "transfers its leadership to node {peer}, because it is {why} itself",
     "log_dropped": "dropped {count:,} lines of this log, because they were not read in time",
     "directory_lost": "serves only its status and backups: {cause}",

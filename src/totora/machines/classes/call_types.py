@@ -25,6 +25,7 @@ from ...schema.depth import DEPTH_MAX, is_too_deep
 from ...schema.evolution import evolved
 from ...schema.fitting import Unfit, unreadable_additions
 from ...schema.generics import arguments, filled_in
+from ...schema.interface import CallTypes
 from ...schema.model_unions import with_unions
 from ...schema.models import encode, is_model
 from ...schema.schema import Schema
@@ -56,6 +57,7 @@ class CallType:
 
     message: the struct type of its calls.
     schema: the schema of `message`; None: the method is a query, or belongs to totora.
+    types: its part of the `Interface`.
     removed: the version that removed the method or its object; 0: none.
     run: the function that executes a call. Its arguments are the fields of the message.
         It raises `steps.Unfinished` if the method needs further steps.
@@ -70,6 +72,7 @@ class CallType:
         "run",
         "schema",
         "since",
+        "types",
         "version",
     )
 
@@ -116,10 +119,14 @@ class CallType:
             function = _copying_result(function, self.returns, tag, changes=method.changes)
         if replica.__totora_transactional__ and method.changes:
             function = _checking_result(unchecked, function, self.returns, tag)
+        self.types = CallTypes(method.changes)
         if not is_ready_made(owner):
-            function = _with_stored_result(function, self.returns, tag, changes=method.changes)
+            self.types = CallTypes(
+                method.changes, self.schema or _query_schema(self.message), result_schema(self.returns)
+            )
+            function = _with_stored_result(function, self.types.result, tag, changes=method.changes)
         if replica.__totora_transactional__ and method.changes:
-            function = _refusing_additions(function, result_schema(self.returns), tag)
+            function = _refusing_additions(function, self.types.result, tag)
         if replica.__totora_transactional__:
             function = _in_transaction(function, writes=method.changes)
         self.run: Callable[..., Any] = MethodType(function, replica)
@@ -224,10 +231,9 @@ def _with_complete_result(function: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def _with_stored_result(
-    function: Callable[..., Any], returns: Any, name: str, *, changes: bool
+    function: Callable[..., Any], schema: Schema, name: str, *, changes: bool
 ) -> Callable[..., Any]:
     """Wrap a function so that it returns its result encoded, if clients of earlier versions need it translated."""
-    schema = result_schema(returns)
     # Clients ignore added fields, except in closed records.
     translate = (
         ToStored(schema, 1) if any(record.is_closed for record in schema.records) else ToStored(schema)
@@ -269,6 +275,13 @@ def result_schema(returns: Any) -> Schema:
     except NameError:
         is_supported = False
     return schema_of(returns, allows_custom=True) if is_supported else Schema("any")
+
+
+def _query_schema(message: type) -> Schema:
+    try:
+        return result_schema(message)
+    except ConfigurationError:  # A query that only nodes call may have any type.
+        return Schema("any")
 
 
 def _message(tag: str, parameters: Iterable[Parameter], hints: Mapping[str, Any]) -> type[msgspec.Struct]:

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable
-from contextlib import suppress
 from functools import lru_cache
 from hashlib import blake2b
 from typing import ClassVar, Final
@@ -19,10 +18,9 @@ from msgspec.structs import replace
 
 from ...core.rules import Rule
 from ...errors import CommandFailed, InvalidRequest, KeyReused, OutcomeUnknown
-from ...schema.compatibility import Difference, SchemaComparison, Use
-from ...schema.fitting import Fitting, Unfit, without_ignored
-from ...schema.schema import Compound, Schema
-from ...wire.results import KeptOutcome, Results, encode_with_digests
+from ...schema.matching import Matching, Mismatch, Purpose
+from ...schema.schema import Schema
+from ...wire.results import KeptOutcome, Results, encode_with_digests, listed
 from ..store.changes import KeyUsed
 from ..store.containers.backlog import Backlog
 from ..store.steps import Steps, in_steps
@@ -118,14 +116,20 @@ class Keys(Replicated):
 
     def _with_type(self, results: Results, command: str) -> bytes:
         schema = b"" if results.raised else group_of(self).stored.result_type(command)
-        self.result_types[id := blake2b(schema, digest_size=ID_BYTES).digest()] = schema
+        self.result_types[id := id_of_type(schema)] = schema
         return id + msgspec.msgpack.encode(results)
 
     def keep(self, used: KeyUsed, results: Results) -> KeptOutcome:
         """Keep the outcome of a call that the leader has executed."""
         self._add_key(used.key, used.fingerprint, require_moment("an idempotency key").age_ns)
-        self._add_outcome(used.key, self._with_type(results, used.command))
-        return KeptOutcome(results)
+        if results.raised or not used.result_id:
+            self._add_outcome(used.key, self._with_type(results, used.command))
+            return KeptOutcome(results)
+        if used.result_id not in self.result_types:  # A restore forgets the types that no outcome has.
+            for schema in (used.result_type, group_of(self).stored.result_type(used.command)):
+                self.result_types[id_of_type(schema)] = schema
+        self._add_outcome(used.key, used.result_id + msgspec.msgpack.encode(results))
+        return KeptOutcome(results, 0, used.result_type)
 
     def repeated(self, used: KeyUsed) -> KeptOutcome | CommandFailed:
         """The outcome of a call that the leader has not executed, because it knew the key."""
@@ -144,19 +148,22 @@ class Keys(Replicated):
             raise KeyReused(
                 f"the idempotency key {key!r} was used with another command or other arguments: use a new key"
             )
-        why = "its outcome is no longer kept"
+        why, former, original = "its outcome is no longer kept", b"", b""
         if key in self.outcomes:
             kept, now = self.outcomes[key], group_of(self).stored.result_type(command())
-            former = self.result_types[kept[:ID_BYTES]]
-            results, version = _DECODE(kept[ID_BYTES:]), self.program_version or 1
-            if (conflict := _conflict(former, now)) is None:
-                return KeptOutcome(results)
-            with suppress(Unfit, ValueError, RecursionError):
-                if (fitting := _narrowing(former, now, version)) is not None:
-                    return KeptOutcome(replace(results, values=fitting(results.values)))
-            why = f"the result of {command()} has changed since: {conflict}"
+            types = {id_of_type(now): now, **self.result_types}
+            if kept[:ID_BYTES] in types:
+                former, results = types[kept[:ID_BYTES]], _DECODE(kept[ID_BYTES:])
+                original = results.values
+                try:
+                    values = read_result(original, former, now)
+                except Mismatch as mismatch:
+                    why = f"the result of {command()} has changed since: {mismatch}"
+                else:
+                    original = b"" if values == original else original
+                    return KeptOutcome(replace(results, values=values), 0, former, original)
         lost = OutcomeUnknown(f"the call with the key {key!r} was executed, but {why}")
-        return KeptOutcome(encode_with_digests([CommandFailed(0, lost)])[0])
+        return KeptOutcome(encode_with_digests([CommandFailed(0, lost)])[0], 0, former, original)
 
     def _add_key(self, key: str, fingerprint: bytes, age_ns: int) -> None:
         for _ in range(min(EXPIRED_MAX, len(self.keys))):
@@ -193,23 +200,46 @@ def _overlap(first: bytes, retry: bytes) -> bool:
     return any(part and part in known for part in (retry[:FINGERPRINT_BYTES], retry[FINGERPRINT_BYTES:]))
 
 
-@lru_cache(maxsize=256)
-def _conflict(former: bytes, now: bytes) -> Difference | None:
-    """Why results of one encoded schema cannot be read with another one. None: they can, or a type is unknown."""
-    if not former or not now:
-        return None
-    old, new = (msgspec.msgpack.decode(each, type=Schema) for each in (former, now))
-    return SchemaComparison(old, new, Use.VALUES).conflict
+def id_of_type(schema: bytes) -> bytes:
+    return blake2b(schema, digest_size=ID_BYTES).digest()
+
+
+def read_result(values: bytes, written: bytes, read: bytes) -> bytes:
+    """Convert the `Results.values` of one call between two encoded schemas. An empty one is unknown. Raises Mismatch."""
+    if not written or not read or written == read:
+        return values
+    matching = _matching(written, read)
+    if matching.missing and matching.extra:  # It may be a rename, so the default would be a wrong value.
+        raise Mismatch(matching.missing[0])
+    return listed([matching(values[1:])])
 
 
 @lru_cache(maxsize=256)
-def _narrowing(former: bytes, now: bytes, version: int) -> Fitting | None:
-    """Converts the results of a type that extends the present one, as after going back. None: it differs in another way.
+def _matching(written: bytes, read: bytes) -> Matching:
+    writer, reader = (msgspec.msgpack.decode(each, type=Schema) for each in (written, read))
+    return Matching(writer, reader, Purpose.RESULT)
 
-    version: the one in force.
-    """
-    old, new = (msgspec.msgpack.decode(each, type=Schema) for each in (former, now))
-    if all(SchemaComparison(*pair, Use.VALUES).conflict for pair in ((old.at(version), new), (new, old))):
-        return None
-    source = without_ignored(old, version)
-    return Fitting(*(Schema(Compound("list", (each.kind,)), each.records) for each in (source, new)))
+
+class _Once(msgspec.Struct, array_like=True, tag=f"{KEYS}.once"):
+    key: str
+    fingerprint: bytes
+    call: bytes
+    digest: bytes = b""
+
+
+_DECODE_ONCE: Final = msgspec.msgpack.Decoder(_Once).decode
+
+
+def inner_call(entry: bytes) -> bytes:
+    """The call inside an entry with an idempotency key. For any other entry, the entry itself."""
+    try:
+        return _DECODE_ONCE(entry).call
+    except (ValueError, RecursionError):
+        return entry
+
+
+def with_inner_call(entry: bytes, call: bytes) -> bytes:
+    """The entry with another `inner_call`."""
+    if inner_call(entry) is entry:
+        return call
+    return msgspec.msgpack.encode(replace(_DECODE_ONCE(entry), call=call))

@@ -22,7 +22,7 @@ from ..values.fingerprints import Fingerprints
 from ..values.written import before_rules_7
 from ..values.written.check import Checks
 from ..values.written.messages import MessageCodec
-from .call_types import CallType, result_schema
+from .call_types import CallType
 from .idempotency import KEYS
 from .metadata import name_of_call
 from .parameters import require_arguments
@@ -135,7 +135,7 @@ class StoredCalls:
         if kind is None or kind.schema is None:
             return b""
         if kind not in self._result_types:
-            schema = result_schema(kind.returns)
+            schema = kind.types.result
             self._result_types[kind] = b"" if schema.kind == "any" else msgspec.msgpack.encode(schema)
         return self._result_types[kind]
 
@@ -180,7 +180,9 @@ class StoredCalls:
         """See `Fingerprints.of_call`."""
         kind = type(message)
         if kind not in self._fingerprints:
-            self._fingerprints[kind] = Fingerprints(self._codec_of(kind)[0].schema)
+            command = self.commands.get(kind.__name__)
+            may_grow = command is not None and command.replica.__totora_transactional__
+            self._fingerprints[kind] = Fingerprints(self._codec_of(kind)[0].schema, may_grow=may_grow)
         return self._fingerprints[kind].of_call(message, key)
 
 

@@ -13,6 +13,7 @@ from typing import Any, Final
 import msgspec
 
 from ...errors import EntryTooLarge
+from ...schema.interface import CallMatch
 from ..builtin.queues import Queue
 from ..classes.events import COUNTERS as EVENT_COUNTERS
 from ..classes.events import event_logs_of
@@ -35,6 +36,7 @@ from ..transactions.group import Owner
 from ..transactions.indexes.unique import require_unique
 from ..transactions.transaction import Transaction
 from .agreement import Agreement
+from .callers import require_kept, result_for
 
 EFFECTS_BYTES_MAX: Final = 1 << 30
 """The limit for the effects of one request. Every node keeps them in memory until they are complete."""
@@ -52,6 +54,7 @@ class LeaderState:
     timers: those that were set (with their time and call) or removed (None) since `settle`.
     keys: the idempotency keys that were used since then.
     changes: those of the current call.
+    caller: how that call differs in the release that has sent it, such as the fields that it lacks; None: not at all.
     size_bytes: of all changes so far. room_bytes: how much the current request may add.
     is_uncertain: it has the rows of an import that the nodes may still refuse (`imports`), or the failure of an interrupted
         call. No later call can use it.
@@ -76,6 +79,7 @@ class LeaderState:
         self._candidates: Final[list[tuple[int, int]]] = []
         self.keys: Final[set[str]] = set()
         self.changes: list[Change] = []
+        self.caller: CallMatch | None = None
         self._agreement: Agreement | None = None
         self.size_bytes, self.room_bytes = 0, EFFECTS_BYTES_MAX
         self.is_uncertain = self.is_changing = False
@@ -101,7 +105,7 @@ class LeaderState:
         self.keys.clear()
 
     def new_transaction(self, own: Owner) -> Transaction:
-        return RecordedTransaction(self, own, self._rules)
+        return (RecordedTransaction if self.caller is None else CheckedTransaction)(self, own, self._rules)
 
     def timer(self, id: int) -> tuple[int, bytes] | None:
         """The time and the call of a pending timer."""
@@ -234,6 +238,27 @@ class RecordedTransaction(Transaction):
 
     def commit(self, encoded: list[tuple[Draft, Encoded]]) -> None:
         self._state.commit(self._added, encoded, self.staged)
+
+
+class CheckedTransaction(RecordedTransaction):
+    """The transaction for a caller with another release. It fails unless that caller can read its result, and resets no field."""
+
+    __slots__ = ()
+
+    @property
+    def caller(self) -> CallMatch:
+        assert self._state.caller is not None, "it was chosen for such a call"
+        return self._state.caller
+
+    def execute(self, function: Callable[..., Any], values: tuple[Any, ...] = ()) -> Any:
+        result = super().execute(function, values)
+        if self.caller.result is not None:
+            result_for(self.caller, result)
+        return result
+
+    def commit(self, encoded: list[tuple[Draft, Encoded]]) -> None:
+        require_kept(self.caller.lacked, self._state.rows, encoded)
+        super().commit(encoded)
 
 
 def _counted(program: Program) -> Iterator[tuple[object, tuple[str, ...]]]:

@@ -11,6 +11,7 @@ from ...core.rules import Rule
 from ...errors import CommandInterrupted, InvalidRequest, Overloaded, VersionTooNew
 from ...ports import CallInterrupted
 from ...schema.depth import CALL_DEPTH_MAX, TOO_DEEP, is_too_deep
+from ...schema.interface import CallMatch, refusal_in
 from ...schema.models import encode
 from ...wire.exceptions import Raised, encode_exception, encode_typed
 from ...wire.texts import escaped
@@ -18,7 +19,7 @@ from ..builtin.delays import Delays
 from ..builtin.leases import RENEWAL
 from ..builtin.queues import Queue
 from ..classes.call_types import CallType
-from ..classes.idempotency import KEYS, full_fingerprint
+from ..classes.idempotency import KEYS, full_fingerprint, id_of_type
 from ..classes.metadata import as_owner, name_of_call, object_name
 from ..classes.schedules import failure_of
 from ..classes.timers import POSTPONE_NS, REPEATING_IDS, TIMERS
@@ -27,6 +28,7 @@ from ..program.records.records import RECORDS
 from ..store.changes import Change, KeyUsed, TimerFired
 from ..store.effects import EVERYWHERE, Effects, checked_item
 from ..transactions.running import HERE, Moment
+from .callers import CallerRefused, result_for
 from .imports import record_import, record_piece
 from .leader_state import LeaderState
 
@@ -119,6 +121,8 @@ class Recorder:
         self._program: Final = state.program
         self._roles, self._read = roles, read
         self._name = ""
+        self._matches: dict[str, CallMatch] | None = None
+        self._result_ids: Final[dict[str, bytes]] = {}
         self.interrupted = 0
         self._gets_signals = False
         self._on_begin: Callable[[str, int], None]
@@ -149,11 +153,11 @@ class Recorder:
         HERE.call.rows = self.state.rows
         HERE.call.new_command = self.state.new_transaction
 
-    def record(self, call: bytes) -> bytes:
-        """Execute a call, and return its item for `pieces_of`."""
-        state = self.state
+    def record(self, call: bytes, matches: dict[str, CallMatch] | None = None) -> bytes:
+        """Execute a call, and return its item for `pieces_of`. matches: see `Proposed`."""
+        state, self._matches = self.state, matches
         changes: list[Change] = []
-        state.changes = changes
+        state.changes, state.caller = changes, None
         try:
             if len(call) > CALL_DEPTH_MAX and is_too_deep(call, CALL_DEPTH_MAX):
                 raise InvalidRequest(f"an argument {TOO_DEEP}")
@@ -197,6 +201,8 @@ class Recorder:
             return Raised(0, "", f"{self._name} raised {type(error).__name__}, which cannot be encoded")
 
     def _as_exception(self, error: BaseException) -> Exception:
+        if isinstance(error, CallerRefused):  # Clients of earlier releases lack that class.
+            return InvalidRequest(str(error))
         if isinstance(error, Exception):
             return error
         return RuntimeError(f"{self._name} raised {type(error).__name__}").with_traceback(error.__traceback__)
@@ -228,7 +234,11 @@ class Recorder:
         except ValueError as error:
             raise _Undecodable(error) from None
         if (role := self._roles.get(self._name)) is None:
+            if (why := refusal_in(call)) is not None:
+                raise InvalidRequest(why)
             raise _Undecodable(f"the program of the leader has no command {self._name[:200]!r}")
+        if self._matches is not None:
+            self.state.caller = self._matches.get(self._name)
         return role
 
     def _decoded(self, call: bytes) -> Any:
@@ -240,6 +250,8 @@ class Recorder:
     def _execute(self, call: bytes) -> Effects:
         self._begin(self._name, 0)
         result = self._program.stored.start(self._decoded(call))
+        if (caller := self.state.caller) is not None and caller.result is not None:
+            return Effects(self.state.changes, result_for(caller, result))
         effects = self._with_result(result)
         if result is not None and self._program.stored.commands[self._name].returns is Any:
             effects.typed = encode_typed(result)
@@ -283,13 +295,18 @@ class Recorder:
         if role is not Role.USER:
             self._count_job(role)
             return None
-        state.changes.append(used := KeyUsed(once.key, fingerprint, self._name, is_new=True))
+        id, schema = self._result_ids.get(self._name), b""
+        if id is None or (state.caller is not None and state.caller.result is not None):
+            id = id_of_type(schema := stored.result_type(self._name))
+        state.changes.append(used := KeyUsed(once.key, fingerprint, self._name, True, id, schema))
         try:
-            return self._with_result(self._program.stored.start(message))
-        except VersionTooNew:  # The same call will succeed later.
+            result = self._program.stored.start(message)
+        except (VersionTooNew, CallerRefused):  # The same call will succeed later.
             state.keys.remove(once.key)
             state.changes.remove(used)
             raise
+        self._result_ids[self._name] = id
+        return self._with_result(result)
 
     def _fire(self, id: int) -> Effects:
         """Like `Timers.fire`."""

@@ -11,6 +11,7 @@ from ...core.rules import Rule
 from ...core.version_numbers import joined, library_version, program_of
 from ...errors import ConfigurationError
 from ...schema.catalog import Catalog, Command
+from ...schema.interface import Interface
 from ...schema.type_info import classes_in
 from ...schema.value_forms import Form
 from ...wire.exceptions import ANY_EXCEPTION
@@ -115,6 +116,10 @@ class Program:
         sent_since = library_version(Rule.TRANSACTIONS)
         if self.unique_indexes:  # Only a leader that executes commands alone checks them.
             sent_since = joined(library_version(Rule.EFFECTS), self._converted)
+        objects = {
+            name: types_of(each, version, gets_jobs=self.has_transactions and isinstance(each, Queue))
+            for name, each in self.objects.items()
+        }
         return Signature(
             reduce(or_, self.commands),
             reduce(or_, self.queries) if self.queries else None,
@@ -129,10 +134,15 @@ class Program:
             sent_since={
                 kind.message: sent_since for kind in commands if isinstance(kind.replica, Transactional)
             },
-            objects={
-                name: types_of(each, version, gets_jobs=self.has_transactions and isinstance(each, Queue))
-                for name, each in self.objects.items()
-            },
+            objects=objects,
+            interface=Interface(
+                dict(
+                    sorted(
+                        (each.message.__name__, each.types) for each in (*commands, *self.queries.values())
+                    )
+                ),
+                {name: each.values[-1].schema for name, each in objects.items() if each.values},
+            ),
             baseline=baseline,
             needs_marks=self._needs_marks,
             saves_since=saves_since,

@@ -10,6 +10,7 @@ import msgspec
 
 from ...errors import ConfigurationError
 from ...schema.catalog import ObjectTypes
+from ...schema.interface import Interface
 from ...schema.schema_reader import schema_of
 from ...schema.type_info import classes_in
 from ...schema.value_forms import Form
@@ -39,6 +40,7 @@ class Signature(msgspec.Struct, frozen=True):
     needs_marks: see `Catalog`.
     saves_since: the last version that removed an attribute or a field. Before it, there are no snapshots.
     with_key: makes the command for a call with an idempotency key, from the key, the call, and its encoding.
+    interface: the calls of the replicated objects.
     """
 
     command: Any
@@ -61,6 +63,7 @@ class Signature(msgspec.Struct, frozen=True):
     saves_since: int = 1
     with_key: Callable[[str, Any, bytes], Any] | None = None
     needs_marks: bool = True
+    interface: Interface | None = None
 
 
 @runtime_checkable

@@ -143,12 +143,18 @@ def _unpacked(packed: Any) -> Hashable:
 
 
 class KeyUsed(_Change, tag=9):
-    """The call has an idempotency key. is_new: keep its outcome; False: it was not executed, and gets the kept one."""
+    """The call has an idempotency key. is_new: keep its outcome; False: it was not executed, and gets the kept one.
+
+    result_id: identifies the leader's type of the result. Empty: the leader runs release 0.5.0.
+    result_type: its encoded schema, when the leader first uses it, and if the caller has another one.
+    """
 
     key: str
     fingerprint: bytes
     command: str
     is_new: bool
+    result_id: bytes = b""
+    result_type: bytes = b""
 
 
 class RecordChange(msgspec.Struct, frozen=True, array_like=True, gc=False):

@@ -7,6 +7,7 @@ from itertools import chain
 from typing import Any, Final, Protocol, TypeAlias, cast
 
 from ...errors import ConfigurationError
+from ...schema.schema import Schema
 from ..store.containers.rows import Rows
 from ..store.database import StoredTable
 from ..values.written.check import Checks
@@ -26,6 +27,9 @@ _NOT_ENCODED_YET: Final = b""
 
 class Codec(Protocol):
     """The encoding of the rows of one attribute (`tables.codec.RowCodec`)."""
+
+    @property
+    def schema(self) -> Schema: ...
 
     @property
     def decode(self) -> Callable[[bytes], Any]: ...

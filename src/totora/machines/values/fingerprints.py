@@ -3,6 +3,7 @@
 A call has two. Its *fingerprint* is that of release 0.3.0, which never changes, because keys outlive an upgrade and clients of
 both releases may send the same call. It depends on the order of items in some places: in the values of ready-made objects, and
 in and around keys that are sets or records. Its *digest* depends on no order. A retry matches if either is known.
+Where both would be equal, the digest leaves out all defaults instead, so that it also matches after an unmarked addition.
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ from hashlib import blake2b
 from typing import Any, Final, Self
 
 import msgspec
+from msgspec.structs import replace
 
 from ...errors import VersionTooNew
 from ...schema.copies import with_fields
@@ -44,9 +46,12 @@ class KeyWithValues(str):
 
 
 class Fingerprints:
-    """The digests and canonical forms for one type."""
+    """The digests and canonical forms for one type. may_grow: another release may have more or fewer fields with defaults."""
 
-    def __init__(self, schema: Schema) -> None:
+    def __init__(self, schema: Schema, *, may_grow: bool = False) -> None:
+        self._without_defaults: Final = ToStored(
+            _with_marked_defaults(schema) if may_grow else Schema("any"), 1
+        )
         self._forms: Final = [ToStored(schema, each, is_strict=True) for each in sorted(schema.versions)]
 
     def of_call(self, message: Any, key: str) -> tuple[bytes, bytes]:
@@ -55,7 +60,9 @@ class Fingerprints:
         if isinstance(key, KeyWithValues):
             values = iter(key.values)
             message = with_fields(message, lambda field: next(values) if type(field) is bytes else field)
-        digest = _hashed(self.canonical(message))
+        digest = _hashed(self._encoded(ordered := _sorted(message)))
+        if digest == fingerprint and self._without_defaults.is_needed:
+            digest = _hashed(_normalized(self._without_defaults(encode(ordered))))
         return fingerprint, b"" if digest == fingerprint else digest
 
     def canonical(self, value: Any) -> bytes:
@@ -68,9 +75,22 @@ class Fingerprints:
             with suppress(VersionTooNew):
                 encoded = to_stored(encoded)
                 break
-        with suppress(TypeError, ValueError):  # For example, records are the keys of a dictionary.
-            encoded = encode(_canonical(msgspec.msgpack.decode(encoded)))
-        return encoded
+        return _normalized(encoded)
+
+
+def _normalized(encoded: bytes) -> bytes:
+    with suppress(TypeError, ValueError):  # For example, records are the keys of a dictionary.
+        encoded = encode(_canonical(msgspec.msgpack.decode(encoded)))
+    return encoded
+
+
+def _with_marked_defaults(schema: Schema) -> Schema:
+    """This type as if version 2 had added each field that has a default."""
+    records = (
+        replace(record, fields=tuple(replace(each, since=2 if each.default else 1) for each in record.fields))
+        for record in schema.records
+    )
+    return Schema(schema.kind, tuple(records))
 
 
 def _hashed(encoded: bytes) -> bytes:

@@ -48,7 +48,7 @@ class RowCodec:
     def __init__(self, hint: Any) -> None:
         comparison = Comparison(hint)
         self._layout: Final = comparison.layout
-        schema = schema_of(hint, allows_custom=True)
+        self.schema = schema = schema_of(hint, allows_custom=True)
         self._to_stored = to_stored = ToStored(schema)
         from_stored, decode = FromStored(schema), decoder_of(hint)
         self.from_stored: Final = from_stored

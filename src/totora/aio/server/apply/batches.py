@@ -15,13 +15,21 @@ from typing import Any, Final, NamedTuple, NoReturn, TypeAlias
 from ....config import Settings
 from ....core.batch import Batch
 from ....core.rules import Rule
-from ....errors import CommandFailed, ConfigurationError, DecodeFailed, LocalFailure, RaftError
+from ....errors import (
+    CommandFailed,
+    ConfigurationError,
+    DecodeFailed,
+    InvalidRequest,
+    LocalFailure,
+    RaftError,
+)
 from ....machines.store.effects import Effects, EffectsReader
 from ....machines.store.steps import Steps, Unfinished
 from ....machines.transactions import nesting
 from ....machines.transactions.local_failures import is_local
 from ....machines.transactions.running import RUNNING, Moment, marked_steps
 from ....schema.depth import CALL_DEPTH_MAX, is_too_deep
+from ....schema.interface import refusal_in
 from ....types import FAR_NS, LogIndex
 from ....wire.results import encode_with_digests, encode_without_digests
 from ...api.execution import Execution
@@ -151,6 +159,9 @@ class ExecutedBatches:
         try:
             self._local.commands.decode(payload)
         except ValueError as wrong:
+            is_checked = self._local.signature.has_objects and self._local.rules >= Rule.CHECKED_CALLS
+            if is_checked and (why := refusal_in(payload)) is not None:
+                return CommandFailed(index, InvalidRequest(why))
             if self._around.must_decode():
                 raise ConfigurationError(
                     f"this node has another entry type than its cluster: entry {index}: "

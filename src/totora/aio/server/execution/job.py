@@ -79,7 +79,7 @@ class Job:
                 recorder.state.room_bytes, work.began_ns = EFFECTS_BYTES_MAX, now_ns
             for position in range(len(items), len(work.calls)):
                 self._place, self._now_ns = (work, position), now_ns + offset_ns
-                item = recorder.record(work.calls[position])
+                item = recorder.record(work.calls[position], work.proposal.matches)
                 if current.is_expired:
                     return
                 self._attempts.executed(len(item))

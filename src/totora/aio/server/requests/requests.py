@@ -40,7 +40,7 @@ from ....types import (
     Term,
     UpgradeStatus,
 )
-from ....wire.client import AskMachine, BackupStarted, ClientMessage, CommandsDone, VersionAnswer
+from ....wire.client import AskMachine, BackupStarted, ClientMessage, CommandsDone, VersionAnswer, failure
 from ....wire.results import encode_for_client
 from ...api.backend import RENEWAL_RESULT_NS, Deliver
 from ...api.commits import Watchers
@@ -56,6 +56,7 @@ from ..replica.node_context import NodeContext
 from ..replica.replica import Replica
 from ..replica.restoring import index_of
 from ..replica.snapshots import Snapshots
+from .admission import Admission
 from .running_queries import RunningQueries
 
 POLL_S_MAX: Final = 10.0
@@ -111,7 +112,9 @@ class Requests:
         links: PeerLinks,
         replica: Replica | None,
         watchers: Watchers,
+        admission: Admission | None,
     ) -> None:
+        self._admission = admission
         self._lifecycle = lifecycle
         self._engine = engine = node.engine
         self._reader = reader
@@ -457,6 +460,12 @@ class Requests:
 
     # -- of clients
 
+    def subscribe(self, client: Client, interface: bytes) -> None:
+        """See `SubscribeResults`. Raises ProtocolError."""
+        client.wants_results = True
+        if self._admission is not None and client.hello is not None:
+            client.interface = self._admission.interface_of(client.hello, interface)
+
     def answer_query(
         self, client: Client, message: AskMachine, respond: Callable[[object], None], level: Level
     ) -> None:
@@ -470,6 +479,9 @@ class Requests:
             raise Overloaded(QUERIES_BYTES_MAX, "bytes of queries")
 
         gate = self._machine()
+        if client.interface is not None and self._admission is not None:
+            left_ns = message.timeout_ns or message.remaining_ns
+            query, respond = self._admission.query(query, client.interface, left_ns, respond)
         decoded = gate.queries.decode(query)
         caller = self.running_queries.caller(client, message, decoded, gate.queries)
 
@@ -519,10 +531,17 @@ class Requests:
             client.renewals = (*client.renewals[1 - RUNS_MAX :], message.request_id)
         if self._gate is not None and self._gate.refusal is not None:
             self._redirect(client, message.request_id, is_appended=False)
-        else:
-            self._lifecycle.guard(self._engine.client_message, client, message)
-            if self._engine.has_arrivals:
-                self._flush_soon()
+            return
+        if self._admission is not None:
+            try:
+                message = self._admission.from_client(message, client.interface)
+            except Unavailable as error:
+                self._redirect(client, message.request_id, is_appended=False)
+                self.reply(client, failure(message.request_id, error))  # It then leaves this node at once.
+                return
+        self._lifecycle.guard(self._engine.client_message, client, message)
+        if self._engine.has_arrivals:
+            self._flush_soon()
 
     def _redirect(self, client: Client, request_id: int, *, is_appended: bool) -> None:
         """Have a client send its commands to another node, because the results of this one are wrong."""

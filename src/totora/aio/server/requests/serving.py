@@ -63,7 +63,7 @@ def serve(node: Requests, client: Client, message: Message | ClientMessage) -> N
         case AskMachine() if node.outside() is None:  # The other frequent request.
             _serve_query(node, client, message)
         case SubscribeResults():
-            client.wants_results = True
+            node.subscribe(client, message.interface)
         case RequestStatus(request_id):
             node.running_queries.report(client)
             node.reply(client, StatusReport(request_id, node.status()))

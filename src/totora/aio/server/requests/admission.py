@@ -1,0 +1,221 @@
+"""`Admission`: a call of another release is converted, sent to a node that understands it, or refused (docs/design/calls.md).
+
+The node that computes the result decides. That is the leader for commands that run once, and otherwise the client's node.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import suppress
+from functools import cached_property, lru_cache, partial
+from typing import Final
+
+import msgspec
+from msgspec.structs import replace
+
+from ....core.batch import HEADER_BYTES, join_payloads, split_payloads
+from ....core.events import Proposed
+from ....core.messages import Propose
+from ....core.proposals import is_appended
+from ....core.version_numbers import program_of
+from ....errors import InvalidRequest, RaftError, Unavailable
+from ....machines.builtin.dictionary import Dictionary
+from ....machines.classes.idempotency import inner_call, with_inner_call
+from ....machines.classes.metadata import name_of_call
+from ....machines.effects.callers import reset_text
+from ....machines.program.program import Program
+from ....schema.interface import CallMatch, Interface, refused_call
+from ....schema.matching import Matching, Mismatch, Purpose, UsedFields
+from ....session.forwarded import check_shape
+from ....types import NodeId
+from ....wire.handshake import Hello
+from ....wire.results import EncodedAnswer, encode_answer, listed
+from ..health.releases import Releases
+from ..replica.context import Context
+
+INTERFACES_MAX: Final = 64
+MATCHES_MAX: Final = 256
+"""The sizes of the caches."""
+
+_Route = Callable[[list[NodeId]], bool]
+"""Gets the peers that understand a call, and returns whether one of them will serve it."""
+
+
+class _Write(msgspec.Struct, array_like=True):
+    name: str
+    key: str
+
+
+class Admission:
+    """Calls from this node's own release pass without being read."""
+
+    def __init__(self, context: Context, program: Program, releases: Releases) -> None:
+        self._context, self._raft, self._program = context, context.raft, program
+        self.releases, self.own = releases, releases.own
+        self._decoded = lru_cache(INTERFACES_MAX)(Interface.decode)
+        self._assumed = lru_cache(INTERFACES_MAX)(self.own.assumed_at)
+        self._only = lru_cache(MATCHES_MAX)(Interface.only)
+        self._match = lru_cache(MATCHES_MAX)(CallMatch)
+        self._matching = lru_cache(MATCHES_MAX)(Matching)
+
+    def interface_of(self, hello: Hello, described: bytes) -> Interface | None:
+        """That of a client; None: it has this release, perhaps without some objects. Raises ProtocolError."""
+        if not hello.interface:
+            return self._assumed(max(hello.commands.versions, default=1) if hello.commands else 1)
+        theirs, own = self._decoded(described) if described else self.own, self.own
+        is_part = theirs.calls.items() <= own.calls.items() and theirs.values.items() <= own.values.items()
+        return None if is_part else theirs
+
+    # -- commands
+
+    def from_client(self, message: Propose, caller: Interface | None) -> Propose:
+        """The proposal for the leader. Raises Unavailable if the client should use another node."""
+        if caller is not None and not self._runs_once:
+            body, _ = self._converted(message, caller, bool)
+            message, caller = replace(message, body=body), None
+        return self.for_leader(message, caller)
+
+    def for_leader(self, message: Propose, caller: Interface | None = None) -> Propose:
+        """Add the types of the calls, if the leader executes them and has other ones."""
+        own, leader = self.own, self._raft.leader_id
+        if leader is None or self.releases.digests.get(leader, own.digest) in (0, (caller or own).digest):
+            return message
+        if not self._runs_once:
+            return message
+        names = frozenset(_name_of(inner_call(call)) for call in _calls_in(message))
+        return replace(message, caller=self._only(caller or own, names).encoded)
+
+    def admit(self, message: Propose, proposal: Proposed) -> bool:
+        """Prepare a proposal at the leader. False: its sender must try again, because another node is about to lead."""
+        if not message.caller:
+            others = self.releases.others
+            if not others or all(each.values == self.own.values for each in others.values()):
+                return True
+        if is_appended(self._raft.state, proposal):
+            return True
+        caller = self._decoded(message.caller) if message.caller else self.own
+        try:
+            proposal.body, proposal.matches = self._converted(message, caller, self.releases.hand_over)
+        except Unavailable:
+            return False
+        return True
+
+    @property
+    def _runs_once(self) -> bool:
+        executor = self._context.engine.executor
+        return executor is not None and executor.is_active
+
+    def _converted(
+        self, message: Propose, caller: Interface, route: _Route
+    ) -> tuple[bytes, dict[str, CallMatch]]:
+        """The body with each call in the form of this release, or replaced by its refusal. Raises Unavailable."""
+        room_bytes = max(0, self._context.settings.batch_limit_bytes - HEADER_BYTES - len(message.body))
+        calls, matches = _calls_in(message), dict[str, CallMatch]()
+        for position, whole in enumerate(calls):
+            if (name := _name_of(call := inner_call(whole))) not in caller.calls:
+                continue  # Its execution reports that.
+            try:
+                converted, matches[name] = self._understood(name, call, caller, route, message.remaining_ns)
+                self._require_value_kept(name, call, caller)
+                converted = with_inner_call(whole, converted)
+            except InvalidRequest as error:
+                converted = refused_call(str(error))
+            calls[position] = converted if len(converted) <= len(whole) + room_bytes else refused_call("")
+            room_bytes += len(whole) - len(calls[position])
+        return join_payloads(calls), matches
+
+    def _require_value_kept(self, name: str, call: bytes, caller: Interface) -> None:
+        """Raises InvalidRequest if a call would replace a value of a `Dict` of which its caller knows only a part."""
+        owner, _, method = name.rpartition(".")
+        dictionary, known = self._program.objects.get(owner), caller.values.get(owner)
+        if not isinstance(dictionary, Dictionary) or known is None or method not in ("put", "swap"):
+            return
+        for release in (self.own, *self.releases.others.values()):
+            with suppress(ValueError, LookupError, RecursionError):  # The value may have any type.
+                stored = release.values[owner]
+                if not (lacked := self._matching(known, stored, Purpose.STORED).lacked):
+                    continue
+                if self._context.progress.applied_index < self._raft.commit_index:
+                    raise Unavailable("it has not applied the latest entries yet")
+                item = dictionary.items[msgspec.msgpack.decode(call, type=_Write).key]
+                for field in filter(None, UsedFields(stored, lacked).find(item.value)):
+                    raise InvalidRequest(reset_text(field, f"{owner}[{item.key[:100]!r}]"))
+
+    # -- queries
+
+    def query(
+        self, query: bytes, caller: Interface, remaining_ns: int, respond: Callable[[object], None]
+    ) -> tuple[bytes, Callable[[object], None]]:
+        """The query in the form of this release, and the callback for its answer. Raises Unavailable, InvalidRequest."""
+        if not (name := _name_of(query)):
+            return query, respond
+        query, match = self._understood(name, query, caller, bool, remaining_ns)
+        return query, respond if match.result is None else partial(_answer, name, match.result, respond)
+
+    # -- both
+
+    def _understood(
+        self, name: str, call: bytes, caller: Interface, route: _Route, remaining_ns: int
+    ) -> tuple[bytes, CallMatch]:
+        """Raises Unavailable if another node will serve the call, and InvalidRequest if none can."""
+        own = self._read_by(self.own, name, call, caller)
+        if not isinstance(own, Mismatch) and own[1].is_exact:
+            return own
+        found = {id: self._read_by(each, name, call, caller) for id, each in self.releases.others.items()}
+        peers = {id: each[1].is_exact for id, each in found.items() if not isinstance(each, Mismatch)}
+        text = f"node {self._raft.id} has another release than the caller of {name[:200]}"
+        if not isinstance(own, Mismatch):
+            if route([id for id, is_exact in peers.items() if is_exact]):
+                raise Unavailable(text)
+            return own
+        if route(list(peers)) or self.releases.awaits_member(remaining_ns):
+            raise Unavailable(f"{text}: {own}")
+        rest = f"node {min(peers)} may not lead now" if peers else "no connected member understands the call"
+        raise InvalidRequest(f"{text}: {own}; {rest}, so it had no effect")
+
+    def _read_by(
+        self, node: Interface, name: str, call: bytes, caller: Interface
+    ) -> tuple[bytes, CallMatch] | Mismatch:
+        try:
+            match = self._match(name, caller, node, program_of(self._raft.log.summary.machine_version) or 1)
+            if node.calls[name].is_command and not self._runs_once:
+                self._require_certain(match)
+            return call if match.arguments is None else match.arguments(call), match
+        except Mismatch as mismatch:
+            return mismatch
+
+    def _require_certain(self, match: CallMatch) -> None:
+        """The other nodes execute this command too, and know nothing of its caller. So the types alone must decide."""
+        if match.result is not None and (match.result.risks or match.result.moves):
+            raise Mismatch(next(iter(match.result.risks), "each release encodes the result in another way"))
+        for label, field in sorted(match.lacked):
+            if label in self._stored_classes:
+                raise Mismatch(f"the call could reset `{label}.{field}`, which the caller lacks")
+
+    @cached_property
+    def _stored_classes(self) -> set[str]:
+        objects = self._program.signature.objects.values()
+        return {
+            each.label for types in objects for kind in types.attributes.values() for each in kind.records
+        }
+
+
+def _answer(name: str, convert: Matching, respond: Callable[[object], None], answer: object) -> None:
+    if not isinstance(answer, RaftError) and not (results := encode_answer(answer)).raised:
+        try:
+            answer = EncodedAnswer(replace(results, values=listed([convert(results.values[1:])])))
+        except Mismatch as mismatch:
+            answer = InvalidRequest(f"the release of the caller cannot read the answer of {name}: {mismatch}")
+    respond(answer)
+
+
+def _calls_in(message: Propose) -> list[bytes]:
+    check_shape("client", message)
+    return list(map(bytes, split_payloads(memoryview(message.body), message.count)))
+
+
+def _name_of(call: bytes) -> str:
+    try:
+        return name_of_call(call)
+    except (ValueError, RecursionError):
+        return ""

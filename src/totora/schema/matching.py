@@ -1,0 +1,251 @@
+"""`Matching`: whether one release understands the values of another, by their names and types (docs/design/calls.md)."""
+
+from __future__ import annotations
+
+import enum
+from collections.abc import Collection
+from itertools import cycle
+from typing import Final
+
+import msgspec
+
+from .fitting import Fitting, Unfit, has_default
+from .models import UNSET_KEY
+from .schema import Compound, Field, Kind, Record, Schema, members_of
+from .translation import Rewriter, array_of
+
+_ITEMS: Final = msgspec.msgpack.Decoder(list[msgspec.Raw]).decode
+_UNTYPED: Final = frozenset(("any", "custom"))
+_SEQUENCES: Final = frozenset(("list", "set", "tuple"))
+
+
+class Mismatch(Exception):
+    """The reader would ignore or misplace a part of a value. The text names that part."""
+
+
+class Purpose(enum.Enum):
+    """What the values are. This decides which of the writer's fields the reader may lack."""
+
+    QUERY = enum.auto()
+    """None. Even a default may mean something that the reader's code does not do."""
+    COMMAND = enum.auto()
+    """None. But a parameter may get another name in its place, as in the entries of the log."""
+    STORED = enum.auto()
+    """A timer, job or value: fields of records while they have their default, but no parameter."""
+    RESULT = enum.auto()
+    """All. But the writer must have those that the reader expects."""
+
+
+class Matching(Fitting):
+    """Converts values from the stored form of the writer to that of the reader. Raises Mismatch.
+
+    Its attributes follow from the types alone, so they are known for a result before its call has any effect.
+
+    conflicts: why values cannot be read. risks: why some cannot, such as those with an unmarked new member of an enum.
+    lacked: the reader's fields that the writer does not have, by the name of their class and their stored name.
+    missing: those among them that no mark explains. extra: the writer's fields that the reader does not have.
+    moves: whether a reader would misread the unconverted bytes.
+    """
+
+    def __init__(self, writer: Schema, reader: Schema, purpose: Purpose) -> None:
+        super().__init__(writer, reader)
+        self._purpose: Final = purpose
+        self.conflicts: Final[list[str]] = []
+        self.risks: Final[list[str]] = []
+        self.lacked: Final[set[tuple[str, str]]] = set()
+        self.missing: Final[list[str]] = []
+        self.extra: Final[list[str]] = []
+        self.moves = False
+        self._compared: Final[set[tuple[int, int]]] = set()
+        self._is_unwanted: Final = purpose is Purpose.RESULT and reader.kind == "None"
+        if not self._is_unwanted:
+            self._compare(writer.kind, reader.kind, "the result" if purpose is Purpose.RESULT else "a value")
+
+    def __call__(self, data: bytes) -> bytes:
+        if self.conflicts:
+            raise Mismatch(self.conflicts[0])
+        try:
+            return msgspec.msgpack.encode(None) if self._is_unwanted else super().__call__(data)
+        except Unfit as unfit:
+            where = f" of `{unfit.path[1:]}`" if unfit.path else ""
+            raise Mismatch(f"only one of the releases allows this value{where}") from None
+        except (ValueError, TypeError, LookupError, RecursionError) as error:
+            raise Mismatch(f"the value is not of its type: {error}") from None
+
+    def _sources(self, own: Record, other: Record) -> list[Field | None]:
+        """The writer's field for each field of the reader."""
+        by_name = {field.name: field for field in own.fields}
+        found = [by_name.get(field.name) for field in other.fields]
+        if own.in_order and self._purpose in (Purpose.COMMAND, Purpose.STORED):
+            for position, (written, read) in enumerate(zip(own.fields, other.fields, strict=False)):
+                if found[position] is None and written not in found and written.since == read.since:
+                    found[position] = written
+        return found
+
+    # -- types
+
+    def _compare(self, writer: Kind, reader: Kind, name: str) -> None:
+        if not _UNTYPED.isdisjoint((writer, reader)):
+            return
+        unread = [
+            own
+            for own in members_of(writer)
+            if not any(self._reads(own, other, name) for other in members_of(reader))
+        ]
+        if any(not isinstance(own, int) or self._source.records[own].since == 1 for own in unread):
+            text = f"{name} is {self._source.format(writer)} in one release, and {self._target.format(reader)} in the other"
+            is_certain = len(unread) >= len(set(members_of(writer)) - {"None"}) and unread != ["None"]
+            (self.conflicts if is_certain or writer == "None" else self.risks).append(text)
+
+    def _reads(self, writer: Kind, reader: Kind, name: str) -> bool:
+        """Whether this member of a union is the one for the values of the writer's member. If so, compare their parts."""
+        if isinstance(writer, int) or isinstance(reader, int):
+            return isinstance(writer, int) and isinstance(reader, int) and self._reads_record(writer, reader)
+        own, other = (each if isinstance(each, Compound) else Compound(each) for each in (writer, reader))
+        kinds = {own.kind, other.kind}
+        if kinds <= _SEQUENCES or kinds == {"dict"}:
+            if kinds == {"tuple"} and len(own.of) != len(other.of):
+                return False
+            count = max(len(own.of), len(other.of))
+            for _, written, read in zip(range(count), cycle(own.of), cycle(other.of)):
+                self._compare(written, read, f"an item of {name}")
+            return True
+        if _scalars(own).isdisjoint(_scalars(other)) and kinds != {"int", "float"}:
+            return False
+        values = {each.name: each.value for each in other.constants}
+        for each in own.constants:
+            if values.get(each.name, each.value) != each.value:
+                self.conflicts.append(f"`{own.label}.{each.name}` has another value in each release")
+        known = {*other.values, *(each.value for each in own.constants if each.since > 1)}
+        is_narrower = other.values and not (own.values and known.issuperset(own.values))
+        if is_narrower or (own.kind, other.kind) == ("float", "int") or set(other.limits) - set(own.limits):
+            self.risks.append(f"{name} has more values in one release than in the other")
+        return True
+
+    def _reads_record(self, writer: int, reader: int) -> bool:
+        own, other = self._source.records[writer], self._target.records[reader]
+        if (own.in_order, own.tag_field, own.tag) != (other.in_order, other.tag_field, other.tag):
+            return False
+        if (writer, reader) in self._compared:
+            return True
+        self._compared.add((writer, reader))
+        sources = self._sources(own, other)
+        for position, (written, read) in enumerate(zip(sources, other.fields, strict=True)):
+            self.moves |= own.in_order and own.fields[position : position + 1] not in ((), (written,))
+            if written is not None:
+                self.moves |= own.omits_defaults and written.default != read.default
+                self._compare(written.kind, read.kind, _named(other, read))
+            elif not read.optional:
+                self.conflicts.append(_only_one_has(other, read))
+            elif read.name not in dict(own.removed):
+                self.lacked.add((other.label, read.name))
+                if read.since == 1:
+                    self.missing.append(_only_one_has(other, read))
+        for field in own.fields:
+            if field not in sources and field.name not in dict(other.removed):
+                self.extra.append(_only_one_has(own, field))
+                self.moves |= other.is_closed and not other.in_order and field.since == 1
+        return True
+
+    # -- values
+
+    def _stays(self, source: Kind, target: Kind) -> bool:
+        if not _UNTYPED.isdisjoint((source, target)):
+            return True
+        return not _has_records(source) and super()._stays(source, target)
+
+    def _positional(self, own: Record, other: Record, data: bytes) -> bytes:
+        items, start = list(map(bytes, _ITEMS(data))), int(own.tag is not None)
+        if len(items) > start + len(own.fields) and not own.removed:
+            raise Mismatch(f"{own.label} has more parameters or fields in one release than in the other")
+        names = (field.name for field in own.fields)
+        values = self._fields(own, other, dict(zip(names, items[start:], strict=False)))
+        del items[start:]
+        for field in other.fields:
+            if not values:
+                break
+            if not (value := values.pop(field.name, field.default)):
+                raise Mismatch(_only_one_has(other, field))
+            items.append(value)
+        return array_of(items)
+
+    def _fields(self, own: Record, other: Record, values: dict[str, bytes]) -> dict[str, bytes]:
+        found = {name: values.pop(name) for name in (own.tag_field, UNSET_KEY) if name and name in values}
+        sources = self._sources(own, other)
+        for written, read in zip(sources, other.fields, strict=True):
+            if written is None:
+                continue
+            value = values.pop(written.name, None)
+            if value is None and written.default and written.default != read.default:
+                value = self._to_stored(written.kind, written.default)
+            try:
+                if value is not None:
+                    found[read.name] = self._fit(written.kind, read.kind, value)
+            except Unfit as unfit:
+                unfit.path = f".{read.attribute}{unfit.path}"
+                raise
+        if self._purpose is not Purpose.RESULT:
+            removed = dict(own.removed + other.removed)
+            for field in (each for each in own.fields if each not in sources and each.name not in removed):
+                if not self._may_ignore(own, field, values.pop(field.name, None)):
+                    raise Mismatch(_only_one_has(own, field))
+            for name in values.keys() - removed.keys():  # The writer has not described itself.
+                raise Mismatch(_only_one_has(own, Field(name, "any")))
+        return found
+
+    def _may_ignore(self, record: Record, field: Field, value: bytes | None) -> bool:
+        """A mark promises that the default of a field means what the previous release does."""
+        is_data = self._purpose is Purpose.STORED and not _is_call(record)
+        return (is_data or field.since > 1) and (value is None or has_default(field, value))
+
+
+class UsedFields(Rewriter):
+    """Finds out where the values of a type use some fields. fields: like `Matching.lacked`."""
+
+    def __init__(self, schema: Schema, fields: Collection[tuple[str, str]]) -> None:
+        self._wanted: Final = fields
+        self._found: list[str | None] = []
+        super().__init__(schema)
+
+    def find(self, data: bytes) -> list[str | None]:
+        """For each such field of each record in a stored value: its name, or None if it has its default."""
+        self._found = []
+        self(data)
+        return self._found
+
+    def _selects(self, kind: Record | Compound | str) -> bool:
+        return isinstance(kind, Record) and any((kind.label, f.name) in self._wanted for f in kind.fields)
+
+    def _edit(self, record: Record, values: dict[str, bytes]) -> dict[str, bytes]:
+        for field in record.fields:
+            value = values.get(field.name)
+            if (record.label, field.name) in self._wanted:
+                is_used = value is not None and not has_default(field, value)
+                self._found.append(_named(record, field) if is_used else None)
+            elif value is not None:
+                self.rewrite(field.kind, value)
+        return values
+
+
+def _is_call(record: Record) -> bool:
+    """The message type of a call is named after the object and the method."""
+    return "." in record.label
+
+
+def _named(record: Record, field: Field) -> str:
+    name = field.attribute or field.name
+    return f"the parameter `{name}`" if _is_call(record) else f"`{record.label}.{name}`"
+
+
+def _only_one_has(record: Record, field: Field) -> str:
+    return f"only one of the releases has {_named(record, field)}"
+
+
+def _scalars(kind: Compound) -> set[str]:
+    """The type itself, or for an enum or a literal the types of its values."""
+    values = map(msgspec.json.decode, kind.values)
+    return {"None" if each is None else type(each).__name__ for each in values} or {kind.kind}
+
+
+def _has_records(kind: Kind) -> bool:
+    return isinstance(kind, int) or (isinstance(kind, Compound) and any(map(_has_records, kind.of)))

@@ -1,0 +1,266 @@
+"""A call is understood completely, or not executed, whichever releases its caller and the nodes have."""
+
+import asyncio
+from contextlib import suppress
+from dataclasses import replace
+
+import pytest
+
+from tests.upgrades.deployment import SETTINGS, Deployment
+from tests.upgrades.edits import objects_of
+from totora import Client, InvalidRequest, OutcomeUnknown, RaftError
+
+SHOP = """
+import enum
+from dataclasses import dataclass
+from typing import NamedTuple
+import msgspec
+from totora import Context, Replicated, Transactional, command, evolved, query
+from totora.objects import Dict, Queue
+
+class Order(msgspec.Struct, omit_defaults=True):
+    cents: int = 0
+    # fields
+
+@dataclass
+class Memo:
+    note: str = ""
+
+@dataclass
+class Receipt:
+    paid: int = 0
+
+class Pair(NamedTuple):
+    low: int; high: int
+
+class Shop(Transactional):
+    orders: dict[int, Order]
+    memo: Memo = Memo()
+    calls: int
+
+    @command
+    def pay(self, cents: int = 70, tip: int = 1) -> Receipt:
+        self.calls += 1
+        return Receipt(cents - tip)
+
+    @command
+    def save(self, id: int, order: Order) -> None:
+        self.orders[id], self.memo = order, Memo("" if self.memo.note else "saved")
+
+    @command
+    def plan(self, id: int) -> None:
+        Context(self).after(60, self.save, id, Order(5))
+
+    @command
+    def span(self) -> Pair:
+        self.calls += 1
+        return Pair(low=1, high=2)
+
+    @query
+    def find(self, text: str = "", *, owner: str = "all") -> str:
+        return owner
+
+    @query
+    def get(self, id: int) -> Order | None:
+        return self.orders.get(id)
+
+    @query
+    def count(self) -> int:
+        return self.calls
+
+    # methods
+
+def objects():
+    return [Shop(), Dict(Order, "cache"), Queue(Order, "jobs")]
+
+Shop.Order = Order
+"""
+
+
+def edited(*changes, source=SHOP):
+    for old, new in zip(changes[::2], changes[1::2], strict=True):
+        assert old in source
+        source = source.replace(old, new)
+    return source
+
+
+GREETING = edited("paid: int = 0", "paid: int = 0; greeting: str = ''", "- tip)", "- tip, 'hi')")
+RENAMED = edited("paid: int", "total: int")
+NOTE = edited("# fields", "note: str = ''", "class Order", "@evolved(added={'note': 2})\nclass Order")
+FILTER = edited("*, owner", "*, order_by: str = 'date', owner")
+NEW_QUERY = edited("# methods", "@query\n    def seven(self) -> int: return 7")
+SWAPPED = edited("low: int; high: int", "high: int; low: int")
+
+
+class Cluster(Deployment):
+    def __init__(self, base="Transactional"):
+        super().__init__(settings=replace(SETTINGS, request_timeout_s=20))
+        self.base, self.clients = f"({base})", []
+
+    async def deploy(self, source, *ids):
+        await self.start(source.replace("(Transactional)", self.base), *ids)
+
+    async def lead(self, id):
+        await self.world.elected()
+        await self.objects[id][0].count()
+        await self.hosts[id].running.transfer(id)
+
+    async def client(self, source, *ids):
+        objects = objects_of(source.replace("(Transactional)", self.base))
+        ports, nodes = self.world.client_ports(self.world.fork()), self.world.nodes
+        nodes = {id: nodes[id] for id in ids or nodes}
+        self.clients.append(Client(nodes, objects=objects, settings=self.world.settings, ports=lambda: ports))
+        await self.clients[-1].start()
+        return objects
+
+    def run(self, scenario, source=SHOP):
+        async def whole(_):
+            await self.deploy(source, 1, 2, 3)
+            await self.lead(1)
+            await self.objects[1][0].save(0, self.objects[1][0].Order())
+            try:
+                await scenario(self)
+            finally:
+                for client in self.clients:
+                    await client.stop()
+            assert not any(each.diverged for each in self.statuses())
+
+        self.world.run(whole)
+
+
+both_bases = pytest.mark.parametrize("base", ["Transactional", "Replicated"])
+
+# The release of the caller, its call, and the result or the name that the refusal must contain.
+CALLS = [
+    (FILTER, lambda shop: shop.find(), "order_by"),
+    (NEW_QUERY, lambda shop: shop.seven(), "seven"),
+    (edited("owner", "status"), lambda shop: shop.find(status="open"), "status"),
+    (edited('owner: str = "all"', "owner: int = 0"), lambda shop: shop.find(owner=3), "owner"),
+    (edited('text: str = "", ', ""), lambda shop: shop.find(owner="ann"), "'ann'"),
+    (GREETING, lambda shop: shop.pay(), "greeting"),
+    (RENAMED, lambda shop: shop.pay.using(key="a")(), "total"),
+    (edited("paid: int = 0", "paid: str = ''"), lambda shop: shop.pay(), "paid"),
+    (edited("cents: int = 70, tip: int = 1", "tip: int = 1, cents: int = 70"), lambda shop: shop.pay(), "Receipt(paid=69)"),
+    (edited("tip", "gift"), lambda shop: shop.pay(gift=5), "Receipt(paid=65)"),
+    (
+        edited("@dataclass\nclass Rec", "@evolved(renamed={'total': 'paid'})\n@dataclass\nclass Rec", source=RENAMED),
+        lambda shop: shop.pay.using(key="b")(),
+        "Receipt(total=69)",
+    ),
+    (edited("cents: int = 0", "cents: int = 9"), lambda shop: shop.get(0), "Order(cents=0)"),
+]  # fmt: skip
+UNMARKED = [
+    (edited("tip: int = 1", "tip: int = 1, tax: int = 0"), lambda shop: shop.pay(), "tax"),
+    (edited(", tip: int = 1", ""), lambda shop: shop.pay.using(key="b")(), "Receipt(paid=69)"),
+    (edited("# methods", "@command\n    def new(self) -> None: ..."), lambda shop: shop.new(), "Shop.new"),
+    (edited("# fields", "note: str = ''"), lambda shop: shop.save(1, shop.Order()), "Order.note"),
+    (SWAPPED, lambda shop: shop.span(), "Pair(high=2, low=1)"),
+    (SWAPPED, lambda shop: shop.span.using(key="c")(), "Pair(high=2, low=1)"),
+]
+
+
+@pytest.mark.ci
+@both_bases
+def test_call_is_converted_by_names_or_refused_without_effect(base):
+    async def scenario(cluster):
+        count = cluster.objects[1][0].count
+        for number, (source, call, expected) in enumerate(CALLS + UNMARKED * (base == "Transactional")):
+            (shop, *_), before = await cluster.client(source, 1 + number % 2), await count()
+            outcome, other = await asyncio.gather(call(shop), shop.plan(9), return_exceptions=True)
+            assert other is None
+            if expected[-1] in ")'":
+                assert repr(outcome) == expected
+            else:
+                assert isinstance(outcome, InvalidRequest)
+                assert expected in str(outcome)
+                assert await count() == before
+
+    Cluster(base).run(scenario)
+
+
+@both_bases
+def test_calls_reach_the_only_node_that_understands_them(base):
+    new = edited("# methods", "@query\n    def seven(self) -> int: return 7", source=GREETING)
+
+    async def scenario(cluster):
+        await cluster.deploy(new, 3)
+        assert (await cluster.objects[3][0].pay()).greeting == "hi"
+        await cluster.lead(2)
+        for _ in range(2):
+            assert await (await cluster.client(new))[0].seven() == 7
+            assert (await (await cluster.client(new))[0].pay()).greeting == "hi"
+        assert (await cluster.objects[1][0].pay()).paid == 69
+        assert await cluster.objects[1][0].count() == 4
+
+    Cluster(base).run(scenario)
+
+
+def test_result_that_the_caller_cannot_read_undoes_the_command():
+    async def scenario(cluster):
+        shop, *_ = await cluster.client(SHOP)
+        with pytest.raises(InvalidRequest, match="paid"):
+            await shop.pay.using(key="a")(1)
+        assert (await shop.pay.using(key="a")(2)).paid == await shop.count() == 1
+
+    Cluster().run(scenario, edited("paid: int", "paid: int | None", "- tip)", "- tip or None)"))
+
+
+def test_kept_result_is_read_with_the_type_that_wrote_it():
+    async def scenario(cluster):
+        await cluster.deploy(RENAMED, 2, 3)
+        await cluster.lead(1)
+        for key in "ab":
+            await cluster.objects[1][0].pay.using(key=key)()
+        assert (await (await cluster.client(SHOP, 2))[0].pay.using(key="b")()).paid == 69
+        with pytest.raises(OutcomeUnknown, match="total"):
+            await cluster.objects[2][0].pay.using(key="b")()
+
+    Cluster().run(scenario)
+
+
+@both_bases
+def test_old_caller_resets_no_field(base):
+    async def scenario(cluster):
+        new, new_cache, _ = cluster.objects[1]
+        old, old_cache, _ = await cluster.client(SHOP, 2)
+        await new.save(1, noted := new.Order(1, "fragile"))
+        await new_cache.put("a", noted)
+        for call in (lambda: old.save(1, old.Order(2)), lambda: old_cache.put("a", old.Order(2))):
+            with pytest.raises(InvalidRequest, match=r"Order\.note"):
+                await call()
+        assert await new.get(1) == await new_cache.get("a") == noted
+        for cents in (1, 2):
+            await old_cache.put("b", old.Order(cents))
+            if base == "Transactional":  # It also resets `Memo.note`, which is another field.
+                await old.save(2, old.Order(cents))
+        await new.save(1, new.Order(3))
+
+    Cluster(base).run(scenario, NOTE)
+
+
+@pytest.mark.ci
+def test_crashing_host_causes_few_elections():
+    async def scenario(cluster):
+        (shop, *_), served = await cluster.client(GREETING, 1, 2), 0
+        for _ in range(16):
+            await cluster.deploy(GREETING, 3)
+            with suppress(RaftError):
+                served += bool(await shop.pay())
+            cluster.hosts[3].kill()
+            await cluster.world.sleep(4)
+        assert 2 <= served <= 6
+
+    Cluster().run(scenario)
+
+
+def test_priority_does_not_take_the_leadership_back():
+    async def scenario(cluster):
+        await cluster.deploy(GREETING, 3)
+        cluster.world.settings = replace(cluster.world.settings, priority=5)
+        await cluster.deploy(SHOP, 1)
+        await cluster.lead(1)
+        await cluster.objects[3][0].pay()
+        await cluster.world.sleep(30)
+        assert cluster.hosts[3].role == "leader"
+
+    Cluster().run(scenario)
