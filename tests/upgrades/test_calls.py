@@ -9,6 +9,7 @@ import pytest
 from tests.upgrades.deployment import SETTINGS, Deployment
 from tests.upgrades.edits import objects_of
 from totora import Client, InvalidRequest, OutcomeUnknown, RaftError
+from totora.schema.entry_types import EntryTypes
 
 SHOP = """
 import enum
@@ -49,7 +50,7 @@ class Shop(Transactional):
 
     @command
     def plan(self, id: int) -> None:
-        Context(self).after(60, self.save, id, Order(5))
+        Context(self).after(5, self.save, id, Order(5))
 
     @command
     def span(self) -> Pair:
@@ -262,5 +263,80 @@ def test_priority_does_not_take_the_leadership_back():
         await cluster.objects[3][0].pay()
         await cluster.world.sleep(30)
         assert cluster.hosts[3].role == "leader"
+
+    Cluster().run(scenario)
+
+
+@pytest.fixture
+def without_marks(monkeypatch):
+    """Lets nodes with other commands start and connect."""
+    monkeypatch.setattr(EntryTypes, "require_compatible", lambda *_: None)
+    monkeypatch.setattr(EntryTypes, "differs_from", lambda *_, **__: None)
+
+
+@pytest.mark.usefixtures("without_marks")
+def test_timer_with_a_new_parameter_waits_for_its_release():
+    new = edited("order: Order)", "order: Order, is_gift: bool = False)")
+
+    async def scenario(cluster):
+        shop, status = cluster.objects[1][0], cluster.hosts[1].running.status
+        await cluster.deploy(new, 3)
+        await cluster.objects[3][0].save(1, cluster.objects[3][0].Order())
+        await shop.plan(7)
+        await cluster.lead(1)
+        await cluster.hosts[3].stop()
+        await shop.plan(8)
+        await cluster.world.sleep(20)
+        index = status().last_index
+        await cluster.world.sleep(12)
+        assert (status().timers_set_aside, status().last_index) == (1, index)
+        assert (await shop.get(7), await shop.get(8)) == (None, shop.Order(5))
+        await cluster.deploy(new, 3)
+        await cluster.world.sleep(3)
+        assert (await shop.get(7), status().timers_set_aside) == (shop.Order(5), 0)
+
+    Cluster().run(scenario)
+
+
+def test_old_timer_resets_no_field():
+    async def scenario(cluster):
+        await cluster.objects[1][0].plan(1)
+        await cluster.objects[1][0].plan(2)
+        await cluster.deploy(NOTE, 2, 3, 1)
+        await cluster.world.sleep(8)
+        shop = cluster.objects[1][0]
+        await shop.save(1, noted := shop.Order(1, "fragile"))
+        assert await shop.get(2) is None
+        await cluster.world.sleep(20)
+        assert (await shop.get(1), await shop.get(2)) == (noted, shop.Order(5))
+        assert "Order.note" in cluster.statuses()[0].failed_timers
+
+    Cluster().run(scenario, edited("after(5", "after(25"))
+
+
+def test_job_with_a_new_value_waits_for_a_worker_that_reads_it():
+    new = edited("# fields", "note: str = ''", ", omit_defaults=True", "")
+
+    async def scenario(cluster):
+        (shop, _, jobs), old_jobs = await cluster.client(new), cluster.objects[2][2]
+        for order in shop.Order(1, "fragile"), shop.Order(2), shop.Order(3, "heavy"):
+            await jobs.put(order)
+        async with await old_jobs.take(timeout_s=5) as task:
+            assert task.value.cents == 2
+        await cluster.world.sleep(1)
+        assert await old_jobs.try_take() is None
+        await cluster.deploy(SHOP, 3)
+        old_worker = asyncio.ensure_future(old_jobs.take())
+        await cluster.world.sleep(2)
+        assert [each.jobs_set_aside for each in cluster.statuses()] == [2, 2, 2]
+        for note in "fragile", "heavy":
+            async with await jobs.try_take() as task:
+                assert (task.value.note, task.deliveries) == (note, 1)
+        new_worker = asyncio.ensure_future(jobs.take())
+        await cluster.world.sleep(1)
+        for worker, order in (new_worker, shop.Order(4, "late")), (old_worker, shop.Order(5)):
+            await jobs.put(order)
+            async with await worker as task:
+                assert task.value.cents == order.cents
 
     Cluster().run(scenario)

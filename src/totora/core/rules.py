@@ -114,6 +114,8 @@ class Rule(IntEnum):
     """A migration fails if it returns a coroutine or a generator."""
     SCHEDULES = 8
     """Timers can repeat, and those that fail are kept."""
+    SET_ASIDE = 8
+    """The log has the types of timers and jobs, and those that need another release wait for it."""
     CHECKED_CALLS = 8
     """Every node checks the calls of other releases. The entry in place of a refused one fails with InvalidRequest."""
     DIVIDED_PROPOSALS = 8

@@ -30,6 +30,10 @@ CLAIM_NS: Final = 1_000_000_000
 """The minimum time for a claim. It may exceed the caller's timeout."""
 
 
+class GivenBack(Exception):
+    """`Acquisition.convert` has ended the lease, because the caller cannot use its result. So it asks again."""
+
+
 class _OwnedOptions(Options, total=False):
     """The options of a call, with the thread or task that made it."""
 
@@ -97,6 +101,10 @@ class Acquisition(Generic[H]):
         while True:
             try:
                 return await self._attempt(clock, deadline_ns)
+            except GivenBack:
+                if deadline_ns - clock.now_ns() <= PAUSE_NS:
+                    raise NotYet(f"{self.what} that this release can read was not found in time") from None
+                continue
             except (NotAppended, OutcomeUnknown, LeaseLost):
                 if not self.retries or deadline_ns - clock.now_ns() <= PAUSE_NS:
                     raise

@@ -10,6 +10,7 @@ from typing import Final
 
 import msgspec
 
+from ..core.version_numbers import PROGRAM_VERSION_MAX
 from ..errors import ProtocolError
 from .matching import Matching, Mismatch, Purpose
 from .schema import Schema
@@ -75,7 +76,14 @@ class CallMatch:
     is_exact: False: it relies on the default of a marked field, so a node that has this field is better.
     """
 
-    def __init__(self, name: str, caller: Interface, node: Interface, version: int) -> None:
+    def __init__(
+        self,
+        name: str,
+        caller: Interface,
+        node: Interface,
+        version: int = PROGRAM_VERSION_MAX,
+        purpose: Purpose = Purpose.COMMAND,
+    ) -> None:
         theirs, own = caller.calls.get(name), node.calls.get(name)
         if own is None or (theirs is not None and theirs.is_command != own.is_command):
             kind = "call" if theirs is None else "command" if theirs.is_command else "query"
@@ -88,15 +96,15 @@ class CallMatch:
         try:
             # Without a description, a surplus of arguments is all that can be found.
             if own.arguments != ANY and (theirs is None or theirs.arguments != own.arguments):
-                self._match_arguments((theirs or own).arguments, own, version)
+                self._match_arguments((theirs or own).arguments, own, version, purpose)
             if theirs is not None and theirs.result not in (own.result, ANY):
                 self._match_result(own.result, theirs.result)
         except (LookupError, ValueError, RecursionError) as error:
             raise Mismatch(f"the description of the call is invalid: {error}") from None
 
-    def _match_arguments(self, written: Schema, own: CallTypes, version: int) -> None:
+    def _match_arguments(self, written: Schema, own: CallTypes, version: int, purpose: Purpose) -> None:
         if own.is_command:
-            self.arguments = Matching(written, own.arguments.at(version), Purpose.COMMAND)
+            self.arguments = Matching(written, own.arguments.at(version), purpose)
             self.lacked = {each for each in self.arguments.lacked if each[0] != self.name}
         else:
             self.arguments = Matching(written, own.arguments, Purpose.QUERY)

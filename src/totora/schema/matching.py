@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import enum
 from collections.abc import Collection
+from functools import lru_cache
 from itertools import cycle
 from typing import Final
 
@@ -197,6 +198,22 @@ class Matching(Fitting):
         """A mark promises that the default of a field means what the previous release does."""
         is_data = self._purpose is Purpose.STORED and not _is_call(record)
         return (is_data or field.since > 1) and (value is None or has_default(field, value))
+
+
+@lru_cache(maxsize=256)
+def matching_of(writer: bytes, reader: bytes, purpose: Purpose) -> Matching:
+    """For two encoded schemas. Raises ValueError."""
+    written, read = (msgspec.msgpack.decode(each, type=Schema) for each in (writer, reader))
+    return Matching(written, read, purpose)
+
+
+def reads(writer: bytes, reader: bytes, value: bytes) -> bool:
+    """Whether one encoded schema understands a timer or job that another one has written."""
+    try:
+        matching_of(writer, reader, Purpose.STORED)(value)
+    except (Mismatch, ValueError):
+        return False
+    return True
 
 
 class UsedFields(Rewriter):

@@ -96,6 +96,11 @@ def diagnose(found: Statuses, nodes: Mapping[NodeId, Address] | None = None) -> 
     lines += _failed_migration(answered)
     if answered and (timers := max(answered, key=lambda each: each.applied_index).failed_timers):
         lines.append(timers)
+    lines += (
+        f"{each.timers_set_aside:,} timers and {each.jobs_set_aside:,} jobs are set aside: deploy the release that wrote them"
+        for each in answered
+        if each.role == "leader" and (each.timers_set_aside or each.jobs_set_aside)
+    )
     lines += _disputed_versions(found)
     if leader is not None and leader.upgrade is not None and leader.upgrade.obstacle is not None:
         lines.append(

@@ -16,6 +16,7 @@ from .apply.timekeeping import Timekeeper
 from .execution.executor import Executor
 from .health.application import Application
 from .health.metrics import Metric
+from .job_types import JobTypes
 from .node_links import NodeLinks
 from .replica.confirmation import Confirmation
 from .replica.context import Context
@@ -70,6 +71,9 @@ class MachineRuntime:
         self.applier.start(0 if snapshot is None else snapshot.last_included_index, self.replica)
         self.applier.committed(self.context.raft.commit_index)
 
+    def tick(self) -> None:
+        """Called at each probe of the node's delays."""
+
     def metrics(self) -> Iterable[Metric]:
         return ()
 
@@ -88,23 +92,33 @@ class ObjectsRuntime(MachineRuntime):
             )
         super().__init__(local, replace(around, read_time=self._query_time_ns), node, links)
         context, replica = self.context, self.replica
-        objects.versions.previous.releases = (Catalog.decode(node.opened.types.schemas) or Catalog()).releases
+        stored = Catalog.decode(node.opened.types.schemas) or Catalog()
+        objects.versions.previous.releases = stored.releases
         if threads is not None and local.runs_once(node.settings):
             confirmation = Confirmation(context, replica.auditor, replica.checkpoints)
             self.executor = Executor(
                 context, objects, threads, confirmation, around.on_slow, links.peers.have_same_types
             )
+        self._program, self._releases = objects.program, links.releases
+        self._job_types = JobTypes(context, objects.program, stored)
         if links.releases is not None:
+            links.releases.on_values = self._job_types.compare
             self.admission = Admission(context, objects.program, links.releases)
         self._needed_version = objects.needed_version
         self._application = Application(objects, context.progress, context.clock)
+
+    def tick(self) -> None:
+        if self._releases is not None and self.timers is not None:
+            self._releases.ask()
+            self._job_types.tick()
+            self.timers.offer_set_aside()
 
     def _query_time_ns(self) -> int:
         assert self.timers is not None, "the node has started"
         return self.timers.query_time_ns()
 
     def new_observers(self, requests: Requests) -> Iterable[Observer]:
-        self.timers = TimerRunner(self.context, requests)
+        self.timers = TimerRunner(self.context, requests, self._program, self._releases)
         self.context.engine.clocks.start()
         # Before the others, because each of them appends nothing until the entry of another is committed.
         yield Requirements(self.context.engine, self._needed_version, self.context.guard)

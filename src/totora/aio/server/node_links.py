@@ -15,10 +15,10 @@ from ..links.interface import Client, PeerLinks
 from ..links.tcp import Links
 from ..links.udp import UdpLinks
 from .earlier_releases import types_taken_from
-from .health.releases import Releases
 from .peers import Peers
 from .replica.node_context import NodeContext
 from .requests.client_access import ClientAccess
+from .requests.releases import Releases
 from .requests.salvage import Salvage
 
 

@@ -100,6 +100,7 @@ def _with_delays(status: NodeStatus, delays: Delays) -> NodeStatus:
 
 def _with_state(status: NodeStatus, replica: Replica) -> NodeStatus:
     auditor, saver = replica.auditor, replica.context.saver
+    timers, jobs = (0, 0) if replica.context.progress.is_restoring else replica.context.local.set_aside()
     return msgspec.structs.replace(
         status,
         applied_index=replica.context.progress.applied_index,
@@ -112,6 +113,8 @@ def _with_state(status: NodeStatus, replica: Replica) -> NodeStatus:
         stuck=tuple(f"node {status.id} {each}" for each in replica.context.supervisor.problems()),
         abandoned_threads=replica.context.supervisor.lingering,
         code_disagrees=auditor.code_disagrees,
+        timers_set_aside=timers,
+        jobs_set_aside=jobs,
         failed_timers=None
         if replica.context.progress.is_restoring
         else replica.context.local.failed_timers(),

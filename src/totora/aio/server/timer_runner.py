@@ -3,18 +3,22 @@
 from __future__ import annotations
 
 from functools import partial
-from typing import Final, NamedTuple, cast
+from itertools import islice
+from typing import Final, NamedTuple
 
 import msgspec
 
 from ...core.roles import Leader
 from ...core.rules import Rule
 from ...errors import RaftError
-from ...machines.classes.timers import TIMERS, Timers
+from ...machines.classes.metadata import name_of_call
+from ...machines.classes.timers import TIMERS
+from ...machines.program.program import Program
 from ...ports import Timer
 from ...session.groups import LENGTH_BYTES, Appended
 from ...types import LogIndex
 from .replica.context import Context
+from .requests.releases import Releases
 from .requests.requests import Requests
 
 ENTRIES_MAX: Final = 512
@@ -43,9 +47,14 @@ class _Round(NamedTuple):
 class TimerRunner:
     """The timers of one node."""
 
-    def __init__(self, context: Context, requests: Requests) -> None:
+    def __init__(
+        self, context: Context, requests: Requests, program: Program, releases: Releases | None
+    ) -> None:
+        self._program, self._releases = program, releases
         self.context, self._requests = context, requests
-        self.timers: Final = cast(Timers, context.local.replicas[TIMERS])
+        self.timers: Final = program.timers
+        self._examples: Final[dict[bytes, int]] = {}
+        """For each schema, the latest timer that was set aside."""
         self._is_stopped = False
         self._wake_up: Timer | None = None
         self._awaited_ns: int | None = None
@@ -126,6 +135,9 @@ class TimerRunner:
     def _send_due(self, now_ns: int) -> None:
         count = self._count_max()
         due = self.timers.due(now_ns, count + 1)
+        if self._sets_aside(due):
+            self._wait(WAIT_MIN_NS)
+            return
         payloads = [msgspec.msgpack.encode((f"{TIMERS}.fire", id, name)) for id, name in due]
         # Half of a batch leaves room for its header.
         room = self.context.settings.batch_limit_bytes // 2 // (max(map(len, payloads)) + LENGTH_BYTES)
@@ -137,6 +149,31 @@ class TimerRunner:
             self._requests.submit(payloads[:count], None, None, self._sent)
         except RaftError as error:
             self._sent(error)
+
+    def _sets_aside(self, due: list[tuple[int, str]]) -> bool:
+        """Set aside those of these timers that this release does not understand. Returns whether there are any."""
+        executor, types, own = (
+            self.context.engine.executor,
+            self._program.timer_types,
+            self._program.interface,
+        )
+        if executor is None or not executor.is_active:
+            return False
+        found = [id for id, _ in due if types.mismatch(id, self.timers.calls[id], own)]
+        for id in found:
+            self.timers.set_aside(id)
+            self._examples[types.written(id, name_of_call(self.timers.calls[id]))] = id
+        return bool(found)
+
+    def offer_set_aside(self) -> None:
+        """Let a member lead whose release understands timers that are set aside."""
+        releases, types = self._releases, self._program.timer_types
+        if releases is None or not releases.others or self.context.progress.is_restoring:
+            return
+        ids = self.timers.ids_set_aside
+        for id in (*islice(ids, 1), *(each for each in self._examples.values() if each in ids)):
+            call, others = self.timers.calls[id], releases.others
+            releases.hand_over([peer for peer in others if not types.mismatch(id, call, others[peer])])
 
     def _sent(self, outcome: Appended | RaftError) -> None:
         self._is_sending = False

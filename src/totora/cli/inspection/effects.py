@@ -27,6 +27,7 @@ from ...machines.store.changes import (
     TimerFired,
     TimerRepeats,
     TimerSet,
+    TimerTyped,
     TypeAgreed,
 )
 from ...machines.store.effects import Effects
@@ -93,7 +94,15 @@ class EffectsFormat:
                 return {"kind": "fire", "id": change.id}
             case RecordsImported():
                 return {"kind": "import"}
-            case RowsWritten() | TimeRead() | TimerFailed() | QueriesWoken() | KeyUsed() | TypeAgreed():
+            case (
+                RowsWritten()
+                | TimeRead()
+                | TimerFailed()
+                | TimerTyped()
+                | QueriesWoken()
+                | KeyUsed()
+                | TypeAgreed()
+            ):
                 return None
             case _:
                 assert_never(change)

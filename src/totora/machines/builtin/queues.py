@@ -34,7 +34,7 @@ class Jobs(msgspec.Struct, frozen=True, array_like=True):
 
     waiting: jobs that a worker could take.
     taken: jobs that workers have.
-    delayed: jobs whose delay has not passed.
+    delayed: jobs whose delay has not passed, or that wait for a worker with another release.
     """
 
     waiting: int
@@ -62,6 +62,16 @@ class History(Protocol):
     def job_left(self, job: int) -> None: ...
 
 
+class Aside(Protocol):
+    """See `set_aside.SetAside`."""
+
+    def next_job(self) -> int | None: ...
+
+    def deliver(self, id: int, lease: int) -> None: ...
+
+    def lease_ended(self, lease: int) -> None: ...
+
+
 class Queue(LeaseHolder):
     """A job queue whose values are bytes. `totora.objects.Queue` converts them to and from a type. A job stays in the queue until
     a worker calls `done`, or it becomes a dead letter.
@@ -69,6 +79,7 @@ class Queue(LeaseHolder):
     dead_letters: the object that gets jobs which failed too often; None: such jobs are delivered again without limit.
     claims: the object that undoes deliveries which no worker received; None: all deliveries count.
     endings: the object that limits how often a job returns to the front; None: it always does.
+    set_aside: the object with the jobs that wait for another release; None: no job does.
     jobs: all jobs by ID.
     ready: the new jobs, and those that have returned too often.
     returned: the jobs that a worker has given back or failed to finish. They are delivered first.
@@ -91,6 +102,7 @@ class Queue(LeaseHolder):
         self.dead_letters: Extension | None = None
         self.claims: Extension | None = None
         self.endings: History | None = None
+        self.set_aside: Aside | None = None
         super().__init__(name)
 
     def prepare(self) -> None:
@@ -143,6 +155,9 @@ class Queue(LeaseHolder):
 
         wait: whether to wait for a job. If False and there is none, the lease is 0.
         """
+        if self.set_aside is not None and (id := self.set_aside.next_job()) is not None:
+            self.set_aside.deliver(id, lease := self.leases.grant(ttl_ns))
+            return lease, self.jobs[id]
         if not wait and not self.ready and not self.returned:
             return 0, None
         lease = self.leases.grant(ttl_ns)
@@ -173,6 +188,8 @@ class Queue(LeaseHolder):
             del self.workers[lease]
             wake(self, lease)
         job = self.taken.pop(lease, None)
+        if self.set_aside is not None:
+            self.set_aside.lease_ended(lease)
         is_undone = self.claims is not None and self.claims.ended(lease, job)
         if self.dead_letters is not None and self.dead_letters.ended(lease, None if is_undone else job):
             return
@@ -185,10 +202,14 @@ class Queue(LeaseHolder):
         """Give jobs to waiting workers, in the order in which the workers arrived."""
         while self.workers and (jobs := self.returned or self.ready):
             (job, _), (lease, _) = jobs.popleft(), self.workers.popleft()
-            self.taken[lease] = job
-            wake(self, lease)
-            known = self.jobs[job]
-            self.jobs[job] = Job(job, known.value, known.deliveries + 1)
+            self.deliver(job, lease)
+
+    def deliver(self, job: int, lease: int) -> None:
+        """Give a job that neither waits nor is taken to a worker that no longer waits."""
+        self.taken[lease] = job
+        wake(self, lease)
+        known = self.jobs[job]
+        self.jobs[job] = Job(job, known.value, known.deliveries + 1)
 
     def _job_of(self, lease: int) -> Job | None:
         job = self.taken.get(lease)

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable
-from functools import lru_cache
 from hashlib import blake2b
 from typing import ClassVar, Final
 
@@ -18,8 +17,7 @@ from msgspec.structs import replace
 
 from ...core.rules import Rule
 from ...errors import CommandFailed, InvalidRequest, KeyReused, OutcomeUnknown
-from ...schema.matching import Matching, Mismatch, Purpose
-from ...schema.schema import Schema
+from ...schema.matching import Mismatch, Purpose, matching_of
 from ...wire.results import KeptOutcome, Results, encode_with_digests, listed
 from ..store.changes import KeyUsed
 from ..store.containers.backlog import Backlog
@@ -208,16 +206,10 @@ def read_result(values: bytes, written: bytes, read: bytes) -> bytes:
     """Convert the `Results.values` of one call between two encoded schemas. An empty one is unknown. Raises Mismatch."""
     if not written or not read or written == read:
         return values
-    matching = _matching(written, read)
+    matching = matching_of(written, read, Purpose.RESULT)
     if matching.missing and matching.extra:  # It may be a rename, so the default would be a wrong value.
         raise Mismatch(matching.missing[0])
     return listed([matching(values[1:])])
-
-
-@lru_cache(maxsize=256)
-def _matching(written: bytes, read: bytes) -> Matching:
-    writer, reader = (msgspec.msgpack.decode(each, type=Schema) for each in (written, read))
-    return Matching(writer, reader, Purpose.RESULT)
 
 
 class _Once(msgspec.Struct, array_like=True, tag=f"{KEYS}.once"):

@@ -91,7 +91,8 @@ class Schedules(Replicated):
         """Replace a failure with a new timer that is due. Returns whether it was kept."""
         if id in self.failures:
             timers, moment = group_of(self).objects["(timers)"], require_moment("a retry")
-            timers.add(moment, timers.read_time(moment), self.failures[id].call, is_own=True)
+            new = timers.add(moment, timers.read_time(moment), call := self.failures[id].call, is_own=True)
+            group_of(self).objects["(timer types)"].copy(id, new, call)
         return self.remove(id)
 
     @command

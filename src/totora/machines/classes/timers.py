@@ -8,7 +8,7 @@ Every group of objects has one. It is part of a snapshot only after its first us
 
 from __future__ import annotations
 
-from collections.abc import Container, Mapping
+from collections.abc import Collection, Container, Mapping
 from hashlib import sha256
 from itertools import islice, takewhile
 from numbers import Number
@@ -228,6 +228,14 @@ class Timers(Replicated):
                 self.cancel(id)
             yield len(ids)
 
+    def set_aside(self, id: int) -> None:
+        """Leave a timer out of `earliest` and `due` in this process, whose release does not understand it."""
+        self._deadlines.hide(id)
+
+    @property
+    def ids_set_aside(self) -> Collection[int]:
+        return self._deadlines.hidden
+
     def earliest(self) -> int | None:
         """The time of the next timer; None: there is none."""
         return self._deadlines.earliest()
@@ -245,6 +253,7 @@ class Timers(Replicated):
 
     def fired_by(self, id: int, moment: Moment) -> int:
         """The timer that the entry for this pending one executes: commands may have set an earlier one since it was appended."""
+        self._deadlines.show_all()  # All replicas must choose the same one.
         return next(self._deadlines.in_order())[1] if moment.batch.rules >= Rule.TIMERS_IN_ORDER else id
 
     @command

@@ -33,6 +33,7 @@ from ..store.changes import (
     TimerFired,
     TimerRepeats,
     TimerSet,
+    TimerTyped,
     TypeAgreed,
 )
 from ..store.effects import Effects, decode_items
@@ -112,6 +113,8 @@ class EffectsApplier:
                 timers.insert(change.id, change.due_ns, change.call, change.lag_ns)
             case TimerRepeats():
                 timers.repeat(change)
+            case TimerTyped():
+                self._program.timer_types.add(change)
             case TimerFailed():
                 self._program.schedules.keep(change, timers.now_ns)
             case TimerCancelled():

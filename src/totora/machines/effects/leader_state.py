@@ -12,13 +12,16 @@ from typing import Any, Final
 
 import msgspec
 
+from ...core.rules import Rule
+from ...core.version_numbers import library_of
 from ...errors import EntryTooLarge
 from ...schema.interface import CallMatch
 from ..builtin.queues import Queue
 from ..classes.events import COUNTERS as EVENT_COUNTERS
 from ..classes.events import event_logs_of
+from ..classes.metadata import name_of_call
 from ..classes.timers import COUNTERS as TIMER_COUNTERS
-from ..classes.timers import next_run
+from ..classes.timers import OWN_IDS, next_run
 from ..program.program import Program
 from ..store.changes import (
     Change,
@@ -27,6 +30,7 @@ from ..store.changes import (
     TimerCancelled,
     TimerRepeats,
     TimerSet,
+    TimerTyped,
     TypeAgreed,
 )
 from ..store.containers.rows import CHUNK_MAX
@@ -76,6 +80,9 @@ class LeaderState:
         }
         self.timers: Final[dict[int, tuple[int, bytes] | None]] = {}
         self._periods: Final[dict[int, int]] = {}
+        self._typed: Final[dict[str | int, int]] = {}
+        """The first timer that this leader has set for each command, and each repeating one by its ID."""
+        self._records_types: Final = library_of(program.group.version) >= Rule.SET_ASIDE
         self._candidates: Final[list[tuple[int, int]]] = []
         self.keys: Final[set[str]] = set()
         self.changes: list[Change] = []
@@ -114,6 +121,25 @@ class LeaderState:
         applied = self.program.timers
         due_ns, call = applied.dues.get(id), applied.calls.get(id)
         return None if due_ns is None or call is None else (due_ns, call)
+
+    def read_timer(self, id: int, call: bytes) -> tuple[bytes, CallMatch | None]:
+        """See `TimerTypes.read`."""
+        if self._typed.get(id if id >= OWN_IDS else name_of_call(call), id + 1) <= id:
+            return call, None
+        return self.program.timer_types.read(id, call, self.program.interface)
+
+    def with_timer_types(self, changes: list[Change]) -> list[Change]:
+        """The changes of a transaction, and the types of its timers unless this leader has recorded them."""
+        types: dict[str | int, Change] = {}
+        for change in changes if self._records_types else ():
+            if isinstance(change, TimerSet | TimerRepeats):
+                name = name_of_call(change.call)
+                key = change.id if change.id >= OWN_IDS else name
+                # The type of a repeating timer is forgotten after its end.
+                is_new = key not in types and (key != name or key not in self._typed)
+                if is_new and (schema := self.program.stored.commands[name].schema) is not None:
+                    types[key] = TimerTyped(change.id, name, _ENCODE(schema))
+        return [*changes, *types.values()]
 
     def postpone_timer(self, id: int, due_ns: int, call: bytes) -> None:
         """Set a timer again that the current call has removed."""
@@ -182,6 +208,8 @@ class LeaderState:
                 )
                 self.timers[change.id], self._periods[change.id] = (due_ns, change.call), change.period_ns
                 heappush(self._candidates, (due_ns, change.id))
+            elif type(change) is TimerTyped:
+                self._typed[change.id if change.id >= OWN_IDS else change.command] = change.id
             elif type(change) is TimerCancelled:
                 self.timers[change.id] = None
         if staged:
@@ -237,7 +265,7 @@ class RecordedTransaction(Transaction):
         self._added.append(change)
 
     def commit(self, encoded: list[tuple[Draft, Encoded]]) -> None:
-        self._state.commit(self._added, encoded, self.staged)
+        self._state.commit(self._added and self._state.with_timer_types(self._added), encoded, self.staged)
 
 
 class CheckedTransaction(RecordedTransaction):

@@ -12,6 +12,7 @@ from ...errors import CommandInterrupted, InvalidRequest, Overloaded, VersionToo
 from ...ports import CallInterrupted
 from ...schema.depth import CALL_DEPTH_MAX, TOO_DEEP, is_too_deep
 from ...schema.interface import CallMatch, refusal_in
+from ...schema.matching import Mismatch
 from ...schema.models import encode
 from ...wire.exceptions import Raised, encode_exception, encode_typed
 from ...wire.texts import escaped
@@ -318,6 +319,10 @@ class Recorder:
             return Effects(state.changes)
         id = state.earliest_timer(id, found[0])
         due_ns, call = state.timer(id) or found
+        try:
+            converted, state.caller = state.read_timer(id, call)
+        except Mismatch:  # A former leader has sent this entry. `TimerRunner` sets the timer aside.
+            return Effects(state.changes)
         self._name = name_of_call(call)
         # The command of a retried timer may be gone. It then fails again.
         role = self._roles.get(self._name, Role.USER)
@@ -328,19 +333,19 @@ class Recorder:
         state.repeat_timer(id, due_ns, call, now_ns)
         if is_user:
             try:
-                self._execute_timer(id, due_ns, call)
+                self._execute_timer(id, due_ns, call, converted)
             except (VersionTooNew, TimerSuspected) as error:
                 delay_ns = SUSPENDED_NS if isinstance(error, TimerSuspected) else POSTPONE_NS
                 state.postpone_timer(id, now_ns + delay_ns, call)
                 raise
         return Effects(state.changes)
 
-    def _execute_timer(self, id: int, due_ns: int, call: bytes) -> None:
+    def _execute_timer(self, id: int, due_ns: int, call: bytes, converted: bytes) -> None:
         stored = self._program.stored
         try:
             # Crashes during one run of a repeating timer must not count against all later ones.
             self._begin(self._name, id + due_ns if id >= REPEATING_IDS else id)
-            self._program.stored.start(stored.decoded_timer(call))
+            self._program.stored.start(stored.decoded_timer(converted))
         except CallInterrupted:
             raise
         except BaseException as error:

@@ -27,6 +27,7 @@ from ..classes.replicated import Replicated, is_plain, methods_of
 from ..classes.schedules import Schedules
 from ..classes.stored_calls import StoredCalls
 from ..classes.tables.store import tables_of
+from ..classes.timer_types import TimerTypes
 from ..classes.timers import Timers
 from ..classes.transactional import Transactional
 from ..snapshots.contents import removals
@@ -61,6 +62,8 @@ class Program:
         common += Since(library_version(Rule.IMPORTS), self.records).replicated
         self.schedules: Final = Schedules()
         common += Since(library_version(Rule.SCHEDULES), self.schedules).replicated
+        self.timer_types: Final = TimerTypes()
+        common += Since(library_version(Rule.SET_ASIDE), self.timer_types).replicated
         self.objects, self.listed = _by_name([*replicas, *common]), _by_name(replicas)
         self.stores: Final = tables_of(self.objects)
         self.database: Final = Database({name: store.table for name, store in self.stores.items()})
@@ -98,6 +101,11 @@ class Program:
         self.signature: Final = self._signature(own, baseline)
         self.stored: Final = StoredCalls(self.group, own, self.run)
         self.group.stored, self.group.version = self.stored, self.signature.version
+
+    @property
+    def interface(self) -> Interface:
+        assert self.signature.interface is not None, "replicated objects have one"
+        return self.signature.interface
 
     def adopt(self) -> None:
         """Let the objects use the timers and leases of this group. They may have been passed to another one meanwhile."""

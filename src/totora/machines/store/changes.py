@@ -90,6 +90,14 @@ class TimerFailed(_Change, tag=11):
     error: str
 
 
+class TimerTyped(_Change, tag=12):
+    """The encoded schema with which this timer, and the later ones of its command, were written."""
+
+    id: int
+    command: str
+    schema: bytes
+
+
 class EventEmitted(_Change, tag=7):
     owner: str
     stream: str
@@ -224,6 +232,7 @@ Change: TypeAlias = (
     | TimerFired
     | TimerRepeats
     | TimerFailed
+    | TimerTyped
     | EventEmitted
     | QueriesWoken
     | KeyUsed

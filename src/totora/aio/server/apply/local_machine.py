@@ -15,6 +15,7 @@ from ....core.batch import Batch
 from ....core.summary import LogSummary
 from ....core.version_numbers import program_of
 from ....errors import ConfigurationError
+from ....machines.builtin.set_aside import SetAside
 from ....machines.classes.metadata import is_ready_made
 from ....machines.classes.replicated import Replicated
 from ....machines.classes.stored_calls import name_of_command
@@ -135,6 +136,10 @@ class LocalMachine:
         """`why_not_back` and `back_unless` of the status."""
         return None, None
 
+    def set_aside(self) -> tuple[int, int]:
+        """The numbers of timers and of jobs that wait for another release."""
+        return 0, 0
+
     def failed_timers(self) -> str | None:
         return None
 
@@ -220,6 +225,10 @@ class LocalObjects(LocalMachine):
 
     def failed_timers(self) -> str | None:
         return self.objects.program.schedules.describe()
+
+    def set_aside(self) -> tuple[int, int]:
+        jobs = (len(each.jobs) for each in self.replicas.values() if isinstance(each, SetAside))
+        return len(self.objects.timers.ids_set_aside), sum(jobs)
 
     def records_checksum(self) -> int:
         return self.objects.program.records.names_checksum()

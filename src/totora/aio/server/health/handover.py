@@ -20,7 +20,6 @@ from ...host.supervisor import Supervisor
 from ..execution.executor import Executor
 from ..replica.divergence import Auditor
 from .delays import SECOND_NS, SLOW_NS, WINDOW, Delays
-from .releases import Releases
 
 SPEEDUP_MIN: Final = 4
 """The delays of a successor must be shorter by this factor."""
@@ -48,6 +47,7 @@ class Handover:
     """Reports how well this node could lead, and looks for a successor if it leads badly.
 
     auditor: None: the node has no state machine. executor: None: every node executes commands.
+    yields: see `Releases.yields`.
     """
 
     def __init__(
@@ -61,9 +61,9 @@ class Handover:
         clock: Clock,
         send: Callable[[NodeId, Message], object],
         log: Callable[..., None],
-        releases: Releases | None,
+        yields: Callable[[], bool],
     ) -> None:
-        self._releases = releases
+        self._yields = yields
         self._engine, self._raft = engine, engine.raft
         self._delays = delays
         self._auditor, self._executor, self._supervisor = auditor, executor, supervisor
@@ -132,8 +132,9 @@ class Handover:
         if self._supervisor.lingering:  # It may hold a lock that commands need, so any delay is possible.
             penalty_ns = NUMBER_MAX
         is_wrong = self._auditor is not None and self._auditor.is_wrong
-        yields = self._releases is not None and self._releases.yields
-        priority = 0 if is_wrong or yields or penalty_ns or self._delays.slow else self._settings.priority
+        priority = (
+            0 if is_wrong or self._yields() or penalty_ns or self._delays.slow else self._settings.priority
+        )
         delay_ns = max(self._delays.worst_ns, penalty_ns)
         self._send(peer, HealthReport(priority, delay_ns, self._is_quarantined, wants_answer))
 

@@ -30,8 +30,8 @@ from ....session.forwarded import check_shape
 from ....types import NodeId
 from ....wire.handshake import Hello
 from ....wire.results import EncodedAnswer, encode_answer, listed
-from ..health.releases import Releases
 from ..replica.context import Context
+from .releases import Releases
 
 INTERFACES_MAX: Final = 64
 MATCHES_MAX: Final = 256
@@ -63,6 +63,7 @@ class Admission:
         if not hello.interface:
             return self._assumed(max(hello.commands.versions, default=1) if hello.commands else 1)
         theirs, own = self._decoded(described) if described else self.own, self.own
+        self.releases.on_values(theirs.values)
         is_part = theirs.calls.items() <= own.calls.items() and theirs.values.items() <= own.values.items()
         return None if is_part else theirs
 

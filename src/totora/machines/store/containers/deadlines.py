@@ -14,10 +14,12 @@ class Deadlines(Generic[K]):
     """A priority queue of deadlines by key. Times are ages of the log (`Replicated.log_age_ns`).
 
     ends: the deadlines by key. This mapping may be part of the caller's state, and is changed in place.
+    hidden: the keys that are left out of the order.
     """
 
     def __init__(self, ends: MutableMapping[K, int]) -> None:
         self._ends: MutableMapping[K, int] = ends
+        self.hidden: dict[K, None] = {}
         self._order: SortedKeys[tuple[int, K]] = SortedKeys((end_ns, key) for key, end_ns in ends.items())
 
     def __reduce__(self) -> tuple[type[Self], tuple[dict[K, int]]]:
@@ -30,7 +32,7 @@ class Deadlines(Generic[K]):
     def put(self, key: K, end_ns: int) -> None:
         """Set or replace the deadline of a key."""
         if (former_ns := self._ends.get(key)) is not None:
-            self._order.remove((former_ns, key))
+            self._unlist(key, former_ns)
         self._ends[key] = end_ns
         self._order.add((end_ns, key))
 
@@ -38,7 +40,21 @@ class Deadlines(Generic[K]):
         """Remove the deadline of a key, if it has one."""
         if (end_ns := self._ends.get(key)) is not None:
             del self._ends[key]
+            self._unlist(key, end_ns)
+
+    def _unlist(self, key: K, end_ns: int) -> None:
+        if key in self.hidden:
+            del self.hidden[key]
+        else:
             self._order.remove((end_ns, key))
+
+    def hide(self, key: K) -> None:
+        self._unlist(key, self._ends[key])
+        self.hidden[key] = None
+
+    def show_all(self) -> None:
+        for key in list(self.hidden):
+            self.put(key, self._ends[key])
 
     def take_due(self, age_ns: int) -> Iterator[K]:
         """Remove the keys whose deadline has been reached, one at a time, and yield them in that order."""

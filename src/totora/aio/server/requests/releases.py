@@ -9,9 +9,11 @@ from ....core.messages import InterfaceReport
 from ....core.roles import Leader
 from ....errors import RaftError
 from ....schema.interface import Interface
+from ....schema.schema import Schema
 from ....types import NodeId
 from ..replica.node_context import NodeContext
-from .delays import SECOND_NS
+
+SECOND_NS: Final = 1_000_000_000
 
 START_NS: Final = 3 * SECOND_NS
 """Calls wait this long for a member whose release is not known. A web server often starts together with its node."""
@@ -27,6 +29,7 @@ class Releases:
 
     digests: from their handshakes; 0: release 0.5.0 or earlier, which cannot check a call.
     others: the interfaces that differ from `own`.
+    on_values: gets the `Interface.values` of each other release of a peer or client.
     """
 
     def __init__(
@@ -38,6 +41,7 @@ class Releases:
         self.others: Final[dict[NodeId, Interface]] = {}
         self._turns: Final[dict[NodeId, tuple[int, int, int]]] = {}
         """For each peer: the digest of its release, its recent attempts to lead, and the end of its pause."""
+        self.on_values: Callable[[dict[str, Schema]], None] = lambda _: None
         self._successor: NodeId | None = None
         self._retry_ns = self._start_ends_ns = 0
 
@@ -68,6 +72,7 @@ class Releases:
             self._send(peer, InterfaceReport(self.own.encoded))
         elif peer in self.digests and not self._knows(peer):
             self.others[peer] = Interface.decode(report.interface)
+            self.on_values(self.others[peer].values)
 
     def _knows(self, peer: NodeId) -> bool:
         return peer in self.others or self.digests.get(peer) in (0, self.own.digest)

@@ -1,0 +1,65 @@
+"""`JobTypes`: writes the types of jobs to the log when releases differ in them. Old workers learn the new defaults there."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from contextlib import suppress
+from typing import Final
+
+import msgspec
+
+from ...core.rules import Rule
+from ...errors import RaftError
+from ...machines.builtin.set_aside import TYPES_MAX, SetAside
+from ...machines.classes.metadata import object_name
+from ...machines.program.program import Program
+from ...schema.catalog import Catalog
+from ...schema.schema import Schema
+from .replica.context import Context
+
+
+class JobTypes:
+    """stored: the catalog of the data directory, which has the types of earlier releases."""
+
+    def __init__(self, context: Context, program: Program, stored: Catalog) -> None:
+        self._context, self._own = context, program.interface.values
+        self._queues: Final = {
+            object_name(each.queue): each for each in program.listed.values() if isinstance(each, SetAside)
+        }
+        self._pending: Final[dict[tuple[str, bytes], None]] = {}
+        self._is_sending = False
+        for name, types in stored.objects.items():
+            for each in types.values:
+                self.compare({name: each.schema})
+
+    def compare(self, values: Mapping[str, Schema]) -> None:
+        """Another release has these types of values."""
+        for name in self._queues:
+            if name in values and values[name] != self._own[name] and len(self._pending) < TYPES_MAX:
+                for schema in (self._own[name], values[name]):
+                    self._pending[name, msgspec.msgpack.encode(schema)] = None
+
+    def tick(self) -> None:
+        context = self._context
+        if (
+            self._is_sending
+            or context.progress.is_restoring
+            or context.raft.log.summary.rules < Rule.SET_ASIDE
+        ):
+            return
+        while self._pending:
+            name, schema = next(iter(self._pending))
+            if schema not in self._queues[name].types:
+                call = msgspec.msgpack.encode((f"{object_name(self._queues[name])}.add_type", schema))
+                deadline_ns = context.clock.now_ns() + context.settings.request_timeout_ns
+                with suppress(RaftError):
+                    context.engine.proposals.submit((call,), None, deadline_ns, self._sent)
+                    self._is_sending = True
+                context.engine.flush()
+                return
+            del self._pending[name, schema]
+
+    def _sent(self, outcome: object) -> None:
+        self._is_sending = False
+        if not isinstance(outcome, RaftError):
+            del self._pending[next(iter(self._pending))]
