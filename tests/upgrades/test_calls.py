@@ -16,7 +16,7 @@ import enum
 from dataclasses import dataclass
 from typing import NamedTuple
 import msgspec
-from totora import Context, Replicated, Transactional, command, evolved, query
+from totora import Context, Replicated, Table, Transactional, command, evolved, query
 from totora.objects import Dict, Queue
 
 class Order(msgspec.Struct, omit_defaults=True):
@@ -237,6 +237,91 @@ def test_old_caller_resets_no_field(base):
         await new.save(1, new.Order(3))
 
     Cluster(base).run(scenario, NOTE)
+
+
+# What a command does with the order of an old caller, and whether that could reset a note.
+WRITES = [
+    ("self.feed.insert(0, order)", False),
+    ("self.feed.reverse()", False),
+    ("del self.feed[0]", False),
+    ("self.feed[0].note = 'other'; self.feed.append(order)", False),
+    ("self.rows[2] = order; self.rows[1].note = 'other'", False),
+    ("self.feed.append(self.rows.pop(1)); self.rows[2] = order", False),
+    ("self.rows.clear()", False),
+    ("self.feed = [order]", True),
+    ("self.feed[0] = order; self.feed[1].note = 'other'", True),
+    ("self.feed.append(self.rows[1]); self.rows[1] = order", True),
+    ("del self.rows[1]; self.rows[2] = order", True),
+    ("del self.rows[1]; self.feed.append(order)", True),
+    ("del self.feed[0]; self.rows[2] = order", True),
+    ("self.rows.clear(); self.rows[2] = order", True),
+]
+WRITING = """feed: list[Order]
+    rows: Table[int, Order]
+
+    @command
+    def fill(self) -> None:
+        self.rows.clear()
+        self.feed, self.rows[1] = [Order(1, "fragile"), Order(2)], Order(1, "heavy")
+
+    @command
+    def write(self, how: str, order: Order) -> None:
+""" + "".join(f"        if how == {how!r}: {how}\n" for how, _ in WRITES)
+
+
+def test_old_caller_may_move_or_delete_a_value_but_not_replace_its_record():
+    async def scenario(cluster):
+        (old, *_), refused = await cluster.client(edited("# methods", WRITING)), []
+        for how, _ in WRITES:
+            await old.fill()
+            try:
+                await old.write(how, old.Order(1))
+            except InvalidRequest as error:
+                refused.append((how, "Order.note" in str(error)))
+        assert refused == [each for each in WRITES if each[1]]
+
+    Cluster().run(scenario, edited("# methods", WRITING, source=NOTE))
+
+
+@both_bases
+def test_marked_fields_need_no_new_node(base):
+    new = edited(
+        "paid: int = 0", "paid: int = 0; greeting: str = ''",
+        "@dataclass\nclass Rec", "@evolved(added={'greeting': 2})\n@dataclass\nclass Rec",
+        source=NOTE,
+    )  # fmt: skip
+
+    async def scenario(cluster):
+        await cluster.deploy(new, 3)
+        await cluster.world.sleep(3)
+        shop, *_ = await cluster.client(new, 2)
+        assert await shop.get(0) == shop.Order()
+        assert (await shop.pay()).paid == 69
+        assert cluster.hosts[1].role == "leader"
+
+    Cluster(base).run(scenario)
+
+
+@pytest.mark.ci
+def test_host_that_cannot_take_over_rarely_delays_other_calls():
+    async def scenario(cluster):
+        await cluster.deploy(GREETING, 3)
+        await cluster.world.sleep(3)
+        (shop, *_), delayed = await cluster.client(GREETING, 1), 0
+        link = cluster.world.network.link(cluster.hosts[3].name, cluster.hosts[1].name)
+        usual_ns, link.delay_ns = link.delay_ns, (2_800_000_000, 2_800_000_000)
+        await cluster.objects[1][0].pay()
+        waiting = asyncio.ensure_future(shop.pay.using(timeout_s=200)())
+        for _ in range(60):
+            other = asyncio.ensure_future(cluster.objects[1][0].pay())
+            await cluster.world.sleep(0.5)
+            delayed += not other.done()
+            await other
+        assert 1 <= delayed <= 5
+        link.delay_ns = usual_ns
+        assert (await waiting).greeting == "hi"
+
+    Cluster().run(scenario)
 
 
 @pytest.mark.ci

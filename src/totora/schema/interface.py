@@ -73,7 +73,6 @@ class CallMatch:
     version: that of the program in force, with which commands are decoded.
     arguments, result: convert them; None: both releases have the same type.
     lacked: the fields that the caller's records lack, see `Matching`.
-    is_exact: False: it relies on the default of a marked field, so a node that has this field is better.
     """
 
     def __init__(
@@ -92,7 +91,6 @@ class CallMatch:
         self.arguments: Matching | None = None
         self.result: Matching | None = None
         self.lacked: set[tuple[str, str]] = set()
-        self.is_exact = True
         try:
             # Without a description, a surplus of arguments is all that can be found.
             if own.arguments != ANY and (theirs is None or theirs.arguments != own.arguments):
@@ -108,13 +106,11 @@ class CallMatch:
             self.lacked = {each for each in self.arguments.lacked if each[0] != self.name}
         else:
             self.arguments = Matching(written, own.arguments, Purpose.QUERY)
-            self.is_exact = not self.arguments.extra
 
     def _match_result(self, written: Schema, read: Schema) -> None:
         self.result = result = Matching(written, read, Purpose.RESULT)
         for problem in (*result.conflicts, *result.missing):
             raise Mismatch(problem)
-        self.is_exact &= not result.lacked
 
 
 def refused_call(why: str) -> bytes:

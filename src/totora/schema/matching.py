@@ -6,7 +6,7 @@ import enum
 from collections.abc import Collection
 from functools import lru_cache
 from itertools import cycle
-from typing import Final
+from typing import Final, NamedTuple
 
 import msgspec
 
@@ -216,16 +216,24 @@ def reads(writer: bytes, reader: bytes, value: bytes) -> bool:
     return True
 
 
+class FieldUse(NamedTuple):
+    """One field of one record. value: empty for the default, and then `record` has the other values that are no defaults."""
+
+    field: str
+    value: bytes
+    record: frozenset[tuple[str, bytes]] = frozenset()
+
+
 class UsedFields(Rewriter):
     """Finds out where the values of a type use some fields. fields: like `Matching.lacked`."""
 
     def __init__(self, schema: Schema, fields: Collection[tuple[str, str]]) -> None:
         self._wanted: Final = fields
-        self._found: list[str | None] = []
+        self._found: list[FieldUse] = []
         super().__init__(schema)
 
-    def find(self, data: bytes) -> list[str | None]:
-        """For each such field of each record in a stored value: its name, or None if it has its default."""
+    def find(self, data: bytes) -> list[FieldUse]:
+        """Each such field of each record in a stored value."""
         self._found = []
         self(data)
         return self._found
@@ -234,13 +242,16 @@ class UsedFields(Rewriter):
         return isinstance(kind, Record) and any((kind.label, f.name) in self._wanted for f in kind.fields)
 
     def _edit(self, record: Record, values: dict[str, bytes]) -> dict[str, bytes]:
+        present = [each for each in record.fields if each.name in values]
+        used = {each.name: values[each.name] for each in present if not has_default(each, values[each.name])}
         for field in record.fields:
-            value = values.get(field.name)
             if (record.label, field.name) in self._wanted:
-                is_used = value is not None and not has_default(field, value)
-                self._found.append(_named(record, field) if is_used else None)
-            elif value is not None:
-                self.rewrite(field.kind, value)
+                value = used.get(field.name, b"")
+                self._found.append(
+                    FieldUse(_named(record, field), value, frozenset(() if value else used.items()))
+                )
+            elif field.name in values:
+                self.rewrite(field.kind, values[field.name])
         return values
 
 

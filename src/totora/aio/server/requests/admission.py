@@ -139,8 +139,9 @@ class Admission:
                 if self._context.progress.applied_index < self._raft.commit_index:
                     raise Unavailable("it has not applied the latest entries yet")
                 item = dictionary.items[msgspec.msgpack.decode(call, type=_Write).key]
-                for field in filter(None, UsedFields(stored, lacked).find(item.value)):
-                    raise InvalidRequest(reset_text(field, f"{owner}[{item.key[:100]!r}]"))
+                for each in UsedFields(stored, lacked).find(item.value):
+                    if each.value:
+                        raise InvalidRequest(reset_text(each.field, f"{owner}[{item.key[:100]!r}]"))
 
     # -- queries
 
@@ -160,16 +161,12 @@ class Admission:
     ) -> tuple[bytes, CallMatch]:
         """Raises Unavailable if another node will serve the call, and InvalidRequest if none can."""
         own = self._read_by(self.own, name, call, caller)
-        if not isinstance(own, Mismatch) and own[1].is_exact:
+        if not isinstance(own, Mismatch):
             return own
         found = {id: self._read_by(each, name, call, caller) for id, each in self.releases.others.items()}
-        peers = {id: each[1].is_exact for id, each in found.items() if not isinstance(each, Mismatch)}
+        peers = [id for id, each in found.items() if not isinstance(each, Mismatch)]
         text = f"node {self._raft.id} has another release than the caller of {name[:200]}"
-        if not isinstance(own, Mismatch):
-            if route([id for id, is_exact in peers.items() if is_exact]):
-                raise Unavailable(text)
-            return own
-        if route(list(peers)) or self.releases.awaits_member(remaining_ns):
+        if route(peers) or self.releases.awaits_member(remaining_ns):
             raise Unavailable(f"{text}: {own}")
         rest = f"node {min(peers)} may not lead now" if peers else "no connected member understands the call"
         raise InvalidRequest(f"{text}: {own}; {rest}, so it had no effect")

@@ -23,6 +23,9 @@ PAUSE_MAX_NS: Final = 300 * SECOND_NS
 ATTEMPTS_FREE: Final = 3
 """A member that has been made leader, or has failed as one, this often waits for its next turn. The pause doubles each time."""
 
+RETRY_TIMEOUTS_MAX: Final = 16
+"""A failed transfer stops all writes for an election timeout. So the time between attempts doubles, up to this many of those."""
+
 
 class Releases:
     """The interfaces of the connected peers. Only those that differ from this one are ever sent.
@@ -44,6 +47,7 @@ class Releases:
         self.on_values: Callable[[dict[str, Schema]], None] = lambda _: None
         self._successor: NodeId | None = None
         self._retry_ns = self._start_ends_ns = 0
+        self._retry_timeouts = 1
 
     def link_up(self, peer: NodeId, digest: int) -> None:
         self.digests[peer], self._start_ends_ns = digest, 0
@@ -98,7 +102,8 @@ class Releases:
         voters = self._raft.configuration.voters & leader.progress.keys()
         fit = [peer for peer in peers if peer in voters and self._turns.get(peer, (0, 0, 0))[2] <= now]
         if fit and leader.transfer is None and now >= self._retry_ns:
-            self._retry_ns = now + 2 * self._node.settings.election_min_ns
+            self._retry_timeouts = min(2 * self._retry_timeouts, RETRY_TIMEOUTS_MAX)
+            self._retry_ns = now + self._retry_timeouts * self._node.settings.election_min_ns
             peer = max(fit, key=lambda each: leader.progress[each].match_index)
             self._node.log("info", "release_needed", peer=peer)
             arguments = peer, now + self._node.settings.election_max_ns, self._transferred
@@ -107,7 +112,7 @@ class Releases:
 
     def _transferred(self, outcome: NodeId | RaftError) -> None:
         if not isinstance(outcome, RaftError) and outcome in self.others:
-            self._successor = outcome
+            self._successor, self._retry_timeouts, self._retry_ns = outcome, 1, 0
             self._count_turn(outcome)
 
     def _count_turn(self, peer: NodeId) -> None:
