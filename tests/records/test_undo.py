@@ -19,7 +19,7 @@ from support.waiting import HANG_S, eventually_in_thread
 from tests.cli.in_process import invoke
 from tests.pages import ROOT
 from tests.records.shop import Running
-from totora import Events, Node, Settings, Table, Transactional, command, migration, query
+from totora import Context, Events, Node, Settings, Table, Transactional, command, migration, query
 from totora.aio.points import find_point
 from totora.cli.records import importing
 from totora.objects import Counter, Dict, Queue, Set
@@ -175,6 +175,28 @@ def test_each_history_of_a_record(site, has_end):
         assert [prices.get.wait(str(id)) for id in histories] == list(map(expected.get, histories))
         assert set(sizes.all.wait()) == set(expected)
         assert set(map(int, re.findall(r"accounts\[.*,(\d+)\]\] was", said))) == conflicts
+
+
+def with_timer():
+    class Planner(Ledger):
+        @command
+        def plan(self) -> None:
+            Context(self).after(0, visits.add, 5)
+
+    return [Planner(), visits := Counter("visits")]
+
+
+def test_later_change_by_a_timer_is_a_conflict():
+    with running(with_timer) as site:
+        planner, visits = site.objects
+        visits.add.wait(1)
+        at = site.index()
+        visits.add.wait(100)
+        until = site.index()
+        planner.plan.wait()
+        eventually_in_thread("the timer runs", lambda: visits.get.wait() == 106)
+        assert "1 conflict" in site.undo(at, f"--until={until}").stdout
+        assert visits.get.wait() == 106
 
 
 def test_change_during_the_import_is_a_conflict(site, monkeypatch):

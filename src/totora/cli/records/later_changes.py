@@ -19,7 +19,7 @@ from ...machines.classes.metadata import name_of_call
 from ...machines.classes.timers import TIMERS
 from ...machines.program.records.records import RECORDS
 from ...machines.program.records.sources import NO_KEY, CounterSource, DictSource
-from ...machines.store.changes import Change, Name, RecordsImported, RowsWritten, TableCleared
+from ...machines.store.changes import Change, Name, RecordsImported, RowsWritten, TableCleared, TimerFired
 from ...schema.models import encode
 from ...types import LogIndex
 from ..inspection.calls import CallReader
@@ -108,6 +108,10 @@ class LaterChanges:
         for change in changes:
             if isinstance(change, TableCleared):
                 yield (change.owner, change.attribute), None, True
+            elif isinstance(change, TimerFired) and not change.is_executed:
+                # The entry lacks its call. Of the ready-made objects with records, a timer can call only a counter.
+                counters = (name for name, each in self._sources.items() if isinstance(each, CounterSource))
+                yield from ((name, NO_KEY, False) for name in counters)
             elif isinstance(change, RecordsImported) and not change.conflicts:
                 yield from ((change.names[each.source], each.key, False) for _, each in change.changes)
             elif isinstance(change, RowsWritten) and (
