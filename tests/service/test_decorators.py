@@ -1,6 +1,7 @@
 """Another decorator works or is refused. It never hides a method."""
 
 from functools import cache, partialmethod, wraps
+from typing import ClassVar, Protocol, runtime_checkable
 
 import pytest
 
@@ -59,7 +60,7 @@ def test_decorator_works_or_is_refused(mark, base):
                 continue
             with pytest.raises(ConfigurationError, match=r"\.run"):
                 result_with(above, mark, below, base)
-    for below in cache, classmethod, deferred:
+    for below in (classmethod, deferred) if mark is query else (cache, classmethod, deferred):
         with pytest.raises(ConfigurationError, match="run"):
             result_with(same, mark, below, base)
 
@@ -94,8 +95,59 @@ def test_overrides_aliases_and_factories_are_accepted():
     assert Child().buy.direct() == Child().a.direct() == 1
 
 
-def test_second_migration_with_the_same_name_is_refused():
-    with pytest.raises(ConfigurationError, match="its own name"):
+def test_methods_may_be_removed_or_added_later():
+    class Shop(Transactional):
+        @command
+        def deleted(self) -> None: ...
+
+        def helper(self): ...
+
+        @command
+        def disabled(self) -> None: ...
+
+        @lambda _: bare(print)
+        @command
+        def replaced(self) -> None: ...
+
+        del deleted
+        disabled = None  # noqa: F811
+        LATER: ClassVar = [query(lambda self: 1)]
+        pay = command(lambda self: 1)
+
+    assert Shop().pay.direct() == 1
+
+
+def test_mixins_may_share_a_migration_be_overridden_and_be_protocols():
+    def shared(self): ...
+
+    class First:
+        convert = migration(2)(shared)
+        pay = traced(command(lambda self: 0))
+
+    class Second:
+        convert = migration(2)(shared)
+
+    @runtime_checkable
+    class Payable(Protocol):
+        @command
+        def pay(self) -> int: ...
+
+    class Shop(First, Second, Transactional):
+        pay = command(lambda self: 1)
+
+    assert isinstance(Shop(), Payable)
+    with pytest.raises(ConfigurationError, match=r"First\.pay"):
+        type("Other", (First, Transactional), {})
+
+
+@pytest.mark.parametrize("below", [cache, lambda function: traced(cache(function))])
+def test_query_keeps_its_cache_with_a_warning(below):
+    with pytest.warns(RuntimeWarning, match="run has a cache"):
+        assert result_with(same, query, below, Transactional) == 1
+
+
+def test_second_migration_with_the_same_name_gives_a_warning():
+    with pytest.warns(RuntimeWarning, match="its own name"):
 
         class Shop(Transactional):
             @migration(2)

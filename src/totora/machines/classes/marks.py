@@ -1,12 +1,15 @@
-"""Finds the commands, queries and migrations that a class has lost to another decorator or to a second definition.
+"""Finds the commands, queries and migrations that another decorator hides.
 
-A wrapper can keep its function anywhere. So each mark leaves a note in the body of its class, which is checked afterwards.
+A wrapper can keep its function anywhere. So each mark leaves a note in the body of its class, which is checked afterwards. If
+nothing refers to a marked method any more, it has no wrapper: the class has deleted or replaced it, which is allowed.
 """
 
 from __future__ import annotations
 
 import inspect
+import warnings
 from typing import Final
+from weakref import WeakKeyDictionary, ref
 
 from ...errors import ConfigurationError
 
@@ -15,12 +18,32 @@ _MARKS: Final = "__totora_marks__"
 
 
 class _Mark:
-    """position: how many names the body had, from its first mark on. is_kept: some class has the marked method."""
+    """position: how many names the body had, from its first mark on. is_kept: the marked method is known not to be hidden."""
 
     def __init__(self, marked: object, decorator: str, position: int) -> None:
-        self.name: Final[str] = getattr(marked, "__name__", "")
+        self.name: str = getattr(marked, "__name__", "")
+        self.marked: Final = ref(marked)
         self.kind, self.decorator, self.position = type(marked), decorator, position
         self.is_kept = False
+
+
+class _Marks(list[_Mark]):
+    """Those of one body. They leave its class at once, because a protocol would take them for a member."""
+
+    def __set_name__(self, owner: type, name: str) -> None:
+        members = vars(owner)
+        names = list(members)[list(members).index(name) :]
+        for mark in self:
+            if mark.name not in members:
+                # A decorator below the mark may have dropped the name. It is then the next method of the body.
+                following = next(iter(names[mark.position :]), "")
+                is_method = callable(member := members.get(following)) or hasattr(type(member), "__get__")
+                mark.name = following if is_method and not following.startswith("__") else ""
+        _BY_CLASS[owner] = self
+        type.__delattr__(owner, name)
+
+
+_BY_CLASS: Final[WeakKeyDictionary[type, _Marks]] = WeakKeyDictionary()
 
 
 def note_mark(marked: object, decorator: str) -> None:
@@ -29,25 +52,24 @@ def note_mark(marked: object, decorator: str) -> None:
     while frame is not None and frame.f_code.co_flags & inspect.CO_OPTIMIZED:  # That of a function.
         frame = frame.f_back
     body = frame.f_locals if frame is not None and "__qualname__" in frame.f_locals else {}
-    marks = body.setdefault(_MARKS, [])
+    marks = body.setdefault(_MARKS, _Marks())
     marks.append(mark := _Mark(marked, decorator, len(body) - list(body).index(_MARKS)))
     setattr(marked, _MARK, mark)
 
 
 def require_visible(kind: type) -> None:
-    """Raises ConfigurationError if this class or a mixin has lost a marked method."""
+    """Raises ConfigurationError if a decorator hides a marked method that this class has or inherits."""
+    overridden: set[str] = set()
     for base in kind.__mro__:
         members = vars(base)
-        found = {name: mark for name, each in members.items() if (mark := _mark_of(each))}
-        visible = {name: mark for name, mark in found.items() if isinstance(members[name], mark.kind)}
-        for mark in visible.values():
-            mark.is_kept = True
-        for name, mark in found.items():
-            if not mark.is_kept:
-                raise _hidden(base, name, mark)
-        if _MARKS in members:
-            _require_kept(base, visible)
-            delattr(base, _MARKS)
+        marks = [(name, mark) for name, each in members.items() if (mark := _mark_of(each))]
+        for name, mark in marks:
+            mark.is_kept |= isinstance(members[name], mark.kind)
+        for name, mark in [*marks, *((mark.name, mark) for mark in _BY_CLASS.get(base, ()))]:
+            if not mark.is_kept and name in members and name not in overridden:
+                _require_unwrapped(f"{base.__name__}.{name}", members[name], mark)
+                mark.is_kept = True
+        overridden.update(members)
 
 
 def _mark_of(member: object) -> _Mark | None:
@@ -56,26 +78,12 @@ def _mark_of(member: object) -> _Mark | None:
     return mark if isinstance(mark, _Mark) else None
 
 
-def _require_kept(kind: type, visible: dict[str, _Mark]) -> None:
-    members = vars(kind)
-    names = list(members)[list(members).index(_MARKS) :]
-    for mark in members[_MARKS]:
-        # A decorator below the mark may have dropped the name. It is then the next one that the body has defined.
-        name = mark.name if mark.name in members else next(iter(names[mark.position :]), "__")
-        if mark.is_kept or name.startswith("__"):
-            continue
-        if name in visible and mark.decorator == "migration":
-            raise ConfigurationError(
-                f"the migration {kind.__name__}.{name} is replaced by another one or a command, so it would never run: "
-                "give each method its own name and one mark"
-            )
-        member = members[name]
-        if not (isinstance(member, mark.kind) and hasattr(member, _MARK)):  # A transparent proxy works.
-            raise _hidden(kind, name, mark)
-
-
-def _hidden(kind: type, name: str, mark: _Mark) -> ConfigurationError:
-    return ConfigurationError(
-        f"another decorator or a second definition hides the {mark.decorator} {kind.__name__}.{name}: "
-        f"write @{mark.decorator} above all other decorators, and use the name once"
-    )
+def _require_unwrapped(name: str, member: object, mark: _Mark) -> None:
+    if mark.marked() is None:
+        if mark.decorator == "migration":
+            text = f"the migration {name} is replaced, so it never runs: give each new migration its own name"
+            warnings.warn(text, RuntimeWarning, stacklevel=1)
+    elif not (isinstance(member, mark.kind) and hasattr(member, _MARK)):  # A transparent proxy works.
+        raise ConfigurationError(
+            f"another decorator hides the {mark.decorator} {name}: write @{mark.decorator} above all other decorators"
+        )

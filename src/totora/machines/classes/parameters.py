@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import inspect
 import sys
+import warnings
 from collections.abc import Callable
 from typing import Any
 
@@ -34,8 +35,11 @@ def _is_cached(function: object) -> bool:
     return hasattr(function, "cache_clear")  # As those of functools and cachetools.
 
 
-def require_runnable(name: str, function: Any) -> None:
-    """Raises ConfigurationError if a call of this method might not run its body."""
+def require_runnable(name: str, function: Any, *, changes: bool) -> None:
+    """Raises ConfigurationError if a call of this method might not run its body.
+
+    The cache of a query only gives a warning, because it is correct if the result does not depend on the state.
+    """
     if inspect.iscoroutinefunction(function) or inspect.isasyncgenfunction(function):
         raise ConfigurationError(
             f"{name} is asynchronous, but commands and queries run synchronously: remove `async`"
@@ -43,9 +47,10 @@ def require_runnable(name: str, function: Any) -> None:
     if isinstance(function, classmethod) or not function_signature(function).parameters:
         raise ConfigurationError(f"{name} must be a method that takes self")
     if _is_cached(inspect.unwrap(function, stop=_is_cached)):
-        raise ConfigurationError(
-            f"{name} has a cache, which would keep the result of an earlier state: remove it"
-        )
+        if changes:
+            raise ConfigurationError(f"{name} has a cache, so a second call would have no effect: remove it")
+        text = f"{name} has a cache, which keeps its result when the state changes: cache a function without self instead"
+        warnings.warn(text, RuntimeWarning, stacklevel=1)
 
 
 def require_parameters(name: str, function: Callable[..., Any]) -> None:

@@ -107,7 +107,7 @@ class Replicated:
             name: each for base in reversed(cls.__mro__) for name, each in vars(base).items()
         }.items():
             if isinstance(method, Method):
-                require_runnable(f"{cls.__name__}.{name}", method.function)
+                require_runnable(f"{cls.__name__}.{name}", method.function, changes=method.changes)
             if isinstance(method, Method) and name in vars(cls):
                 require_parameters(f"{cls.__name__}.{name}", method.function)
         for name in () if cls.__totora_transactional__ else migrations_of(cls):
