@@ -2,6 +2,7 @@
 
 import pytest
 
+from tests import probe
 from tests.effects.ledger import Ledgers
 from totora import CommandInterrupted
 from totora.aio.host.naming import Activity
@@ -52,7 +53,7 @@ def test_pause_is_no_evidence_against_a_call_and_no_part_of_its_time():
     async def scenario(cluster):
         host, outcomes = cluster.hosts[cluster.leader], []
         host.query_ns = lambda: 40 * SECOND_NS
-        call = SupervisedCall(host.running._started()._supervisor, lambda: outcomes.append("blocked"))
+        call = SupervisedCall(probe.runtime(host.running)._supervisor, lambda: outcomes.append("blocked"))
         assert not call.run(lambda: None)
         activity = Activity("command at the leader", "A.work", 1)
         call.watch(Terms(lambda: activity, 20 * SECOND_NS, outcomes.append, lambda: outcomes.append("ended")))

@@ -5,6 +5,7 @@ from dataclasses import replace
 
 import pytest
 
+from tests import probe
 from tests.effects.ledger import Ledger, Ledgers, kinds
 from tests.levels import by_level
 from totora import Client, CommandInterrupted, OutcomeUnknown, Overloaded
@@ -191,7 +192,7 @@ def test_leases_outlast_the_appending_and_the_applying_of_large_effects(monkeypa
             await cluster.ledger(leader.id).fill.using(timeout_s=60)(2_000, "row")
             assert world.loop.now_ns - began_ns > 0.4e9
             assert kinds(leader).count(Kind.EFFECTS) < 500, "the pieces are appended once"
-            appliers = [host.running._started().machine.applier for host in cluster.hosts.values()]
+            appliers = [probe.runtime(host.running).machine.applier for host in cluster.hosts.values()]
             for applier in appliers:
                 applier.pause()
             await world.sleep(1)

@@ -176,7 +176,7 @@ def test_error_from_outside_is_no_outcome(monkeypatch, owner, name, error):
 
     def record():
         with CurrentCall():
-            recorder.enter(None, lambda *_: None, lambda: True, gets_signals=True)
+            recorder.enter(None, lambda *_: None, lambda: True, lambda _: False, gets_signals=True)
             return recorder.record(msgspec.msgpack.encode(call))
 
     def fail(*_):

@@ -84,7 +84,7 @@ def unchecked(cluster, depth, key=None):
 
 
 def required_rules(cluster):
-    return library_of(cluster.advance(1).machine(1).stored.version)
+    return library_of(cluster.advance(1).machine(1).group.version)
 
 
 @pytest.mark.parametrize(

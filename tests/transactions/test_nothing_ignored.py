@@ -389,7 +389,9 @@ def test_options_of_a_call_that_is_no_request_are_refused(name, base):
     machine, run = with_options(name, base, Rule.OWN_VIEWS)
     with pytest.raises(ConfigurationError, match="sends no request, so it cannot have"):
         run()
-    assert library_of(machine.objects.needed_version()) == Rule.OWN_VIEWS
+    # The leases of the queue need later rules if commands run once.
+    needed = Rule.PASSING_RENEWALS if base is Transactional else Rule.OWN_VIEWS
+    assert library_of(machine.objects.needed_version()) == needed
     if (name, base) != ("job", Replicated):
         with_options(name, base, EARLIER)[1]()
 

@@ -13,7 +13,7 @@ from .identity import IDENTITY, LOCK
 from .reserve import RESERVE
 
 ATTEMPTS: Final = "ATTEMPTS"
-"""See `aio.server.execution.attempts`."""
+"""See `aio.host.attempts`."""
 
 _STATES: Final = "snapshot|checkpoint|replaced"
 _OF_A_NODE: Final = re.compile(

@@ -156,10 +156,10 @@ KINDS = [
 def small_limits(monkeypatch):
     """A few items fill several chunks and fragments."""
     for name, value in {
-        "containers.rows.CHUNK_MAX": 4,
-        "containers.backlog.RECENT_MAX": 2,
+        "store.containers.rows.CHUNK_MAX": 4,
+        "store.containers.backlog.RECENT_MAX": 2,
         "snapshots.fragments.FRAGMENT_ITEMS": 7,
-        "snapshots.scan.CHUNK_VALUES_MAX": 7,
+        "every_node.scan.CHUNK_VALUES_MAX": 7,
     }.items():
         monkeypatch.setattr(f"totora.machines.{name}", value)
 
@@ -355,5 +355,5 @@ def test_scan_remembers_events_only_if_one_is_shared(is_shared, is_trimmed):
     if is_trimmed:
         kept.clear()
     list(capture.parts())
-    assert bool(capture._scan.corrections) == is_shared
-    assert is_shared or len(capture._scan._seen) < 20
+    assert bool(capture._inspector()._scan.corrections) == is_shared
+    assert is_shared or len(capture._inspector()._scan._seen) < 20

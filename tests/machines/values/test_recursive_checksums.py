@@ -12,6 +12,7 @@ from tests.machines.holders import holder
 from totora import ConfigurationError, evolved
 from totora.aio.server.apply.checksum_entries import differing_names, pack
 from totora.machines import Objects
+from totora.machines.every_node.plain_values import PlainValues
 from totora.machines.saving.footer import check_restored
 from totora.machines.snapshots.capture import Capture
 from totora.machines.values.checksums import differing
@@ -63,7 +64,9 @@ def thread(monkeypatch):
             replies = [level(following[name], depth + 1)] if depth < DEPTH else []
             return getattr(module, name)("edited" if depth == edited_level else str(depth), replies)
 
-        return Capture({"Forum": holder("Forum", posts=(list[module.A], [level("A", 0)]))}).verify_all()
+        return Capture(
+            {"Forum": holder("Forum", posts=(list[module.A], [level("A", 0)]))}, PlainValues
+        ).verify_all()
 
     return make
 

@@ -21,6 +21,8 @@ class PlainValues:
 
     def __init__(self, found: Findings) -> None:
         self._found, self._scan = found, Scan(found)
+        self._tree: SpanningTree | None = None
+        """It must live until its copy is scanned, because the scan relies on its references."""
 
     def reached(self, attribute: Attribute, path: Path, buckets: object) -> None:
         """Another attribute may have the same `Buckets`."""
@@ -28,7 +30,7 @@ class PlainValues:
 
     def tree(self, attribute: Attribute, path: Path, value: Any) -> Generator[None, None, Any]:
         """A copy of the value without its cycles. It must be scanned next."""
-        tree = SpanningTree(attribute)
+        self._tree = tree = SpanningTree(attribute)
         copy = yield from tree.build(value, path)
         self._found.trees[path] = tree_suffix(attribute)
         self._scan.corrections.extend(tree.links)
@@ -45,7 +47,7 @@ class PlainValues:
             value = dict(value)  # `prepare()` supplies the factory again.
         self._scan.unshared = unshared
         yield from self._scan.steps(value, attribute.layout, attribute.label, path)
-        self._scan.originals, self._scan.unshared = {}, None
+        self._scan.originals, self._scan.unshared, self._tree = {}, None, None
 
     def corrections(self) -> Iterator[bytes]:
         return encode_corrections(self._scan.corrections)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from functools import partial
 from typing import Final, Protocol, runtime_checkable
 
 from ...core.rules import Rule
@@ -17,7 +16,9 @@ from ..classes.tables.store import stores_of
 from ..classes.transactional import Transactional, atomic_transaction
 from ..snapshots.agreed_values import end_agreement
 from ..snapshots.contents import is_used, used_attributes
+from ..store.changes import Change
 from ..store.steps import Steps
+from ..transactions.draft import Draft, Encoded
 from ..transactions.running import HERE, follows, running_here
 from .previous_release import PreviousRelease
 from .program import Program
@@ -72,7 +73,7 @@ class Versions:
         """Execute the next commands with this version (`core.version_numbers`). Each object gets the program version."""
         self._group.version = version
         is_ahead = self._in_force < self.previous.latest
-        self._group.restrict = partial(self.previous.restrict, version=self._in_force) if is_ahead else None
+        self._group.restrict = self._restrict if is_ahead else None
         self._later = [
             each for each in self._program.listed.values() if not includes(version, lifetime_of(each).since)
         ]
@@ -86,6 +87,11 @@ class Versions:
             ):
                 # With rules 0, the library stored the version in this attribute, even if the class used it as state.
                 vars(replica)["_version"] = program_of(version)
+
+    def _restrict(self, encoded: list[tuple[Draft, Encoded]], changes: list[Change]) -> None:
+        """A migration may store the additions of all versions that come into force with its own."""
+        if self.current_migration is None:
+            self.previous.restrict(encoded, changes, self._in_force)
 
     def migrate(
         self, before: int, now: int, recorded: Steps[None] | None, *, is_tentative: bool
@@ -106,12 +112,10 @@ class Versions:
             for replica, name in migrations:
                 yield from end_agreement(self._group)
                 self.current_migration = f"the migration {object_name(replica)}.{name}"
-                # A migration may store the additions of all versions that come into force with its own.
-                restrict, self._group.restrict = self._group.restrict, None
                 try:
                     yield from run_migration(replica, name, version, is_tentative=is_tentative)
                 finally:
-                    self.current_migration, self._group.restrict = None, restrict
+                    self.current_migration = None
                 has_run = True
             yield from self._forget_removed()
         self.use_version(now)

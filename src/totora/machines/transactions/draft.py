@@ -26,7 +26,7 @@ _NOT_ENCODED_YET: Final = b""
 
 
 class Codec(Protocol):
-    """The encoding of the rows of one attribute (`tables.codec.RowCodec`)."""
+    """The encoding of the rows of one attribute (`values.row_codec.RowCodec`)."""
 
     @property
     def schema(self) -> Schema: ...

@@ -1,4 +1,4 @@
-"""`Group`: what the transactions of one state machine share. It does not refer to the program or its versions."""
+"""`Group`: what the transactions of one state machine share."""
 
 from __future__ import annotations
 

@@ -77,6 +77,8 @@ class Job:
                 if recorder.state.is_uncertain:
                     return
                 recorder.state.room_bytes, work.began_ns = EFFECTS_BYTES_MAX, now_ns
+            elif work.failures:  # An earlier recorder may have counted those that are appended.
+                recorder.interrupted = max(recorder.interrupted, sum(at < len(items) for at in work.failures))
             for position in range(len(items), len(work.calls)):
                 self._place, self._now_ns = (work, position), now_ns + offset_ns
                 item = recorder.record(work.calls[position], work.proposal.matches)
