@@ -65,7 +65,7 @@ def test_history_of_models_is_encoded_in_steps():
 
 
 def test_history_is_limited_in_bytes(monkeypatch):
-    monkeypatch.setattr("totora.machines.classes.events.HISTORY_BYTES_MAX", 16_000, raising=False)
+    monkeypatch.setattr("totora.machines.store.history.HISTORY_BYTES_MAX", 16_000)
     with Cluster(1, machine=Holds) as cluster:
         holds = cluster.start().attach(Holds())
         for count in range(1, 60):

@@ -5,7 +5,7 @@ from __future__ import annotations
 import datetime as dt
 import sys
 from types import SimpleNamespace
-from typing import Any, Final
+from typing import Any, Final, cast
 
 import msgspec.inspect
 
@@ -33,7 +33,7 @@ def allow_frozen_annotations() -> None:
     """
     if (freezegun := sys.modules.get("freezegun.api")) is None:
         return
-    vars(msgspec.inspect)["datetime"] = _REAL_MODULE
+    cast(Any, msgspec.inspect).datetime = _REAL_MODULE
     for name, real in _REAL.items():
         if (fake := getattr(freezegun, name, real)) is not real:
             fake.__supertype__ = real

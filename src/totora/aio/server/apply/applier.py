@@ -13,7 +13,7 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from functools import partial
 from itertools import islice
-from typing import Final, Protocol
+from typing import Any, Final, Protocol, cast
 
 from ....config import Settings
 from ....core.batch import Batch, Kind
@@ -345,7 +345,7 @@ class Applier:
         outcomes = progress.outcomes
         before = len(outcomes)
         try:
-            self._batches.apply(islice(self._batches.entries, steps))
+            self._batches.apply(islice(cast(Any, self._batches.entries), steps))
         except ProtocolError as error:
             raise RuntimeError(
                 f"a committed batch is damaged after entry {progress.applied_index}"
