@@ -221,14 +221,20 @@ def widen(program, edit):
     return _with_version(program, edit).with_slot(slot, types=(*slot.types, edit.choose(others(slot)))), slot
 
 
+def _with_narrowing(program, edit):
+    """An empty migration declares it."""
+    versions = {*program.narrowed_in, _version(program, edit)} - {0}
+    return replace(_with_version(program, edit), narrowed_in=tuple(sorted(versions)))
+
+
 def narrow(program, edit):
     slot = _typed(program, edit, (*FIELDS, "Shop"), lambda slot: len(slot.types) > 1)
-    return slot and (_with_version(program, edit).with_slot(slot, types=slot.types[:-1]), slot)
+    return slot and (_with_narrowing(program, edit).with_slot(slot, types=slot.types[:-1]), slot)
 
 
 def remove_member(program, edit):
     slot = _subject(program, edit, ("Color",))
-    return slot and (_with_version(program, edit).without(slot), slot)
+    return slot and (_with_narrowing(program, edit).without(slot), slot)
 
 
 def change_type(program, edit):

@@ -81,6 +81,7 @@ class Program:
     parent: Program | None = None
     changes: tuple[Change, ...] = ()
     version: int = 1
+    narrowed_in: tuple[int, ...] = ()
     baseline: int = 1
     indexes: tuple[tuple[str, str], ...] = ()
     migrations: tuple[tuple[str, int], ...] = ()

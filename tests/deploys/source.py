@@ -19,7 +19,7 @@ MODULE = "generated_shop"
 IMPORTS = """\
 import dataclasses, enum, json, msgspec
 from totora import Baseline, Context, Events, Removed, Since, Table, Transactional
-from totora import command, evolved, migration, query
+from totora import VersionTooNew, command, evolved, migration, query
 from totora.objects import Dict, Queue, Set
 """
 
@@ -69,6 +69,8 @@ SHARED = """
                 index = getattr(self, "by_" + id)
                 found = [[key, index.where(getattr(row, NAMES[id])).keys()] for key, row in self.rows.items()]
                 view["indexes"][id] = [len(index), found]
+        except VersionTooNew:  # An index of a derived field waits for its migration.
+            assert id.startswith("derived") and self.program_version < VERSION
         except Exception as error:
             view["error"] = repr(error)
         return json.dumps(view)
@@ -206,6 +208,11 @@ def _shop(program):
         f"\n@command(since={n})\ndef new_in_{n}(self) -> None: ..." for n in range(2, program.version + 1)
     ]
     lines += [MIGRATION.format(id=id, version=version) for id, version in program.migrations]
+    lines += [
+        f"\n@migration({n})\ndef narrow_{n}(self) -> None: ..."
+        for n in program.narrowed_in
+        if n > program.baseline
+    ]
     lines += [SAVING] * program.saves
     for slot in program.of("Shop"):
         if slot.kind == "timers":
@@ -248,6 +255,7 @@ def outline(program):
 def source(program):
     constants = {
         "RELEASE": program.number,
+        "VERSION": program.version,
         "NAMES": {each.id: each.name for each in program.slots},
         "FIELDS": {name: [each.id for each in program.of(name)] for name in RECORDS},
         "STATE": [each.id for each in program.of("Shop") if each.kind != "events"],

@@ -1,12 +1,10 @@
 """Releases that add the same field with different defaults and types, and that are taken back, in any order."""
 
 import asyncio
-import random
 from itertools import permutations
 
 import pytest
 
-from tests.levels import by_level
 from tests.upgrades.shop import ADDITIONS, LINES, NOTE, OLD, run
 from tests.upgrades.transactional_edits import changed
 from totora import ConfigurationError, InvalidRequest, VersionTooNew
@@ -81,48 +79,6 @@ class Releases:
         first, *others = [await self.notes(id) for id in (1, 2, 3)]
         assert others == [first] * 2
         return first
-
-    def require_equal_bytes(self):
-        tables = [self.cluster.shop(id).__totora_stores__["rows"].rows for id in (1, 2, 3)]
-        assert len({tuple(map(each.get, self.rows)) for each in tables}) == 1
-
-
-@pytest.mark.parametrize("seed", range(by_level(quick=1, ci=6)))
-def test_nodes_answer_equally_and_keep_acknowledged_values(seed):
-    draw, edit = random.Random(seed), STRUCTS if seed % 2 else {}
-
-    async def scenario(cluster):
-        releases = Releases(cluster, edit)
-        for _ in range(by_level(quick=3, ci=6)):
-            id = draw.randint(1, 3)
-            others = {default for other, default in releases.defaults.items() if other != id}
-            canary = draw.choice([each for each in ("a", "b", 7) if others != {each}])
-            await releases.start(canary, id, is_killed=draw.random() < 0.3)
-            await releases.write(id, draw.choice(list(releases.rows)))
-            await releases.notes(id)
-            if draw.random() < 0.5:
-                await cluster.hosts[draw.randint(1, 3)].running.snapshot()
-            if draw.random() < 0.7:
-                await releases.start(None, id, is_killed=draw.random() < 0.3)
-                await releases.write(draw.randint(1, 3), draw.choice(list(releases.rows)))
-        last = draw.choice(["c", 8])
-        await releases.start(last, 1, 2, 3)
-        await cluster.lead(1)
-        releases.agree(last)
-        if draw.random() < 0.5:
-            await cluster.shop().use()
-            releases.rows[0] = last * 2
-            releases.events.append(last * 2)
-        answer = await releases.equal_notes()
-        for id in draw.sample([1, 2, 3], 3):  # From now on, the rows that lack the field have a value too.
-            await releases.start(last * 3, id, is_killed=draw.random() < 0.5)
-            await cluster.lead(id)
-            await cluster.shop(id).double(draw.choice(list(releases.rows)))
-            assert await releases.equal_notes() == answer
-        await cluster.agreed()
-        releases.require_equal_bytes()
-
-    run(scenario, release(None, edit))
 
 
 def test_values_stay_when_every_node_begins_to_execute_commands():

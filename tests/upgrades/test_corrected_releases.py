@@ -137,7 +137,7 @@ def test_stored_types_of_a_held_release_are_corrected(correction, execute_on):
     wrong, corrected = STORED_TYPES[correction]
 
     async def scenario(site):
-        is_refused = "another type" in correction and (execute_on == "all" or "attribute" in correction)
+        is_refused = "another type" in correction and execute_on == "all"
         sources = [wrong, ROWS, corrected] if is_refused else [wrong, corrected]
         for source in sources:
             if source is ROWS:

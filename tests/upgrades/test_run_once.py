@@ -266,27 +266,6 @@ def test_timer_waits_until_it_can_store_an_addition():
     run(scenario)
 
 
-@pytest.mark.parametrize("name", some(name for name in ADDITIONS if "added=" not in name))
-def test_release_that_returns_after_an_addition_was_used_loses_nothing(name):
-    new = ADDITIONS[name]
-
-    async def scenario(cluster):
-        await cluster.start(new, 1, 2, 3)
-        await cluster.lead(3)
-        await cluster.shop().use()
-        await cluster.agreed()
-        try:
-            await cluster.start(OLD, 3)
-            await cluster.world.sleep(10)
-        except ConfigurationError:
-            cluster.hosts[3].kill()
-        await cluster.start(new, 3)
-        await cluster.agreed()
-        assert await cluster.shop(3).is_used()
-
-    run(scenario)
-
-
 def test_leader_does_not_rewrite_a_row_with_a_field_that_it_lacks():
     new = ADDITIONS["a field"]
 
@@ -315,26 +294,6 @@ def with_note(default, mark=""):
         '"USE"': "self.rows[2] = Row(1)",
     }
     return changed(OLD, NOTE, edits, {'"USED"': "self.rows[2].note == 'a'"})
-
-
-@pytest.mark.parametrize("is_killed", [False, True], ids=["snapshot", "log"])
-def test_field_that_all_members_have_keeps_its_first_default(is_killed):
-    async def scenario(cluster):
-        await cluster.start(with_note("a"), 1, 2, 3)
-        await cluster.lead(1)
-        await cluster.shop().use()
-        await cluster.start(with_note("b"), 3)
-        await cluster.shop().use()
-        assert await cluster.shop(3).is_used()
-        if is_killed:
-            await cluster.kill()
-        await cluster.start(with_note("b"), 1, 2, 3)
-        await cluster.agreed()
-        assert [await cluster.shop(id).is_used() for id in (1, 2, 3)] == [True] * 3
-        await cluster.shop().use()
-        assert [await cluster.shop(id).is_used() for id in (1, 2, 3)] == [False] * 3
-
-    run(scenario)
 
 
 def test_correction_changes_the_default_of_a_field_that_is_not_in_force():

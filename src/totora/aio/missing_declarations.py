@@ -15,6 +15,7 @@ from ..machines.classes.metadata import lifetime_of, value_types_of
 from ..machines.classes.migrations import migrations_of, table_of
 from ..machines.classes.replicated import Method, Replicated
 from ..machines.objects import Objects
+from ..machines.saving.logged import usability_in
 from ..machines.snapshots.stored_types import conflicts_in
 from ..machines.values.hints import format_type
 from ..schema.catalog import Catalog
@@ -69,10 +70,9 @@ def find_conflicts(
     upgrade = Upgrade(former, own, version)
     conflicts = list(upgrade.conflicts())
     whole = local.machine if local is not None and isinstance(local.machine, Objects) else None
-    if whole is not None and (states := found.states()):
+    if whole is not None:
         with suppress(ConfigurationError):  # The start has reported why this state is of no use.
-            parts = parts_of_machine(states[max(states)]())
-            conflicts += conflicts_in(parts, whole.objects, own, former, upgrade.next_version)
+            conflicts += _of_state(found, whole, own, former, upgrade.next_version)
     # A node starts with an unmarked conversion.
     if all([each.keyword for each in conflict.missing] == ["converted"] for conflict in conflicts):
         return None
@@ -89,6 +89,16 @@ def find_conflicts(
             "start the newer program, unless this is a later release",
         )
     return Conflicts(source, texts, upgrade.next_version, list(code.lines()))
+
+
+def _of_state(
+    found: Frozen, whole: Objects, own: Catalog, former: Catalog, next_version: int
+) -> list[Conflict]:
+    states = found.states() or {0: lambda: iter(())}
+    read, later = states[max(states)], found.batches(max(states) + 1, found.recovered.last_index)
+    if (logged := usability_in(whole.program.release, parts_of_machine(read()), later)).catalog:
+        return logged.conflicts()
+    return conflicts_in(parts_of_machine(read()), whole.objects, own, former, next_version)
 
 
 def _without_implied(conflicts: Sequence[Conflict], *catalogs: Catalog) -> list[Conflict]:

@@ -120,6 +120,8 @@ class Rule(IntEnum):
     """Every node checks the calls of other releases. The entry in place of a refused one fails with InvalidRequest."""
     DIVIDED_PROPOSALS = 8
     """The leader may append the calls of one proposal as several batches."""
+    LOGGED_CATALOG = 8
+    """Once the log requires these rules, it can hold a catalog. Only the leader's changes alter stored bytes then."""
     PASSING_RENEWALS = 8
     """Once the log requires these rules, renewals of leases between the pieces of effects do not make those void."""
     LARGE_IMPORTS = 8

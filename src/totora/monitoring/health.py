@@ -52,6 +52,8 @@ class Readiness:
         status = self._node.status()
         if status.member is None:  # It gets no more entries, so the last answer of a leader says nothing.
             return status.why or "this node is not a member of the cluster"
+        if status.unusable:
+            return status.unusable
         if status.quarantined or status.verifying:
             return status.diverged or "the state is being compared with that of the other members"
         if status.code_disagrees:

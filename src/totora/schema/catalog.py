@@ -39,12 +39,14 @@ class Release(msgspec.Struct, frozen=True, omit_defaults=True):
     decoding: the fingerprints of the code with which it decodes values, named as in `Catalog.decoding`; 0: there is none.
     is_partial: it has not recorded itself. Its attributes may have had other types, and decoding may have run more code.
     obstacle: why it may be unable to read what a program with a later version has stored; None: there was no such program.
+    digest: shows the next start whether its program is the same.
     """
 
     objects: dict[str, dict[str, Schema]] = msgspec.field(default_factory=dict)
     decoding: dict[str, int] = msgspec.field(default_factory=dict)
     is_partial: bool = False
     obstacle: str | None = None
+    digest: int = 0
 
 
 class Command(msgspec.Struct, frozen=True, omit_defaults=True):

@@ -48,6 +48,7 @@ class Difference(Exception):
     def __init__(self, path: str, change: str, remedy: str | None = None, *missing: Missing) -> None:
         super().__init__(f"`{path}` {change}" if path else f"the type {change}")
         self.path: Final = path
+        self.change: Final = change
         self.remedy: Final = remedy
         self.missing: Final = missing
 

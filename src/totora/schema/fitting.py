@@ -198,6 +198,18 @@ def without_ignored(schema: Schema, version: int, *, drops_fields: bool = False)
     return Schema(schema.kind, tuple(records))
 
 
+def shared_part(former: Schema, now: Schema) -> Schema:
+    """The former type without the fields that the new one lacks, so that a `Fitting` leaves them as they are."""
+    dropped = SchemaComparison(former, now, Use.STATE).dropped
+    records = (
+        replace(
+            record, fields=tuple(each for each in record.fields if each.name not in dropped.get(record, ()))
+        )
+        for record in former.records
+    )
+    return Schema(former.kind, tuple(records))
+
+
 def unreadable_additions(schema: Schema, version: int, *, drops_fields: bool = False) -> Fitting | None:
     """Raises Unfit for a value with a marked addition that programs of this version cannot decode; None: there is none."""
     source, target = without_ignored(schema, version, drops_fields=drops_fields), schema.at(version)
@@ -266,9 +278,9 @@ def _accepts(kind: Kind, data: bytes, source: Kind) -> bool:
         with suppress(ValueError):
             value = _DECODE(data)
             if scalar.kind in _SCALARS:
-                _decoder_of(scalar).decode(data)
-                return True
-            if scalar.kind == "values":
+                if _decoder_of(scalar).decode(data) == value or type(value) is not int:  # A float may round.
+                    return True
+            elif scalar.kind == "values":
                 if _is_one_of(scalar, value):
                     return True
             elif member in members_of(source) and not isinstance(value, int | float | bytes | None):

@@ -140,6 +140,24 @@ class Schema(msgspec.Struct, frozen=True, omit_defaults=True, dict=True):
                 del left[index]
         return bool(left)
 
+    @cached_property
+    def hashed_records(self) -> set[int]:
+        """The indexes of the records inside the keys of dictionaries and the members of sets."""
+        kinds = [self.kind, *(field.kind for record in self.records for field in record.fields)]
+        found: list[int] = []
+        for kind in kinds:
+            if isinstance(kind, Compound) and kind.of:
+                kinds += kind.of
+                found += _records_in(kind.of[0]) if kind.kind in ("dict", "set") else ()
+        for index in found:
+            found += (
+                each
+                for field in self.records[index].fields
+                for each in _records_in(field.kind)
+                if each not in found
+            )
+        return set(found)
+
     def at(self, version: int) -> Schema:
         """This type without the additions of later versions of the program."""
         if max(self.versions) <= version:

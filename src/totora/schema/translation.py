@@ -254,6 +254,21 @@ class WithoutLaterFields(Rewriter):
         return {name: self.rewrite(kinds.get(name, "any"), value) for name, value in values.items()}
 
 
+class WithoutRemovedFields(Rewriter):
+    """Drops the fields that a schema declares as removed. Replicas must get equal bytes, so a change needs new rules."""
+
+    def _selects(self, kind: Record | Compound | str) -> bool:
+        return isinstance(kind, Record) and bool(kind.removed)
+
+    def _edit(self, record: Record, values: dict[str, bytes]) -> dict[str, bytes]:
+        kinds, removed = {field.name: field.kind for field in record.fields}, dict(record.removed)
+        return {
+            name: self.rewrite(kinds.get(name, "any"), value)
+            for name, value in values.items()
+            if name not in removed
+        }
+
+
 def is_default(field: Field, value: bytes) -> bool:
     """Whether a value may be left out. 0, 0.0 and False are equal, but some types tell them apart."""
     if field.default and value[0] in ARRAYS and field.default[0] in ARRAYS and _has_set(field.kind):

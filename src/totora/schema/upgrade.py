@@ -54,6 +54,10 @@ class Upgrade:
             is_known = name in former and includes(self._version, former[name].since)
             if self._now.needs_marks and not is_known and includes(self._version, now[name].since):
                 yield from self._new(name)
+        yield from self.object_conflicts()
+
+    def object_conflicts(self) -> Iterator[Conflict]:
+        """Those of migrations, and of the values of dictionaries, sets and queues."""
         for name, types in self._former.objects_in(self._version).items():
             if name in self._now.objects:
                 yield from self._migrations(name, types, self._now.objects[name])

@@ -63,6 +63,7 @@ class _Envelope(msgspec.Struct, frozen=True):
     program: Number = 0
     stored_types: Number = 0
     interface: Number = 0
+    storage: Number = 0
 
 
 class _Refusal(msgspec.Struct, frozen=True):
@@ -145,6 +146,7 @@ class Datagram:
             program=envelope.program,
             stored_types=envelope.stored_types,
             interface=envelope.interface,
+            storage=envelope.storage,
         )
 
     def message(self) -> Message | None:
@@ -218,6 +220,7 @@ def encode_datagram(hello: Hello, hears: bool, content: Message | Refusal | None
             hello.program,
             hello.stored_types,
             hello.interface,
+            hello.storage,
         )
     )
     rest = memoryview(text)[1:]

@@ -20,19 +20,18 @@ APPLY = """
 import json, sys
 import msgspec
 from totora.core.batch import Batch, Kind
-from totora.machines.store.changes import RowsWritten, TableCleared, TypeAgreed
+from totora.machines.store.changes import RowsWritten, TableCleared
 from totora.machines.store.database import Database
 from totora.machines.store.effects import EffectsReader, RowRange
 
 sys.modules["tests"] = None
 database, reader = Database({}), EffectsReader()
-apply = {
-    RowsWritten: database.write, TableCleared: database.clear, TypeAgreed: database.agree, RowRange: database.replace
-}
+apply = {RowsWritten: database.write, TableCleared: database.clear, RowRange: database.replace}
 for data in msgspec.msgpack.decode(sys.stdin.buffer.read()):
     calls = reader.read(Batch.parse(data)) or []
-    for change in [*reader.ranges, *(change for call in calls if call for change in call.changes)]:
-        apply[type(change)](change)
+    for item in filter(None, [*reader.ranges, *calls]):
+        for change in getattr(item, "changes", [item]):
+            apply[type(change)](change) if type(change) in apply else list(database.change(change))
 rows = {name: repr([*table.rows.spans()]) for (_, name), table in database.tables.items()}
 print(json.dumps([rows, database.checksums()]))
 """
@@ -80,7 +79,7 @@ def test_process_without_the_application_gets_the_rows_and_checksums_of_the_lead
 
 
 def test_version_and_database_do_not_see_the_changes_of_each_other():
-    table = StoredTable(Rows(), msgspec.msgpack.decode)
+    table = StoredTable(Rows(), int)
     table.rows.put(1, b"first")
     version = Database({("Shop", "items"): table}).version()
     table.rows.put(1, b"applied")

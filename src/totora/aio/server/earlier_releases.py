@@ -6,15 +6,16 @@ takes over the fingerprint of its cluster, and checks the type by decoding the e
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import Any, Final
 
-from ...core.batch import Kind
+from ...core.batch import Batch, Kind
 from ...core.log import Recovered
 from ...errors import ConfigurationError
 from ...ports import Ports
 from ...schema.entry_types import EntryTypes, NodeTypes
 from ...storage.wal import WriteAheadLog
-from ...types import Address
+from ...types import Address, LogIndex
 from ...wire.client import BackupStarted, BeginBackup
 from ...wire.entries import EntryCodec
 from ...wire.handshake import Hello
@@ -44,17 +45,22 @@ def require_decodable(
     path: str, store: WriteAheadLog, recovered: Recovered, entries: EntryCodec[Any]
 ) -> None:
     """Raises ConfigurationError if an entry has another type."""
-    start = recovered.base_index + 1
-    while start <= recovered.last_index:
-        for batch in store.read(start, recovered.last_index, READ_BYTES):
-            start = batch.last_index + 1
-            if batch.kind != Kind.ENTRIES:
-                continue
-            for index, payload in enumerate(batch.each_payload(), batch.first_index):
-                try:
-                    entries.decode(payload)
-                except ValueError as error:
-                    raise ConfigurationError(
-                        f"{path} holds entries of another type: entry {index}: "
-                        f"{entries.explain_payload(payload, error)}: {entries.types.remedy}"
-                    ) from error
+    for batch in batches_after(store, recovered.base_index, recovered):
+        for index, payload in enumerate(
+            batch.each_payload() if batch.kind == Kind.ENTRIES else (), batch.first_index
+        ):
+            try:
+                entries.decode(payload)
+            except ValueError as error:
+                raise ConfigurationError(
+                    f"{path} holds entries of another type: entry {index}: "
+                    f"{entries.explain_payload(payload, error)}: {entries.types.remedy}"
+                ) from error
+
+
+def batches_after(store: WriteAheadLog, index: LogIndex, recovered: Recovered) -> Iterator[Batch]:
+    """The rest of a log that was just opened."""
+    while index < recovered.last_index:
+        for batch in store.read(index + 1, recovered.last_index, READ_BYTES):
+            index = batch.last_index
+            yield batch

@@ -94,11 +94,9 @@ class ObjectsRuntime(MachineRuntime):
         context, replica = self.context, self.replica
         stored = Catalog.decode(node.opened.types.schemas) or Catalog()
         objects.versions.previous.releases = stored.releases
-        if threads is not None and local.runs_once(node.settings):
+        if threads is not None and (local.runs_once(node.settings) or objects.program.has_transactions):
             confirmation = Confirmation(context, replica.auditor, replica.checkpoints)
-            self.executor = Executor(
-                context, objects, threads, confirmation, around.on_slow, links.peers.have_same_types
-            )
+            self.executor = Executor(context, objects, threads, confirmation, around.on_slow, links.peers)
         self._program, self._releases = objects.program, links.releases
         self._job_types = JobTypes(context, objects.program, stored)
         if links.releases is not None:

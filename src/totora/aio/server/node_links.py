@@ -73,6 +73,7 @@ class NodeLinks:
     def link_up(self, peer: NodeId, handshake: Hello | Welcome) -> None:
         self.peers.refusals.pop(peer, None)
         self.peers.stored_types[peer] = handshake.stored_types
+        self.peers.storage[peer] = handshake.storage
         self.peers.note_start(peer, handshake.start_id)
         self._log("info", "link_up", peer=peer)
         if self.releases is not None:

@@ -105,7 +105,12 @@ def _with_state(status: NodeStatus, replica: Replica) -> NodeStatus:
         status,
         applied_index=replica.context.progress.applied_index,
         snapshot_index=replica.checkpoints.index,
-        why=auditor.diverged or status.why or saver.loss or next(iter(saver.changes), None),
+        unusable=replica.context.gate.unusable,
+        why=auditor.diverged
+        or replica.context.gate.unusable
+        or status.why
+        or saver.loss
+        or next(iter(saver.changes), None),
         diverged=auditor.diverged,
         quarantined=auditor.quarantine is not None,
         verifying=auditor.is_verifying,

@@ -196,6 +196,8 @@ class Upgrader:
         is_settled = raft.commit_index >= max(leader.first_index, leader.upgrade_index)
         if self._resolve or self._poll or self._migration or leader.upgrade or not is_settled:
             raise Unavailable("an election or an upgrade is in progress")
+        if self._replica is not None and (unusable := self._replica.context.gate.unusable):
+            raise ConfigurationError(unusable)
         if not self._is_fit:
             raise Unavailable(f"the state of node {raft.id}, which leads, is in doubt")
         self._require_same_release(force=force)
@@ -300,7 +302,7 @@ class Upgrader:
             return True
         auditor = self._replica.auditor
         is_replaced = auditor.is_wrong or auditor.repair.source is not None
-        return not (is_replaced or self._replica.context.progress.is_unusable)
+        return not (is_replaced or auditor.refuses_calls or self._replica.context.progress.is_unusable)
 
     def applied(self, _: LogIndex) -> None:
         """More entries are executed."""
@@ -360,6 +362,7 @@ class Upgrader:
         state = self._engine.raft.state
         return (
             self._executor is not None
+            and self._executor.runs_once
             and self._executor.objects.can_run_once(version)
             and rules >= Rule.EFFECTS
             and needs_trial(state, version)

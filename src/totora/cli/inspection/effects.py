@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from functools import cache
-from typing import Any, Final, assert_never, cast, get_args
+from typing import Any, Final, cast, get_args
 
 import msgspec
 
@@ -17,18 +17,13 @@ from ...machines.store.changes import (
     EventEmitted,
     JobAdded,
     KeyUsed,
-    QueriesWoken,
     RecordsImported,
     RowsWritten,
     TableCleared,
     TimerCancelled,
-    TimeRead,
-    TimerFailed,
     TimerFired,
     TimerRepeats,
     TimerSet,
-    TimerTyped,
-    TypeAgreed,
 )
 from ...machines.store.effects import Effects
 from ...machines.values.attributes import Attribute, declarations_of, state_of
@@ -84,7 +79,11 @@ class EffectsFormat:
             case EventEmitted():
                 reader = self._attributes(change.owner, change.stream)
                 place = {"object": change.owner, "attribute": reader.name, "position": change.position}
-                return {"kind": "event", **place, "value": reader.value(change.event)}
+                return {
+                    "kind": "event",
+                    **place,
+                    "value": (decode_untyped if change.is_packed else reader.value)(change.event),
+                }
             case TimerSet() | TimerRepeats():
                 call = self._calls.read(change.call)
                 return {"kind": "timer", "id": change.id, "due": time_of(change.due_ns), "call": call}
@@ -94,18 +93,8 @@ class EffectsFormat:
                 return {"kind": "fire", "id": change.id}
             case RecordsImported():
                 return {"kind": "import"}
-            case (
-                RowsWritten()
-                | TimeRead()
-                | TimerFailed()
-                | TimerTyped()
-                | QueriesWoken()
-                | KeyUsed()
-                | TypeAgreed()
-            ):
-                return None
             case _:
-                assert_never(change)
+                return None
 
     def _rows(self, change: RowsWritten) -> Iterator[Effect]:
         reader = self._attributes(change.owner, change.attribute)

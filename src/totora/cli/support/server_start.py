@@ -39,7 +39,9 @@ async def until_ready(node: Node[Any]) -> None:
     with handling_signals(for_server, lambda _: None):
         while (problem := await readiness.check()) is not None:
             status = node.status()
-            is_suspect = status.quarantined or (status.code_disagrees and not status.verifying)
+            is_suspect = (
+                status.quarantined or status.unusable or (status.code_disagrees and not status.verifying)
+            )
             if is_suspect and status.leader is not None:
                 return  # That lasts until an operator acts, and clients are served meanwhile.
             why = f"{status.why or problem}; the command starts when this node is ready"

@@ -1,7 +1,7 @@
 """The events of users' objects on a node. `totora.Events` is the interface (docs/design/timers.md).
 
-The latest events are an ordinary attribute of their object. So snapshots and schemas cover them. How many a replica keeps
-depends on its program, so nothing but the answer to a listener may depend on that.
+With a catalog in the log, the database keeps the latest events, and their object shares that `Stream`. Otherwise they are an
+ordinary attribute, and how many a replica keeps depends on its program, so only the answer to a listener may depend on that.
 
 While commands run once, the events are `EncodedEvents`, so that only a reader runs the code of their classes.
 """
@@ -23,7 +23,7 @@ from ...schema.schema import Schema
 from ...wire.entries import EntryCodec
 from ..store.changes import EventEmitted
 from ..store.containers.pages import page_of
-from ..store.history import History
+from ..store.history import History, Stream
 from ..transactions.nesting import require_depth
 from ..transactions.running import HERE, running_here
 from ..transactions.transaction import Transaction, at_commit, current, refuse_helper, staged, writing
@@ -80,7 +80,7 @@ class EventLog(Declaration):
     def __init__(self, event_type: Any, history: int) -> None:
         _require_limit(history)
         self.event_type: Final = event_type
-        self._limit: Final = history
+        self.limit: Final = history
         # In a record, models could not be in a union.
         hint = GenericAlias(tuple, (GenericAlias(list, event_type), History))
         super().__init__(hint, ([], History()))
@@ -94,7 +94,7 @@ class EventLog(Declaration):
 
     def compared_from(self, count: int) -> tuple[int, str]:
         """The index of the first compared event among this many, and the suffix of their checksums."""
-        return max(0, count - self._limit), f"[-{min(count, self._limit)}:]"
+        return max(0, count - self.limit), f"[-{min(count, self.limit)}:]"
 
     def shown(self, value: Any) -> Any:
         events, history = value
@@ -154,18 +154,33 @@ class EventLog(Declaration):
         self._store_encoded(replica, *_DECODE_STORED(value))
 
     def _store_encoded(self, replica: Replicated, events: list[msgspec.Raw], history: History) -> None:
+        self.share(replica, Stream(list(map(bytes, events)), history))
+
+    def share(self, replica: Replicated, stream: Stream) -> EncodedEvents:
+        """Let the object read these events, including those that are added to the stream later."""
+
         def decode(event: bytes) -> Any:
             try:
                 return self.codec.decode(event)
             except ValueError:
                 return msgspec.msgpack.decode(event)
 
-        setattr(replica, self.attribute, (EncodedEvents(map(bytes, events), decode), history))
+        stream.events = events = EncodedEvents(stream.events, decode)
+        if not self.may_keep_encoded:
+            events.reading = lambda event: self.codec.encode(msgspec.msgpack.decode(event))
+        setattr(replica, self.attribute, (events, stream.history))
+        return events
+
+    def stream(self, replica: Replicated) -> Stream:
+        """The events of an object that shares none."""
+        self.keep_encoded(replica)
+        kept = self.kept(replica)
+        return Stream(kept if self.may_keep_encoded else list(map(encode, kept)), self.history(replica))
 
     def equal_events(self, replica: Replicated, extent: bytes) -> list[bytes]:
         """The latest events that have the bytes of a leader. extent: the encoded position of the first such event."""
         kept, first = self.kept(replica), msgspec.msgpack.decode(extent, type=int)
-        runs = self.history(replica).runs(min(len(kept), self._limit))
+        runs = self.history(replica).runs(min(len(kept), self.limit))
         count = sum(len(range(max(first, run.start), run.stop)) for run, _ in runs)
         return kept[len(kept) - count :]
 
@@ -220,7 +235,7 @@ class EventLog(Declaration):
         self._add(replica, event, len(encoded), position)
 
     def _add(self, replica: Replicated, event: object, size_bytes: int, position: int) -> None:
-        self.history(replica).add(self.kept(replica), event, size_bytes, position, self._limit)
+        self.history(replica).add(self.kept(replica), event, size_bytes, position, self.limit)
         wake(replica, self)
 
     def page(self, replica: Replicated, after: int) -> tuple[int, tuple[bytes, ...]]:
@@ -275,8 +290,7 @@ def skip_positions(replica: Replicated, next_position: int) -> None:
         if not (history := log.history(replica)).last:
             continue
         if running is None or running.rules >= Rule.RESTORED_EVENTS:
-            earlier = [jump for jump in history.jumps if jump[0] != history.last]
-            history.set_jumps([*earlier, (history.last, max(history.next_position + 1, next_position))])
+            history.skip_to(next_position)
         else:
             log.kept(replica).clear()
             history.sizes, history.size_bytes = [], 0

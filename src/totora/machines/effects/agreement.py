@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container, Iterable, Iterator, Mapping
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final
 
 from msgspec.structs import replace
@@ -12,11 +12,13 @@ from ...errors import InvalidRequest, VersionTooNew
 from ...schema.catalog import VALUES
 from ...schema.compatibility import SchemaComparison, Use
 from ...schema.fitting import Fitting, Unfit
+from ...schema.models import encode
 from ...schema.reading import LEFT_OUT, Reading, with_first_defaults
 from ...schema.schema import Schema
 from ..classes.events import event_schema
 from ..classes.metadata import lifetime_of
 from ..program.program import Program
+from ..program.release import narrowed
 from ..snapshots.agreed_values import reads_all_of
 from ..store.changes import Agreed, Change, EventEmitted, JobAdded, Name, TypeAgreed
 from ..store.containers.rows import Rows
@@ -41,6 +43,9 @@ class Agreement:
     do_members_agree: whether all members have the stored types of this program; None: some were not seen, and the others
         have. Any thread may call it.
     rows: those of the leader's state.
+    first: changes of the catalog that are not applied yet, and precede those of this state.
+
+    With a catalog, this class only widens types. New names and versions are left to `catalog_changes`.
     """
 
     def __init__(
@@ -49,26 +54,41 @@ class Agreement:
         version: int,
         do_members_agree: Callable[[], bool | None],
         rows: Version,
+        first: Sequence[Change],
     ) -> None:
         self._version: Final = program_of(version) or 1
         self._latest: Final = program_of(program.signature.version)
         self._do_members_agree, self._rows = do_members_agree, rows
         self._stores: Final = program.stores
-        self._own: Final = dict(_schemas_of(program))
+        self._own: Final = dict(schemas_of(program))
         self._present: Final = list(_places_at(program, version))
         self._agreed: Final = dict(program.database.agreed)
+        self._agreed.update(
+            ((each.owner, each.attribute), each.agreed) for each in first if isinstance(each, TypeAgreed)
+        )
+        self._has_catalog: Final = program.database.catalog is not None
+        self._texts: Final = {
+            name: each.log.codec.decode
+            for name, each in program.release.places.items()
+            if self._has_catalog and each.log is not None and not each.log.may_keep_encoded
+        }
+        self._waiting: Final[dict[Name, set[str]]] = {}
+        is_migration = program_of(version) > program_of(program.group.version)
+        self._rewritten: Final = {
+            name for name, each in self._stores.items() if is_migration and each.unindexed
+        }
         self._checks: Final[dict[Name, _Check | None]] = {}
         self.pending: Final[list[TypeAgreed]] = []
         """The changes of the agreed types that no call has taken yet."""
         self.adopt_version()
-        for place in self._own:
+        for place in () if self._has_catalog else self._own:
             agreed = self._agreed.get(place)
             if agreed is not None and agreed.is_table != self._is_table(place):
                 self._record(place, replace(agreed, is_table=not agreed.is_table))  # Each node can convert.
 
     def adopt_version(self) -> bool:
         """Take the types of this program, if the version in force has none yet and all members have them."""
-        is_due = self._present and _is_earlier(self._agreed, self._version)
+        is_due = not self._has_catalog and self._present and _is_earlier(self._agreed, self._version)
         if not (is_due and _do_enough_agree(self._agreed, self._do_members_agree)):
             return False
         for place in self._present:
@@ -84,6 +104,14 @@ class Agreement:
             for place, agreed in list(_with_common_types(self._own, self._agreed)):
                 self._record(place, agreed)
 
+    def waiting_fields(self, place: Name) -> set[str]:
+        """The fields of a table that not all members have, or whose version is not in force."""
+        if place not in self._waiting and (agreed := self._agreed.get(place)):
+            self._waiting[place] = SchemaComparison(
+                agreed.common or agreed.schema, self._own[place], Use.STATE
+            ).added
+        return self._waiting.get(place, set())
+
     def rows(self, place: Name, draft: Draft, encoded: Encoded) -> Encoded:
         """The rows of a transaction as they are to be stored. Raises VersionTooNew."""
         if place in self._checks and self._checks[place] is None:
@@ -95,12 +123,20 @@ class Agreement:
                 return [(key, former.get(key) or row) for key, row in encoded]
         elif place not in self._agreed and not (encoded or former.count):
             return []
-        return self._fitted(place, lambda check: check.rows(draft, former, encoded)) or encoded
+        return (
+            self._fitted(
+                place,
+                lambda check: check.rows(draft, former, encoded, keeps_read=place not in self._rewritten),
+            )
+            or encoded
+        )
 
     def check(self, changes: list[Change]) -> None:
         """Give events and jobs the form in which they are stored. Raises VersionTooNew."""
         for change in changes:
             if type(change) is EventEmitted:
+                if decode := self._texts.get((change.owner, change.stream)):
+                    change.event, change.is_packed = encode(decode(change.event)), True
                 change.event = self._message((change.owner, change.stream), change.event)
             elif type(change) is JobAdded:
                 change.value = self._message((change.queue, VALUES), change.value)
@@ -117,7 +153,7 @@ class Agreement:
                 return self._fitted(place, use)
             if self._version < self._latest:
                 raise VersionTooNew(self._latest, f"{error} before that version is in force") from None
-            if not self._do_members_agree():
+            if not (self._do_members_agree() and self._may_widen(place)):
                 raise VersionTooNew(0, f"{error} until all members run this release") from None
         self._adopt(place)
         return self._use_check(place, use)
@@ -132,6 +168,12 @@ class Agreement:
             self._checks[place] = check if check.is_needed else None
         return None if (found := self._checks[place]) is None else use(found)
 
+    def _may_widen(self, place: Name) -> bool:
+        agreed, own = self._agreed.get(place), self._own[place]
+        return not self._has_catalog or (
+            agreed is not None and reads_all_of(own, agreed.schema) and not narrowed(agreed.schema, own)
+        )
+
     def _is_table(self, place: Name) -> bool:
         return place in self._stores and self._stores[place].keys is not None
 
@@ -145,29 +187,34 @@ class Agreement:
             return False
         if with_first_defaults(own, agreed.schema, agreed.common) == agreed.common:
             return False
-        self._record(place, self._following(agreed, agreed.common, None))
+        self._record(place, _following(agreed, agreed.common, None, self._version))
         return True
 
     def _adopt(self, place: Name) -> None:
-        own, is_table = self._own[place], self._is_table(place)
-        agreed = Agreed(own.at(self._version), self._version, place in self._stores, is_table)
-        if (before := self._agreed.get(place)) is not None:
-            schema = with_first_defaults(agreed.schema, before.schema, before.common)
-            common = before.common if _has_further_fields(own, schema) else None
-            agreed = self._following(
-                replace(agreed, schema=before.schema, earlier=before.earlier), schema, common
-            )
-        self._record(place, agreed)
-
-    def _following(self, before: Agreed, schema: Schema, common: Schema | None) -> Agreed:
-        former = (*before.earlier, before.schema)
-        earlier = tuple(each for each in former if _loses_fields(each, schema, self._version))
-        return replace(before, schema=schema, earlier=earlier[-EARLIER_MAX:], common=common)
+        new = Agreed(self._own[place], self._version, place in self._stores, self._is_table(place))
+        self._record(place, adopted(new, self._agreed.get(place)))
 
     def _record(self, place: Name, agreed: Agreed) -> None:
         self._agreed[place] = agreed
         self._checks.pop(place, None)
+        self._waiting.pop(place, None)
         self.pending.append(TypeAgreed(*place, agreed))
+
+
+def adopted(own: Agreed, before: Agreed | None) -> Agreed:
+    """The agreed type after that of this program has replaced it, as far as its version is in force."""
+    schema = own.schema.at(own.version)
+    if before is None:
+        return replace(own, schema=schema)
+    schema = with_first_defaults(schema, before.schema, before.common)
+    common = before.common if _has_further_fields(own.schema, schema) else None
+    before = replace(before, version=own.version, has_rows=own.has_rows, is_table=own.is_table)
+    return _following(before, schema, common, own.version)
+
+
+def _following(before: Agreed, schema: Schema, common: Schema | None, version: int) -> Agreed:
+    earlier = tuple(each for each in (*before.earlier, before.schema) if _loses_fields(each, schema, version))
+    return replace(before, schema=schema, earlier=earlier[-EARLIER_MAX:], common=common)
 
 
 class _Check:
@@ -189,8 +236,12 @@ class _Check:
         self._reads: Final = [
             Fitting(without_removed(of_values(each), values, pending), values) for each in lossy
         ]
+        self._keys: Final = Fitting(own.parameter(0), agreed.schema.parameter(0))
+        self._has_wider_keys: Final = agreed.is_table and self._keys.is_needed
         self._awaited: Final = max(pending.values(), default=0)
-        self.is_needed: Final = bool(self._write.is_needed or self._reading.is_needed or self._reads)
+        self.is_needed: Final = bool(
+            self._write.is_needed or self._reading.is_needed or self._reads or self._has_wider_keys
+        )
 
     def value(self, data: bytes, name: str) -> bytes:
         """The stored form of an event or a job. The codec of a table has completed its rows already."""
@@ -203,7 +254,8 @@ class _Check:
         except Unfit as unfit:
             raise _NotAgreed(f"{name}{unfit.path} cannot be stored with this value") from None
 
-    def rows(self, draft: Draft, former: Rows, encoded: Encoded) -> Encoded:
+    def rows(self, draft: Draft, former: Rows, encoded: Encoded, *, keeps_read: bool) -> Encoded:
+        """keeps_read: a row whose value has not changed keeps its bytes."""
         store = draft.store
         if self._reads:
             removed = (
@@ -213,11 +265,13 @@ class _Check:
         fitted: Encoded = []
         for key, row in encoded:
             old = former.get(key)
-            if old is not None and _is_only_read(draft, old, row):
+            if keeps_read and old is not None and _is_only_read(draft, old, row):
                 fitted.append((key, old))
                 continue
             self._require_read(draft, former, (key,))
             try:
+                if self._has_wider_keys:
+                    self._keys(encode(key))
                 fitted.append((key, self._write(row)))
             except Unfit as unfit:
                 raise _NotAgreed(
@@ -255,14 +309,14 @@ def _is_only_read(draft: Draft, old: bytes | None, new: bytes) -> bool:
         return False
 
 
-def _schemas_of(program: Program) -> Iterator[tuple[Name, Schema]]:
+def schemas_of(program: Program) -> Iterator[tuple[Name, Schema]]:
     for name, types in program.signature.objects.items():
         yield from (((name, stored), schema) for stored, schema in types.attributes.items())
         yield from (((name, VALUES), each.schema) for each in types.values if each.is_compared)
 
 
 def _places_at(program: Program, version: int) -> Iterator[Name]:
-    places = (place for place, _ in _schemas_of(program))
+    places = (place for place, _ in schemas_of(program))
     return (place for place in places if includes(version, lifetime_of(program.objects[place[0]]).since))
 
 
@@ -309,10 +363,10 @@ class DueTypes:
 
     def _would_change(self, agreed: Mapping[Name, Agreed], version: int) -> bool:
         program, in_force = self._program, program_of(version) or 1
-        if _is_earlier(agreed, in_force):
+        if _is_earlier(agreed, in_force) and program.database.catalog is None:
             return any(_places_at(program, version))
         is_in_force = in_force >= program_of(program.signature.version)
-        return is_in_force and any(_with_common_types(dict(_schemas_of(program)), agreed))
+        return is_in_force and any(_with_common_types(dict(schemas_of(program)), agreed))
 
 
 def _pending_removals(schema: Schema, version: int) -> dict[str, int]:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Iterable
-from typing import Any, Final, assert_never, cast
+from typing import Any, Final, cast, get_args
 
 import msgspec
 
@@ -16,9 +16,11 @@ from ...wire.results import RecordedFailure, Results, TypedResult, listed
 from ..builtin.queues import Job, Queue
 from ..classes.events import event_log_at, event_schema
 from ..classes.metadata import waiters_of
+from ..classes.waiting import wake
 from ..program.program import Program
-from ..snapshots.agreed_values import agree
+from ..program.views import apply_change
 from ..store.changes import (
+    CatalogChange,
     Change,
     EventEmitted,
     JobAdded,
@@ -36,7 +38,7 @@ from ..store.changes import (
     TimerTyped,
     TypeAgreed,
 )
-from ..store.effects import Effects, decode_items
+from ..store.effects import Effects, RangeItem, RowRange, decode_items
 from ..store.steps import Steps, advance, drain, finish
 from ..transactions.local_failures import is_local
 from ..values.attributes import state_of
@@ -44,6 +46,7 @@ from .agreement import without_removed
 from .imports import apply_import
 
 _ENCODE: Final = msgspec.msgpack.Encoder().encode
+_OF_CATALOG: Final = frozenset(get_args(CatalogChange))
 _DECIDING: Final = frozenset((KeyUsed, RecordsImported))
 """The changes that decide the outcome of a call when they are applied."""
 
@@ -71,8 +74,8 @@ class EffectsApplier:
         for change in effects.changes:
             if type(change) is KeyUsed:
                 key = change
-            elif type(change) is TypeAgreed:
-                yield from agree(self._program.group, change)
+            elif type(change) in _OF_CATALOG:
+                yield from apply_change(self._program, cast(CatalogChange, change))
             else:
                 yield self._apply(change)
         self._program.timers.end_firing()
@@ -87,10 +90,21 @@ class EffectsApplier:
         for effects in drain(items):
             yield from self._apply_all(effects.changes)
 
+    def apply_ranges(self, items: Iterable[RangeItem]) -> Steps[None]:
+        """Apply what belongs to no call."""
+        for item in items:
+            if not isinstance(item, RowRange):
+                yield from self._apply_all([item] if isinstance(item, TypeAgreed) else item.changes)
+                continue
+            if (store := self._tables.get((item.owner, item.attribute))) is not None:
+                store.end_set_up()
+            if self._program.database.replace(item) and store is not None:
+                waiters_of(store.replica).wake()
+
     def _apply_all(self, changes: Iterable[Change]) -> Steps[None]:
         for change in changes:
-            if type(change) is TypeAgreed:
-                yield from agree(self._program.group, change)
+            if isinstance(change, CatalogChange):
+                yield from apply_change(self._program, change)
             else:
                 yield self._apply(change)
 
@@ -107,8 +121,6 @@ class EffectsApplier:
                 queue.insert(Job(change.id, change.value), change.is_delayed)
             case EventEmitted():
                 self._emit(change)
-            case TypeAgreed():
-                raise AssertionError("it may need several steps")
             case TimerSet():
                 timers.insert(change.id, change.due_ns, change.call, change.lag_ns)
             case TimerRepeats():
@@ -124,15 +136,13 @@ class EffectsApplier:
                 if not change.is_executed:
                     self._execute_timer(call)
             case QueriesWoken():
-                waiters_of(replicas[change.owner]).wake(change.woken)
-            case TableCleared() if (change.owner, change.attribute) in self._tables:
-                self._program.database.clear(change)
+                if change.owner in replicas:
+                    waiters_of(replicas[change.owner]).wake(change.woken)
             case TableCleared():
-                self._pass_over(change.owner, change.attribute)
-            case KeyUsed() | RecordsImported():
-                raise AssertionError("it decides the outcome of a call")
+                self._require_kept(change.owner, change.attribute)
+                self._program.database.clear(change)
             case _:
-                assert_never(change)
+                raise AssertionError("it decides the outcome of a call, or may need several steps")
         return 1
 
     def _execute_timer(self, call: bytes) -> None:
@@ -145,18 +155,26 @@ class EffectsApplier:
                 raise
 
     def _write(self, change: RowsWritten) -> int:
-        if (store := self._tables.get((change.owner, change.attribute))) is None:
-            return self._pass_over(change.owner, change.attribute)
+        if self._program.database.catalog is None:
+            self._require_kept(change.owner, change.attribute)
         try:
             return self._program.database.write(change)
         except ValueError as error:
-            raise _unreadable(f"a key of {store.label}") from error
+            raise _unreadable(f"a key of {change.owner}.{change.attribute}") from error
 
     def _emit(self, change: EventEmitted) -> None:
+        if self._program.database.catalog is None:
+            self._emit_without_catalog(change)
+            return
+        self._program.database.emit(change)
+        if (place := self._program.release.places.get((change.owner, change.stream))) is not None:
+            wake(place.replica, place.log)
+
+    def _emit_without_catalog(self, change: EventEmitted) -> None:
         """Snapshots describe events with the type of this program. So all of one must fit that type, unlike of a row."""
         replica, place = self._program.objects[change.owner], (change.owner, change.stream)
         if (log := event_log_at(replica, change.stream)) is None:
-            self._pass_over(*place)
+            self._require_kept(*place)
             return
         try:
             if (agreed := self._program.database.agreed.get(place)) is not None:
@@ -170,11 +188,11 @@ class EffectsApplier:
             raise _unreadable(f"an event of {'.'.join(place)}") from error
         log.add_recorded(replica, change.event, change.position)
 
-    def _pass_over(self, owner: str, attribute: str) -> int:
-        """This program lacks an attribute. Raises ConfigurationError unless it declares it as removed."""
-        if attribute not in state_of(type(self._program.objects[owner])).removed:
+    def _require_kept(self, owner: str, attribute: str) -> None:
+        """Without a catalog, a node cannot keep an attribute that it lacks. Raises ConfigurationError unless it is removed."""
+        program, name = self._program, (owner, attribute)
+        if name not in self._tables and not (program.database.catalog or program.release.removal_of(name)):
             raise _unreadable(f"a value of {owner}.{attribute}")
-        return 1
 
 
 def _unreadable(what: str) -> ConfigurationError:

@@ -5,7 +5,7 @@ It never changes the applied state. So queries and snapshots know nothing of it,
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from heapq import heappop, heappush
 from types import SimpleNamespace
 from typing import Any, Final
@@ -91,9 +91,11 @@ class LeaderState:
         self.size_bytes, self.room_bytes = 0, EFFECTS_BYTES_MAX
         self.is_uncertain = self.is_changing = False
 
-    def check_types(self, version: int, do_members_agree: Callable[[], bool | None]) -> None:
+    def check_types(
+        self, version: int, do_members_agree: Callable[[], bool | None], first: Sequence[Change] = ()
+    ) -> None:
         """Store only values of the agreed types from now on. See `Agreement`."""
-        self._agreement = Agreement(self.program, version, do_members_agree, self.rows)
+        self._agreement = Agreement(self.program, version, do_members_agree, self.rows, first)
 
     def take_types(self) -> list[TypeAgreed]:
         """The changes of the agreed types that are due without a command. The caller must append them."""
@@ -179,7 +181,13 @@ class LeaderState:
             agreement.check(changes)
         encoded = [(draft, self._changed(draft, rows)) for draft, rows in encoded]
         for draft, rows in encoded:
-            require_unique(self.rows[draft.store.table], draft, rows)
+            if (before := self.rows[draft.store.table]).derived is not None:
+                require_unique(
+                    before,
+                    draft,
+                    rows,
+                    agreement.waiting_fields(self._names[draft.store]) if agreement else (),
+                )
             size_bytes += self._describe(draft, rows, written)
         if size_bytes > self.room_bytes:
             raise EntryTooLarge(size_bytes, max(0, self.room_bytes), "what the command changes")

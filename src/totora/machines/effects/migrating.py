@@ -25,6 +25,8 @@ from ..transactions.draft import Draft, Encoded, RowStore
 from ..transactions.indexes.unique import require_no_new_duplicates
 from ..transactions.running import HERE
 from ..values.attributes import state_of
+from ..values.written.check import Checks
+from .catalog_changes import CatalogChanges, skip_numbers
 from .leader_state import EFFECTS_BYTES_MAX, LeaderState
 
 _TOO_LARGE: Final = (
@@ -54,12 +56,18 @@ class _MigratedState(LeaderState):
 class MigrationRecorder:
     """Create it when all commands of the log are applied. Another thread may then call `record`, once.
 
-    before, now: the version in force, and the new one.
+    before, now: the version in force, and the new one. next_number: see `Versions`.
     name: that of the migration that is running, for other threads.
     """
 
     def __init__(
-        self, program: Program, rules: int, before: int, now: int, do_members_agree: Callable[[], bool | None]
+        self,
+        program: Program,
+        rules: int,
+        before: int,
+        now: int,
+        do_members_agree: Callable[[], bool | None],
+        next_number: int = 0,
     ) -> None:
         self._program, self._before, self._now = program, before, now
         self._state: Final = _MigratedState(program, rules)
@@ -72,13 +80,22 @@ class MigrationRecorder:
             rows.derived = (
                 None  # It gets the rows in portions, between which a unique index may have duplicates.
             )
-        self._written.check_types(now, do_members_agree)
+        due = CatalogChanges(program, now).due(have_types=bool(do_members_agree()), have_tables=False)
+        self._first, self._next_number = list(due) if program.database.catalog else [], next_number
+        self._unindexed: Final = {
+            program.stores[name]: list(each.unindexed)
+            for name, each in program.usability.findings.items()
+            if each.unindexed
+        }
+        self._written.check_types(now, do_members_agree, self._first)
         self.name = "the migration"
 
     def record(self) -> list[bytes]:
         """The items for `pieces_of`. Raises MigrationFailed. Call it within a new `CurrentCall`."""
         HERE.call.rows = self._state.rows
         HERE.call.new_command = self._state.new_transaction
+        skip_numbers(self._state, self._next_number, _hook_failed)
+        self._store_indexed_fields()
         for version, migrations in self._program.migrations_between(self._before, self._now):
             HERE.call.migrating_to = joined(self._before, version)
             self._convert(version)
@@ -95,6 +112,20 @@ class MigrationRecorder:
             raise MigrationFailed(
                 f"the changes of the migrations to version {program_of(self._now)} {cause}"
             ) from error
+
+    def _store_indexed_fields(self) -> None:
+        """Write what decoding fills in, whether or not a migration changes these rows."""
+        for store, keys in self._unindexed.items():
+            rows = self._state.rows[store.table]
+            self._state.used.setdefault(store, False)
+            try:
+                for key in keys:
+                    if row := rows.get(key):
+                        rows.put(key, store.encode(key, store.codec.decode(row), Checks.EITHER))
+            except Exception as error:  # `__post_init__` may raise anything.
+                raise MigrationFailed(
+                    f"the indexed fields of {store.label} cannot be stored: {error!r}"
+                ) from error
 
     def _convert(self, version: int) -> None:
         """From the version that converts a class on, its tables are in the order of their keys."""
@@ -114,6 +145,8 @@ class MigrationRecorder:
     def _items(self) -> Iterator[bytes]:
         """There is at least one, so that no node runs the migrations itself."""
         written = self._written
+        if self._first:
+            yield encode_effects(Effects(self._first))
         parts = chain(
             (([], [each]) for each in self._drafts()), ((each, []) for each in self._other_changes())
         )
@@ -151,6 +184,10 @@ class MigrationRecorder:
                 yield portion
                 portion = []
         yield portion
+
+
+def _hook_failed(error: Exception) -> None:
+    raise MigrationFailed(f"skip_numbers raised {error!r} before the migrations") from error
 
 
 def _differences(old: Rows, new: Rows) -> Iterator[dict[Any, bytes | None]]:

@@ -2,21 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from typing import Any, Final
 
 import msgspec
 
 from ...core.version_numbers import includes, program_of
-from ..classes.metadata import lifetime_of, waiters_of
+from ..classes.metadata import lifetime_of
 from ..classes.tables.store import Store
 from ..program.program import Program
-from ..snapshots.agreed_values import agree
-from ..store.changes import Name, TypeAgreed
+from ..store.changes import Name
 from ..store.database import Version
 from ..store.effects import RowRange
-from ..store.equal_rows import ALL
-from ..store.steps import Steps
+from ..store.equal_rows import ALL, Extents
 
 ROWS_MAX: Final = 4_096
 BYTES_MAX: Final = 128 << 10
@@ -25,7 +23,7 @@ BYTES_MAX: Final = 128 << 10
 _ENCODE: Final = msgspec.msgpack.Encoder().encode
 
 
-def unequal_tables(program: Program, version: int) -> dict[Name, Store]:
+def unequal_tables(program: Program, version: int, extents: Extents) -> dict[Name, Store]:
     """The attributes that need ranges, of the objects that exist in this version."""
     present = {
         name
@@ -33,7 +31,6 @@ def unequal_tables(program: Program, version: int) -> dict[Name, Store]:
         if includes(version, lifetime_of(each).since)
         and not 0 < lifetime_of(each).removed <= program_of(version)
     }
-    extents = program.database.equal_rows.extents
     return {
         name: store
         for name, store in program.stores.items()
@@ -41,12 +38,12 @@ def unequal_tables(program: Program, version: int) -> dict[Name, Store]:
     }
 
 
-def next_ranges(program: Program, tables: Mapping[Name, Store], rows_of: Version) -> list[RowRange]:
+def next_ranges(extents: Extents, tables: Mapping[Name, Store], rows_of: Version) -> list[RowRange]:
     """The ranges that follow the applied ones. rows_of: the rows of each store at the end of the log."""
     ranges: list[RowRange] = []
     count = size_bytes = 0
     for name, store in tables.items():
-        start, stop = program.database.equal_rows.extents.get(name, b""), ALL
+        start, stop = extents.get(name, b""), ALL
         keys: list[Any] = []
         rows: list[bytes] = []
         spans = rows_of[store.table].spans(store.table.key_at(start))
@@ -62,17 +59,3 @@ def next_ranges(program: Program, tables: Mapping[Name, Store], rows_of: Version
         if stop != ALL:
             break
     return ranges
-
-
-def apply_ranges(program: Program, ranges: Iterable[RowRange | TypeAgreed]) -> Steps[None]:
-    """Take the types and rows of the leader. A release without an attribute only notes how far it is equal."""
-    for each in ranges:
-        name = each.owner, each.attribute
-        if isinstance(each, TypeAgreed):
-            yield from agree(program.group, each)
-        elif (store := program.stores.get(name)) is None:
-            program.database.equal_rows.add_range(name, each.start, each.stop)
-        else:
-            store.end_set_up()
-            if program.database.replace(each):
-                waiters_of(store.replica).wake()

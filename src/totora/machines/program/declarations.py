@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 
 from ...core.version_numbers import program_of
 from ...schema.declarations import Declarations, Fact, facts_of
@@ -10,10 +10,19 @@ from ..classes.metadata import is_ready_made, lifetime_of, value_types_of
 from ..classes.migrations import migrations_of, table_of
 from ..classes.replicated import Replicated
 from ..values.attributes import state_of
+from .release import Release
 
 
-def declarations_of(objects: Mapping[str, Replicated]) -> Declarations:
-    return Declarations.of(fact for name, each in objects.items() for fact in _facts_of(name, each))
+def declarations_of(release: Release) -> Declarations:
+    facts = [fact for name, each in release.objects.items() for fact in _facts_of(name, each)]
+    return Declarations.of((*facts, *_added_defaults(release)))
+
+
+def _added_defaults(release: Release) -> Iterator[Fact]:
+    """Calls leave out an added field that has its default, so all members need the same one. A set may be in any order."""
+    for name, command in release.catalog.commands.items():
+        for field in (each for record in command.schema.records for each in record.fields if each.since > 1):
+            yield Fact(field.since, (name, field.name, sorted(field.default or b"")))
 
 
 def _facts_of(name: str, replica: Replicated) -> Iterator[Fact]:

@@ -22,7 +22,6 @@ from ...schema.translation import ToStored
 from ..classes.events import event_schema
 from ..classes.metadata import lifetime_of, object_name
 from ..classes.replicated import Replicated
-from ..classes.tables.attribute import RowAttribute
 from ..classes.tables.store import stores_of
 from ..snapshots.agreed_values import described
 from ..snapshots.headers import MARKER
@@ -298,13 +297,7 @@ class PreviousRelease:
             return SchemaComparison(own, former, Use.RESTORED).conflicts
         if place not in agreed:
             return []
-        found = SchemaComparison(agreed[place].schema, former, Use.RESTORED).conflicts
-        attribute = state_of(type(self._objects[place[0]])).stored[place[1]]
-        if (
-            isinstance(attribute, RowAttribute) and attribute.keys is not None
-        ):  # The leader fits only the rows.
-            found += SchemaComparison(own.parameter(0), former.parameter(0), Use.RESTORED).conflicts
-        return found
+        return SchemaComparison(agreed[place].schema, former, Use.RESTORED).conflicts
 
 
 def _has_additions(schema: Schema, version: int) -> bool:

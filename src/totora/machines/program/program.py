@@ -38,7 +38,9 @@ from ..transactions.indexes.declaration import declarations_in
 from ..values.attributes import state_of
 from ..values.checksums import fingerprint
 from .records.records import Records
+from .release import Release
 from .signature import Signature
+from .usability import Usability
 
 
 class Program:
@@ -101,6 +103,8 @@ class Program:
         self.signature: Final = self._signature(own, baseline)
         self.stored: Final = StoredCalls(self.group, own, self.run)
         self.group.stored, self.group.version = self.stored, self.signature.version
+        self.release: Final = Release(self.objects, self.catalog())
+        self.usability: Final = Usability(self.release, self.database)
 
     @property
     def interface(self) -> Interface:

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
+from itertools import filterfalse
 from typing import Final, Protocol, runtime_checkable
 
 from ...core.rules import Rule
 from ...core.version_numbers import includes, joined, library_of, library_version, program_of
-from ..builtin.leases import LEASES
 from ..classes.events import skip_positions
 from ..classes.metadata import is_ready_made, lifetime_of, object_name
 from ..classes.migrations import MigrationFailed, require_finished, table_of
@@ -64,6 +64,10 @@ class Versions:
 
     def is_removed(self, replica: Replicated) -> bool:
         return lifetime_of(replica).is_removed(self._group.version)
+
+    def _is_logged(self, replica: Replicated) -> bool:
+        """Whether only changes of the leader may alter this object."""
+        return replica.__totora_transactional__ and self._program.database.catalog is not None
 
     def is_used(self, replica: Replicated) -> bool:
         """Whether snapshots must contain this object before its version is in force."""
@@ -124,7 +128,8 @@ class Versions:
     def _forget_removed(self) -> Steps[None]:
         names: set[str] = set()
         for replica in filter(self.is_removed, self._objects.values()):
-            replica.forget()
+            if not self._is_logged(replica):
+                replica.forget()
             names |= {name for name, kind in self._program.stored.commands.items() if kind.replica is replica}
         if names:
             yield from self._program.timers.cancel_calls(names)
@@ -133,7 +138,9 @@ class Versions:
         """Tell every object that the cluster was restored from a backup."""
         if follows(Rule.LATER_NUMBERS):
             self.next_number = next_number
-        for replica in self._objects.values():
+        for stream in self._program.database.streams.values():
+            stream.history.skip_to(next_number)
+        for replica in filterfalse(self._is_logged, self._objects.values()):
             skip_positions(replica, next_number)
             if not isinstance(replica, Transactional):
                 replica.skip_numbers(next_number)
@@ -162,8 +169,8 @@ class Versions:
         versions += [library_version(each.needed_rules()) for each in self._with_rules]
         # Any command of a transactional class may have another effect under earlier rules.
         versions.append(library_version(Rule.OWN_VIEWS if self._program.has_transactions else 0))
-        if LEASES in self._objects and self._program.can_run_once(self._group.version):
-            versions.append(library_version(Rule.PASSING_RENEWALS))
+        if self._program.can_run_once(self._group.version):
+            versions.append(library_version(Rule.LOGGED_CATALOG))
         versions.append(library_version(self._group.used_rules))
         if (self._program.timers.now_ns or self._program.keys.keys) and library_of(
             self._group.version

@@ -13,7 +13,7 @@ from typing import Final
 import msgspec
 
 from ...errors import ConfigurationError, SnapshotFailed
-from ..classes.metadata import is_ready_made, saved_of
+from ..classes.metadata import as_owner, is_ready_made, saved_of
 from ..classes.replicated import Replicated
 from ..classes.tables.attribute import row_attributes
 from ..classes.tables.store import stores_of
@@ -68,7 +68,10 @@ def heading_of(part: bytes) -> bytes:
 
 
 def _captured(objects: Mapping[str, Replicated]) -> Capture:
-    return Capture(objects, PlainValues, equal=extents_of(objects)).verify_all()
+    group = next((as_owner(each).group for each in objects.values()), None)
+    return Capture(
+        objects, PlainValues, equal=extents_of(objects), database=group.database if group else None
+    ).verify_all()
 
 
 def changed_since(objects: Mapping[str, Replicated], last_part: bytes) -> list[str]:

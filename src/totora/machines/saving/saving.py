@@ -22,10 +22,11 @@ from ..snapshots.agreed_values import described
 from ..snapshots.capture import Capture
 from ..snapshots.contents import WRITER, Edits, removals
 from ..snapshots.headers import Headers, uncompared_parts
-from ..snapshots.stored_types import checked, schema_part
+from ..snapshots.stored_types import catalog_of, checked, schema_part
 from ..snapshots.table_sums import adopt_checksums
 from ..store.equal_rows import Extents
 from .footer import read_footer
+from .logged import marker_part, read_catalog, restore_values
 from .restoring import restore
 
 
@@ -61,6 +62,8 @@ class Saving:
         present = {name: each for name, each in self._objects.items() if not versions.is_removed(each)}
         known = [name for name, each in present.items() if includes(version, lifetime_of(each).since)]
         objects = {name: each for name, each in present.items() if name in known or versions.is_used(each)}
+        if (catalog := self._program.database.catalog) is not None:
+            return self._capture_logged(objects, known[0], catalog, sort_sets=sort_sets)
         if (gone_since := max(removals(objects), default=0)) > in_force:
             raise SnapshotFailed(
                 f"version {gone_since} of the program has removed an attribute or a field, "
@@ -84,27 +87,58 @@ class Saving:
             taken.prepend(schema_part(known[0], catalog, self._program.group.version))
         return taken
 
+    def _capture_logged(
+        self, objects: dict[str, Replicated], owner: str, catalog: Catalog, *, sort_sets: bool
+    ) -> Capture:
+        """It has nothing that depends on this release, so every member can restore it."""
+        database, versions = self._program.database, self._versions
+        taken = Capture(objects, PlainValues, sort_sets=sort_sets, database=database)
+        taken.prepend(*Headers({}, {}, versions.next_number, versions.failed_migration).parts(owner, objects))
+        taken.prepend(*Headers(agreed=dict(database.agreed)).parts(owner, objects))
+        taken.prepend(marker_part(owner, database), schema_part(owner, catalog, self._program.group.version))
+        return taken
+
     def restore(self, parts: Iterator[bytes]) -> None:
         """See `Objects.restore`."""
         program, versions, objects, edits = self._program, self._versions, self._objects, Edits()
-        headers, last = edits.headers, list[bytes]()
-        parts = checked(headers.read(parts, objects), objects, program.catalog(), self.assumed, edits)
+        headers = edits.headers
+        parts = headers.read(read_catalog(program.database, iter(parts)), objects)
         versions.previous.forget()
-        restore(objects, self._watched_parts(parts, edits, last), program.signature.version, edits)
-        if edits.as_saved:
-            adopt_checksums(objects, read_footer(last[0])[1], edits.as_saved)
+        if program.database.catalog is None:
+            self._restore_into_objects(parts, edits)
+        else:
+            others = {name: each for name, each in objects.items() if not each.__totora_transactional__}
+            _, edits.version = catalog_of(next(parts)) or (None, None)
+            restore(
+                others,
+                restore_values(program, parts),
+                program.signature.version,
+                Edits(version=edits.version),
+            )
         versions.next_number, versions.failed_migration = headers.next_number, headers.failed_migration
         if headers.next_number:
             _skip_again(objects.values(), headers.next_number, edits.version or 1)
-        equal = {name: each for name, each in headers.equal.items() if name not in edits.rewritten}
-        program.database.equal_rows.replace(equal)
-        self.unmarked_conversions, program.database.agreed = edits.unmarked_conversions, headers.agreed
+        self.unmarked_conversions = edits.unmarked_conversions
         called = set(map(name_of_call, program.timers.calls.values()))
-        for name in sorted(called - program.stored.commands.keys()):
+        logged = (
+            program.database.catalog or Catalog()
+        ).commands  # Their timers wait for a release that has them.
+        for name in sorted(called - program.stored.commands.keys() - logged.keys()):
             raise ConfigurationError(
                 f"the snapshot has a timer for {name}, and the program has no such command: keep the command until its "
                 "timers have run or were cancelled"
             )
+
+    def _restore_into_objects(self, parts: Iterator[bytes], edits: Edits) -> None:
+        """Without a catalog from the log, the values are checked against the classes, and adapted to them."""
+        program, objects, headers, last = self._program, self._objects, edits.headers, list[bytes]()
+        parts = checked(parts, objects, program.catalog(), self.assumed, edits)
+        restore(objects, self._watched_parts(parts, edits, last), program.signature.version, edits)
+        if edits.as_saved:
+            adopt_checksums(objects, read_footer(last[0])[1], edits.as_saved)
+        equal = {name: each for name, each in headers.equal.items() if name not in edits.rewritten}
+        program.database.equal_rows.replace(equal)
+        program.database.agreed = headers.agreed
 
     def _watched_parts(self, parts: Iterator[bytes], edits: Edits, last: list[bytes]) -> Iterator[bytes]:
         """last: gets the last part."""

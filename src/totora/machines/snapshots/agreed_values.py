@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from typing import cast
 
 import msgspec
 
@@ -18,7 +19,7 @@ from ..classes.tables.store import stores_of
 from ..store.changes import Agreed, Name, TypeAgreed
 from ..store.steps import Steps, collect
 from ..transactions.group import Group
-from ..values.attributes import state_of
+from ..values.attributes import Attribute, state_of
 
 
 def require_first_defaults(objects: Mapping[str, Replicated], agreed: Mapping[Name, Agreed]) -> None:
@@ -37,19 +38,24 @@ def read_as(replica: Replicated, stored: str, agreed: Agreed) -> Steps[None]:
     attribute = state_of(type(replica)).stored.get(stored)
     if attribute is None:
         return
-    own = attribute.schema
-
-    def reading(values: Schema) -> Reading | None:
-        found = Reading(own, values, agreed.schema, agreed.common)
-        return found if found.is_needed else None
-
     if isinstance(attribute, RowAttribute):
-        values = own if attribute.keys is None else own.parameter(1)
-        yield from attribute.read_with(stores_of(replica)[attribute.name], reading(values))
-    elif (log := event_log_at(replica, stored)) is not None:
+        yield from attribute.read_with(stores_of(replica)[attribute.name], reading_of(attribute, agreed))
+    elif (log := event_log_at(replica, stored)) is not None and log.may_keep_encoded:
         log.keep_encoded(replica)
-        if isinstance(events := log.kept(replica), EncodedEvents):
-            events.reading = reading(event_schema(own))
+        cast(EncodedEvents, log.kept(replica)).reading = reading_of(attribute, agreed)
+
+
+def values_of(attribute: Attribute, schema: Schema) -> Schema:
+    """The part of a type that describes one row or event of this attribute."""
+    if isinstance(attribute, RowAttribute):
+        return schema if attribute.keys is None else schema.parameter(1)
+    return event_schema(schema)
+
+
+def reading_of(attribute: Attribute, agreed: Agreed) -> Reading | None:
+    """None: no value needs one."""
+    found = Reading(attribute.schema, values_of(attribute, attribute.schema), agreed.schema, agreed.common)
+    return found if found.is_needed else None
 
 
 def write_out(replica: Replicated, stored: str) -> Steps[None]:
@@ -59,7 +65,9 @@ def write_out(replica: Replicated, stored: str) -> Steps[None]:
         yield from attribute.write_out(stores_of(replica)[attribute.name])
     elif (log := event_log_at(replica, stored)) is not None:
         events = log.kept(replica)
-        if isinstance(events, EncodedEvents) and events.reading is not None:
+        if not log.may_keep_encoded:
+            setattr(replica, log.attribute, (log.events(replica), log.history(replica)))
+        elif isinstance(events, EncodedEvents) and events.reading is not None:
             rewritten = yield from collect(map(events.reading, events))
             events[:], events.reading = rewritten, None
 
@@ -76,7 +84,7 @@ def end_agreement(group: Group) -> Steps[None]:
     for owner, stored in group.database.agreed:
         if owner in group.objects:
             yield from write_out(group.objects[owner], stored)
-    group.database.agreed = {}
+    group.database.reset()
 
 
 def described(name: str, types: ObjectTypes, agreed: Mapping[Name, Agreed]) -> ObjectTypes:

@@ -21,8 +21,9 @@ from ..classes.replicated import Replicated, is_plain
 from ..classes.tables.attribute import RowAttribute
 from ..classes.tables.store import Store, stores_of
 from ..store.containers.buckets import Buckets
+from ..store.database import Database
 from ..store.equal_rows import ALL, Extents
-from ..store.parts import EncodedParts, head_of
+from ..store.parts import EncodedParts, StreamParts, head_of
 from ..values.attributes import PART, Attribute, BacklogAttribute, state_of
 from ..values.checksums import STRICT, Checksums, add_checksums
 from ..values.large_dicts import PIECE_ITEMS, dict_pieces, large_part
@@ -41,6 +42,7 @@ class Capture:
     sort_sets: the parts must not depend on the hash seed. This is much slower.
     is_ordered: the order of lists counts in the checksums.
     equal: these rows keep their bytes. If all rows of an attribute do, its checksum covers the bytes, and they are not decoded.
+    database: if it has a catalog, its bytes take the place of the transactional objects.
     """
 
     def __init__(
@@ -51,8 +53,10 @@ class Capture:
         sort_sets: bool = False,
         is_ordered: bool = True,
         equal: Extents | None = None,
+        database: Database | None = None,
     ) -> None:
         self.objects = objects
+        self._database: Final = database if database is not None and database.catalog else None
         self._sort_sets, self._is_ordered = sort_sets, is_ordered
         self._equal: Final = dict(equal or {})
         self._head: list[bytes] = []
@@ -216,7 +220,14 @@ class Capture:
             yield from self._made_inspector.corrections()
 
     def _capture(self) -> Iterator[None]:
+        if self._database is not None:
+            self._has_tables, self.sums["", ""] = True, self._database.names_checksum()
+            for path, encoded in self._database.encoded():
+                self.sums[path] = encoded.checksums
+                self._parts.append(self._each_table_part(encoded, self._table_parts))
         for name, replica in self.objects.items():
+            if self._database is not None and replica.__totora_transactional__:
+                continue
             for attribute in state_of(type(replica)).attributes.values():
                 path = name, attribute.stored
                 if attribute.stored in saved_of(replica).uncompared:
@@ -296,7 +307,7 @@ class Capture:
 
     @staticmethod
     def _each_table_part(
-        table: TableCapture | EncodedParts, waiting: dict[int, tuple[bytes, Callable[[], None]]]
+        table: TableCapture | EncodedParts | StreamParts, waiting: dict[int, tuple[bytes, Callable[[], None]]]
     ) -> Iterator[bytes]:
         """It does not refer to the capture, so an abandoned one frees the rows without a garbage collection."""
         for part, add_to_checksums in table.parts():

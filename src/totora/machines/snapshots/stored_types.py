@@ -1,4 +1,7 @@
-"""The schemas in a snapshot of replicated objects, and the check of its parts against the classes of this program."""
+"""The schemas in a snapshot of replicated objects, and the check of its parts against the classes of this program.
+
+That check is for snapshots without a catalog from the log: of plain classes, and from before rules 8.
+"""
 
 from __future__ import annotations
 
@@ -99,7 +102,10 @@ def checked(
             # Only members that execute a command themselves can have values that no other member needs.
             adapter.is_later &= (name, stored) not in edits.headers.agreed
             adapter.is_agreed = (name, stored) in edits.headers.agreed
-            if (adapted := adapter.adapt(bytes(value))) != bytes(value):
+            adapted = adapter.adapt(bytes(value))
+            if adapter.is_agreed:
+                adapted = bytes(value)
+            elif adapted != bytes(value):
                 edits.rewritten.add((name, stored))
             yield _ENCODE((name, stored, msgspec.Raw(adapted)))
         elif name not in objects or not _is_gone(objects[name], stored, former):
@@ -141,7 +147,7 @@ def conflicts_in(
         if _is_gone(replica, stored, former):
             is_lost = has_data(value) and not _is_discarded(replica, stored, value, former)
             if is_lost or _may_be_renamed(replica, stored, value, former, own):
-                found[_gone(replica, stored, attribute, next_version)] = None
+                found[gone_attribute(replica, stored, attribute, next_version)] = None
         if (name, stored) not in adapters:
             adapters[name, stored] = (
                 _Adapter(schema, attribute, version, next_version, found.setdefault, writer=former.version)
@@ -153,7 +159,9 @@ def conflicts_in(
     return list(found)
 
 
-def _gone(replica: Replicated, stored: str, successor: Attribute | None, next_version: int) -> Conflict:
+def gone_attribute(
+    replica: Replicated, stored: str, successor: Attribute | None, next_version: int
+) -> Conflict:
     """successor: the attribute that it has probably become."""
     kind, name = type(replica).__name__, object_name(replica)
     choices, missing = f"removed={ {stored: next_version} }", Missing("class", name, "removed", stored)
@@ -331,7 +339,7 @@ class _Adapter(Rewriter):
 
     is_later: a program with a later version has written the values. Its new fields are discarded, like its new attributes.
     is_agreed: the values have an agreed type, which gives them their meaning. They are only checked, so that they keep the
-        bytes that all members have. The exception is a field whose removal is in force, which no member reads any more.
+        bytes that all members have.
 
     version: the one that was in force. next_version: the one to suggest. writer: that of the program that wrote the values.
     report: gets each change that the values do not allow.
@@ -350,9 +358,6 @@ class _Adapter(Rewriter):
     ) -> None:
         self._writer = writer
         self.is_later, self.is_agreed, self._version = is_later, False, version
-        self._removed = {
-            name for each in attribute.schema.records for name, at in each.removed if at <= version
-        }
         self._label, self._next_version, self._report = attribute.label, next_version, report
         self._comparison = SchemaComparison(
             former, attribute.schema, Use.STATE, next_version, in_force=version
@@ -427,8 +432,7 @@ class _Adapter(Rewriter):
                 values[field.name] = self.rewrite(field.kind, values[field.name])
                 continue
             value, loss = values[field.name], None if self.is_later else dropped[field.name]
-            if not self.is_agreed or (loss is None and field.name in self._removed):
-                del values[field.name]
+            del values[field.name]
             if loss is not None and not (is_default(field, value) or are_equal(value, field.default)):
                 self._refuse(loss)
         self._rounding = outer

@@ -99,10 +99,13 @@ class TimerTyped(_Change, tag=12):
 
 
 class EventEmitted(_Change, tag=7):
+    """is_packed: it is text or bytes in MessagePack, as a database with a catalog keeps all events."""
+
     owner: str
     stream: str
     position: int
     event: bytes
+    is_packed: bool = False
 
 
 class QueriesWoken(_Change, tag=8):
@@ -204,6 +207,12 @@ class Agreed(msgspec.Struct, frozen=True, array_like=True):
     is_table: effects have a row for each item. False: they have one row with the whole value.
     earlier: former agreed types with fields that this one lacks, and that rows may still have.
     common: the type that all members had last, if it has further fields. It gives those their first defaults in the same way.
+
+    The other fields count only while the database has a catalog:
+    is_split: it is stored with a row for each item. A dictionary is not until all members have a table, so it keeps its order.
+    required: the type when the version came into force, which no release may lack a part of. None: the name was added since.
+    history: how many events stay.
+    code: the fingerprint of decoding code that is known to keep all stored values; 0: none is.
     """
 
     schema: Schema
@@ -212,6 +221,10 @@ class Agreed(msgspec.Struct, frozen=True, array_like=True):
     is_table: bool
     earlier: tuple[Schema, ...] = ()
     common: Schema | None = None
+    is_split: bool = False
+    required: Schema | None = None
+    history: int = 0
+    code: int = 0
 
 
 class TypeAgreed(_Change, tag=30):
@@ -222,6 +235,45 @@ class TypeAgreed(_Change, tag=30):
     agreed: Agreed
 
 
+class CopyBegun(_Change, tag=31):
+    """No rows count as equal any more. The replicas compare their values, and the leader then appends all as row ranges."""
+
+
+class CatalogAgreed(_Change, tag=32):
+    """catalog: the encoded one of the release that all members have. Empty: every node executes the next commands."""
+
+    catalog: bytes
+
+
+class ValueStored(_Change, tag=33):
+    """Replaces all of an attribute, for example with its initial value. parts: the values of its parts in a snapshot."""
+
+    owner: str
+    attribute: str
+    parts: list[bytes]
+
+
+class FieldsRemoved(_Change, tag=34):
+    """All values lose the fields that their agreed type declares as removed."""
+
+    owner: str
+    attribute: str
+
+
+class NameRemoved(_Change, tag=35):
+    owner: str
+    attribute: str
+
+
+class NumbersSkipped(_Change, tag=36):
+    """The leader has called `skip_numbers` of this object."""
+
+    owner: str
+    next_number: int
+
+
+NameChange: TypeAlias = TypeAgreed | ValueStored | FieldsRemoved | NameRemoved
+CatalogChange: TypeAlias = NameChange | CopyBegun | CatalogAgreed | NumbersSkipped
 Change: TypeAlias = (
     RowsWritten
     | TableCleared
@@ -236,6 +288,6 @@ Change: TypeAlias = (
     | EventEmitted
     | QueriesWoken
     | KeyUsed
-    | TypeAgreed
+    | CatalogChange
     | RecordsImported
 )

@@ -13,7 +13,7 @@ from collections.abc import Iterator, Sequence
 from functools import partial
 from itertools import takewhile
 from operator import is_not
-from typing import Final, cast
+from typing import Final, TypeAlias, cast
 
 import msgspec
 
@@ -57,13 +57,21 @@ class RowRange(msgspec.Struct, array_like=True, gc=False, tag=0):
     rows: bytes
 
 
+class OwnChanges(msgspec.Struct, array_like=True, gc=False, tag=1):
+    """Changes that the leader makes without a call (`effects.catalog_changes`)."""
+
+    changes: list[Change]
+
+
+RangeItem: TypeAlias = RowRange | TypeAgreed | OwnChanges
+
 encode_effects: Final = msgspec.msgpack.Encoder().encode
 
 EVERYWHERE: Final = encode_effects(None)
 """The item for a call of totora's own objects, which every node executes itself."""
 
 decode_items: Final = msgspec.msgpack.Decoder(list[Effects | None]).decode
-_DECODE_RANGES: Final = msgspec.msgpack.Decoder(list[RowRange | TypeAgreed]).decode
+_DECODE_RANGES: Final = msgspec.msgpack.Decoder(list[RangeItem]).decode
 _DECODE_ITEM: Final = msgspec.msgpack.Decoder(Effects).decode
 _RENEWAL: Final = encode_effects(("leases.keep", ()))[:-1]
 _IS_RECORDED: Final = partial(is_not, None)
@@ -121,7 +129,7 @@ class EffectsReader:
         self._items: deque[Effects | None] = deque()
         self._term = 0
         self.is_waiting = False
-        self.ranges: Sequence[RowRange | TypeAgreed] = ()
+        self.ranges: Sequence[RangeItem] = ()
 
     def read(self, batch: Batch) -> list[Effects | None] | None:
         """The effects of the calls in this batch; None: every node executes all of them. Raises ValueError."""

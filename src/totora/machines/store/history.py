@@ -41,6 +41,12 @@ class History(msgspec.Struct):
             return jump[1]
         return self.last + 1
 
+    def skip_to(self, next_position: int) -> None:
+        """The cluster was restored from a backup."""
+        if self.last:
+            earlier = [jump for jump in self.jumps if jump[0] != self.last]
+            self.set_jumps([*earlier, (self.last, max(self.next_position + 1, next_position))])
+
     def runs(self, count: int) -> list[tuple[range, int]]:
         """The consecutive positions of the latest `count` events, the oldest first, each with the index of its first event."""
         found, last = [], self.last
@@ -72,3 +78,15 @@ class History(msgspec.Struct):
         del events[:count], self.sizes[start : start + count]
         self.dropped = self.runs(len(events) + 1)[0][0].start
         self.set_jumps([jump for jump in self.jumps if jump[0] >= self.dropped])
+
+
+class Stream(msgspec.Struct, array_like=True):
+    """The kept events of one stored name, each in MessagePack."""
+
+    events: list[bytes] = []
+    history: History = msgspec.field(default_factory=History)
+
+    def copy(self) -> Stream:
+        return Stream(
+            list(self.events), msgspec.structs.replace(self.history, sizes=self.history.sizes.copy())
+        )

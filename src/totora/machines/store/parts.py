@@ -7,9 +7,12 @@ from functools import partial
 from typing import Any, Final
 from zlib import crc32
 
+from msgspec import Raw
+
 from ...schema.models import encode
 from .changes import Name
-from .containers.rows import Rows, Span
+from .containers.rows import CHUNK_MAX, Rows, Span
+from .history import Stream
 from .pieces import collection_head
 
 PART_BYTES: Final = 128 << 10
@@ -45,6 +48,25 @@ class EncodedParts:
             yield part, partial(self._add, memoryview(part)[start:])
 
     def _add(self, data: bytes | memoryview) -> None:
+        self.checksums[self._label] = crc32(data, self.checksums[self._label])
+
+
+class StreamParts:
+    """Like `EncodedParts`, for events. Each part has some of them, and the last one also their positions."""
+
+    def __init__(self, name: Name, stream: Stream) -> None:
+        self._label, self._head, self._stream = ".".join(name) + OF_ROWS, head_of(*name), stream.copy()
+        self.checksums: Final = {self._label: 0}
+
+    def parts(self) -> Iterator[tuple[bytes, Callable[[], None]]]:
+        events = self._stream.events
+        chunks = (events[at : at + CHUNK_MAX] for at in range(0, len(events), CHUNK_MAX))
+        for _, group in short_spans((each, each) for each in chunks):
+            yield self._head + encode((list(map(Raw, group)), None)), partial(self._add, b"".join(group))
+        last = encode(((), self._stream.history))
+        yield self._head + last, partial(self._add, last)
+
+    def _add(self, data: bytes) -> None:
         self.checksums[self._label] = crc32(data, self.checksums[self._label])
 
 

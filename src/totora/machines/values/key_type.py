@@ -41,23 +41,24 @@ class KeyType:
     on the history of a replica. So without the check, a command could fail on one replica and succeed on another.
 
     label: the name of the table, for messages.
+    hint: the annotation without its constraints.
     plain: keys of exactly this class need no check for a read; None: all do.
     """
 
     def __init__(self, label: str, hint: Any) -> None:
         self._label, self._name = label, format_type(hint)
         try:
-            self._hint = _without_limits(type_info(hint))
+            self.hint = _without_limits(type_info(hint))
         except TypeError:
             raise ConfigurationError(
                 f"the keys of {label} are of type {self._name}: use str, int, UUID, or a tuple of them such as tuple[str, int]"
             ) from None
-        self.plain: Final[type | None] = self._hint if self._hint in _CLASSES.values() else None
+        self.plain: Final[type | None] = self.hint if self.hint in _CLASSES.values() else None
         self._unconstrained: Final = hint if hint is self.plain else None
-        self.decode_list: Final = msgspec.msgpack.Decoder(GenericAlias(list, (self._hint,))).decode
+        self.decode_list: Final = msgspec.msgpack.Decoder(GenericAlias(list, (self.hint,))).decode
         self._decode_new: Final = msgspec.msgpack.Decoder(hint).decode
-        self.decode: Final = msgspec.msgpack.Decoder(self._hint).decode
-        items = getattr(self._hint, "__args__", ())
+        self.decode: Final = msgspec.msgpack.Decoder(self.hint).decode
+        items = getattr(self.hint, "__args__", ())
         self._decode_prefix: Final = {
             length: msgspec.msgpack.Decoder(GenericAlias(tuple, items[:length])).decode
             for length in range(1, len(items) + 1)

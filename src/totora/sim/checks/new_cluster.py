@@ -15,7 +15,6 @@ from ...core.batch import Batch, Kind
 from ...core.skipping import skips_to
 from ...errors import RaftError
 from ...machines.effects.applying import EffectsApplier
-from ...machines.effects.row_ranges import apply_ranges
 from ...machines.objects import Objects
 from ...machines.program.signature import signature_of
 from ...machines.store.effects import Effects, EffectsReader
@@ -131,7 +130,7 @@ class NewCluster:
         for batch in self._batches:
             effects = reader.read(batch)
             if reader.ranges:
-                finish(apply_ranges(cast(Objects, machine).program, reader.ranges))
+                finish(EffectsApplier(cast(Objects, machine).program).apply_ranges(reader.ranges))
             if batch.kind != Kind.EFFECTS:
                 _execute(machine, time, codec, batch, iter(effects or ()))
         return machine

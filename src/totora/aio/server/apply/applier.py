@@ -22,6 +22,7 @@ from ....core.skipping import skips_to
 from ....errors import ConfigurationError, ProtocolError, RaftError
 from ....machines.saving.reuse import require_former_set_up
 from ....machines.store.steps import Steps
+from ....machines.transactions.running import marked_steps
 from ....ports import Timer
 from ....types import LogIndex
 from ...api.execution import Execution
@@ -141,6 +142,11 @@ class Applier:
         self._time.start(self._clock, self._around.log, self._run)
         self.migrator.begin()
         self.progress.first_index, self.progress.restored_index = applied_index + 1, applied_index
+        self._review_release()
+
+    def _review_release(self) -> None:
+        if self.gate.review():
+            self._around.log("warning", "release_unusable", why=self.gate.unusable)
 
     @property
     def is_between_batches(self) -> bool:
@@ -219,6 +225,7 @@ class Applier:
         self.migrator.begin()
         if self._observer is not None:
             self._observer.restored()
+        self._review_release()
         self.gate.release()
 
     # -- the log
@@ -254,6 +261,8 @@ class Applier:
             is_idle = self._execute_entries()
         finally:
             self.long_calls.is_applying = False
+        if progress.unfinished is None and not progress.suspended:
+            self._review_release()
         if self._has_queries and progress.unfinished is None:
             self.queries.answer()
         self._scheduled = False
@@ -330,7 +339,7 @@ class Applier:
 
     def _take_ranges(self, batch: Batch) -> Steps[None]:
         """Apply the row ranges that end with this batch of effects. A type among them may need many steps."""
-        yield from self.local.apply_ranges(self._effects)
+        yield from marked_steps(self._run, self.local.apply_ranges(self._effects))
         self.progress.changed_index = batch.last_index
         self._pass_effects(batch)
 
@@ -377,6 +386,8 @@ class Applier:
             self._run.rules = batch.rules
             if batch.first_index == 1:
                 self._time.use_version(self._time.version)  # The initial state may depend on the rules.
+        if batch.first_index == 1:
+            self.local.first_rules = batch.rules
         if batch.first_index == 1 and batch.rules < Rule.OWN_VIEWS:
             require_former_set_up(self.local.replicas.values())
         if self.migrator.is_due(batch):

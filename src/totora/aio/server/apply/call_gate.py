@@ -38,9 +38,20 @@ class CallGate:
         self._threaded, self._wake, self._expedite = queries.threaded, wake, expedite
         self.refusal: str | None = None
         self._is_held = False
+        self.unusable: str | None = None
+        """Why this release cannot use the state. The node refuses calls then, but goes on applying entries."""
+        self.quarantine: str | None = None
+
+    def review(self) -> bool:
+        """The state has changed. Call this before any query reads it. Returns whether it has become unusable."""
+        before, self.unusable = self.unusable, self._local.why_unusable()
+        if before != self.unusable:
+            self.restrict(refusal=self.quarantine, is_held=self._is_held)
+        return before is None and self.unusable is not None
 
     def restrict(self, *, refusal: str | None, is_held: bool) -> None:
         """Refuse all calls for a reason, or let them wait, because the state is in doubt. Commands are still executed."""
+        self.quarantine, refusal = refusal, refusal or self.unusable
         self.refusal, self._is_held = refusal, is_held
         if refusal is not None:
             self.calls.refuse(refusal, lambda: Unavailable(refusal))

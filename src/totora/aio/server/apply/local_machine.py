@@ -22,7 +22,6 @@ from ....machines.classes.stored_calls import name_of_command
 from ....machines.classes.timers import skip_timer
 from ....machines.effects.applying import EffectsApplier
 from ....machines.effects.recorder import may_run_commands
-from ....machines.effects.row_ranges import apply_ranges
 from ....machines.objects import Objects
 from ....machines.program.declarations import declarations_of
 from ....machines.program.signature import Signature
@@ -66,6 +65,8 @@ class LocalMachine:
         self.group: Group | None = None
         self.declarations: Declarations | None = None
         self.running: dict[Running, None] = {}
+        self.first_rules = 0
+        """Those of the first entry of the log, if this process has applied it."""
         self.time, self.state = self._set_up()
 
     def _set_up(self) -> tuple[MachineTime, MachineState]:
@@ -146,6 +147,14 @@ class LocalMachine:
     def records_checksum(self) -> int:
         return 0
 
+    def storage_digest(self, settings: Settings) -> int:
+        """See `Release.storage_digest`."""
+        return 0
+
+    def why_unusable(self) -> str | None:
+        """Why this release cannot use the applied state; None: it can."""
+        return None
+
     def watch_completeness(self) -> Callable[[], bool]:
         """Returns a test of whether a snapshot is known to restore all data. Call this before any command runs."""
         return lambda: False
@@ -166,7 +175,7 @@ class LocalObjects(LocalMachine):
         machine, time = self.machine, ObjectsTime(self.machine)
         self.objects: Objects = getattr(machine, "machine", machine)
         self.group, self.replicas = self.objects.group, self.objects.objects
-        self.declarations = declarations_of(self.objects.objects)
+        self.declarations = declarations_of(self.objects.program.release)
         self.running, self.depth_max = RUNNING, CALL_DEPTH_MAX
         self.start_command = getattr(machine, "start_command", machine.apply)
         self.start_query = getattr(machine, "start_query", machine.query)
@@ -190,7 +199,7 @@ class LocalObjects(LocalMachine):
         return start if around is None else partial(around, start)
 
     def apply_ranges(self, reader: EffectsReader) -> Steps[None]:
-        return apply_ranges(self.objects.program, reader.ranges)
+        return EffectsApplier(self.objects.program).apply_ranges(reader.ranges)
 
     def ends_agreement(self, batch: Batch) -> bool:
         return bool(self.objects.database.agreed) and may_run_commands(self.objects.program, batch)
@@ -233,6 +242,19 @@ class LocalObjects(LocalMachine):
     def records_checksum(self) -> int:
         return self.objects.program.records.names_checksum()
 
+    def storage_digest(self, settings: Settings) -> int:
+        program = self.objects.program
+        return (
+            program.release.storage_digest(runs_once=self.runs_once(settings))
+            if program.has_transactions
+            else 0
+        )
+
+    def why_unusable(self) -> str | None:
+        if found := self.objects.program.usability.conflicts():
+            return f"the release of this node cannot use the stored data, so start another one here: {found[0].text}"
+        return None
+
     def watch_completeness(self) -> Callable[[], bool]:
         own = [each for each in self.replicas.values() if not is_ready_made(type(each))]
         if own and all(each.__totora_transactional__ for each in own):
@@ -256,7 +278,11 @@ class LocalObjects(LocalMachine):
                 "execute_on='all'"
             )
             fail(ConfigurationError(why))
-        elif is_current and objects.database.agreed is not self._checked_types:
+        elif (
+            is_current
+            and objects.database.catalog is None
+            and objects.database.agreed is not self._checked_types
+        ):
             self._checked_types = objects.database.agreed
             try:
                 require_first_defaults(objects.objects, objects.database.agreed)

@@ -25,6 +25,7 @@ from ....machines.saving.footer import changed_since, check_restored, heading_of
 from ....machines.snapshots.capture import Capture
 from ....machines.snapshots.reading import short_parts
 from ....machines.snapshots.table_sums import adopt_checksums, complete_checksums, tables_in
+from ....machines.store.steps import finish
 from ....ports import SnapshotMachine
 from ....types import LogIndex
 from ....wire.entries import EntryCodec
@@ -210,11 +211,15 @@ class ObjectsState(MachineState):
 
     def restore(self, pieces: Iterator[bytes]) -> None:
         self.restore_to_read(pieces)
-        complete_checksums(self._replicas)
+        with marked():
+            finish(self._objects.program.usability.follow())
+        if self._objects.database.catalog is None:
+            complete_checksums(self._replicas)
 
     def restore_to_read(self, pieces: Iterator[bytes]) -> None:
         self.restore_unchecked(pieces)
-        if self._last_part:
+        self.not_restored = []
+        if self._last_part and self._objects.database.catalog is None:
             self.not_restored = check_restored(
                 self._replicas, self._last_part, self._program, self._first_part
             )

@@ -8,9 +8,13 @@ the start. So are rows whose checksums cover their bytes. The check of a restore
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
-from functools import cached_property, partial
+from functools import cache, cached_property, partial
 from typing import Any, Final, NamedTuple, cast
+from zlib import crc32
 
+from msgspec.structs import replace
+
+from ....core.batch import Batch
 from ....core.rules import Rule
 from ....core.summary import LogSummary
 from ....core.version_numbers import program_of
@@ -26,17 +30,23 @@ from ....machines.classes.tables.attribute import row_attributes
 from ....machines.classes.tables.store import Store, stores_of
 from ....machines.classes.timers import TIMERS, Timers
 from ....machines.objects import Objects
+from ....machines.program.declarations import declarations_of
+from ....machines.saving.logged import usability_in
 from ....machines.store.changes import Name
 from ....machines.store.equal_rows import ALL
 from ....machines.values.attributes import state_of
+from ....machines.values.hashed_keys import hashes_records
 from ....machines.values.layout import layout_of
 from ....machines.values.stored_fields import is_changed
 from ....schema.catalog import Catalog, Release
 from ....schema.decoding import decoder_of
 from ....schema.models import encode
 from ....schema.translation import FromStored
+from ....schema.type_info import classes_in
+from ....schema.upgrade import Upgrade
 from ...api.execution import marked
 from ...host.user_code.decoding_code import DecodingCode
+from ...host.user_code.program import fingerprint_of
 
 _Values = Iterator[tuple[str, object, bytes]]
 """For each value: what identifies it, such as "key", that key, and its bytes."""
@@ -91,6 +101,16 @@ class StoredValues:
         if self._checks_all:
             self.problems()  # A restored cluster discards its events.
 
+    def require_usable(self, path: str, former: Catalog | None, batches: Iterable[Batch]) -> None:
+        """Raises ConfigurationError if an edited program cannot use the data at the end of its log.
+
+        former: the catalog of the directory. batches: those after the restored state.
+        """
+
+    def corrects(self, former: Catalog | None, parts: Iterator[bytes], batches: Iterable[Batch]) -> bool:
+        """Whether this program fits the catalog in a saved state and its later batches, while the former one does not."""
+        return False
+
     def problems(self) -> tuple[str, ...]:
         """The first value of each object or command that the code rejects or changes, edited or not."""
         for name, source in self._sources.items():
@@ -105,6 +125,49 @@ class ObjectValues(StoredValues):
     def __init__(self, objects: Objects, *, checks_all: bool = False) -> None:
         super().__init__(checks_all=checks_all)
         self._objects: Final = objects
+        objects.program.usability.code_of = cache(self._code_of)
+
+    def _code_of(self, name: Name) -> int:
+        """The indexes count, because the code may fill their fields. So do `__eq__` and `__hash__`, which may merge keys."""
+        place = self._objects.program.release.places[name]
+        code = self._sources[f"{'events' if place.log else 'rows'} {'.'.join(name)}"].code.fingerprint
+        hashing = (
+            fingerprint_of(list(classes_in(place.hint))) if hashes_records(place.attribute.layout) else 0
+        )
+        facts = (
+            code,
+            hashing,
+            place.attribute.schema.digest,
+            sorted(place.indexes.orders if place.indexes else ()),
+        )
+        return crc32(ascii(facts).encode()) | 1 if code or hashing else 0
+
+    @cached_property
+    def _digest(self) -> int:
+        """Covers all that decides whether this release can use a database."""
+        release, code_of = self._objects.program.release, self._objects.program.usability.code_of
+        places = [(name, each.is_table, code_of(name)) for name, each in release.places.items()]
+        return crc32(encode((declarations_of(release), places, release.catalog.objects))) | 1
+
+    def corrects(self, former: Catalog | None, parts: Iterator[bytes], batches: Iterable[Batch]) -> bool:
+        release = self._objects.program.release
+        logged = usability_in(release, parts, batches).catalog if release.places else None
+        if former is None or logged is None:
+            return False
+        before, now = (Upgrade(logged, each, logged.version) for each in (former, release.catalog))
+        return any((*before.snapshot_conflicts(), *before.object_conflicts())) and not any(now.conflicts())
+
+    def require_kept(self, path: str, edited: Iterable[str]) -> None:
+        logged = ("rows ", "events ") if self._objects.database.catalog else ()
+        super().require_kept(path, (name for name in edited if not name.startswith(logged)))
+
+    def require_usable(self, path: str, former: Catalog | None, batches: Iterable[Batch]) -> None:
+        last = None if former is None else former.releases.get(former.version)
+        is_unchanged = last is not None and last.digest == self._digest and not self._checks_all
+        if not is_unchanged and (self._objects.program.has_transactions or self._objects.database.catalog):
+            with marked():
+                for conflict in self._objects.program.usability.after(batches).conflicts():
+                    raise ConfigurationError(f"{path} holds data of another type: {conflict.text}")
 
     @cached_property
     def _sources(self) -> dict[str, _Source]:
@@ -114,8 +177,9 @@ class ObjectValues(StoredValues):
         self, releases: dict[int, Release], summary: LogSummary, execute_on: str | None
     ) -> dict[int, Release]:
         objects, version, rules = self._objects, summary.machine_version, summary.rules
+        latest = objects.versions.previous.latest
         return objects.versions.previous.begin(
-            releases,
+            {**releases, latest: replace(releases.get(latest, Release()), digest=self._digest)},
             {name: source.code.fingerprint for name, source in self._sources.items()},
             program_of(version) or 1,
             rules,

@@ -133,7 +133,7 @@ class MachineTime:
         try:
             yield from marked_steps(self._run, self._in_steps(self.age_ns))
         except Exception as error:
-            self._failed("pass_time", error)
+            self.failed("pass_time", error)
         return True
 
     def report_age(self) -> None:
@@ -159,13 +159,13 @@ class MachineTime:
         try:
             return method(*arguments)
         except Exception as error:
-            self._failed(method.__name__, error)
+            self.failed(method.__name__, error)
             return None
         finally:
             if self._run is not None:
                 del RUNNING[self._run]
 
-    def _failed(self, method: str, error: Exception) -> None:
+    def failed(self, method: str, error: Exception) -> None:
         if is_local(error, self._rules):
             raise error
         if self._warning_limit.allows(method, self._clock.now_ns()):

@@ -11,8 +11,7 @@ from ....core.batch import HEADER_BYTES
 from ....core.events import EffectsProposed
 from ....core.proposals import can_continue
 from ....core.roles import Leader
-from ....machines.store.changes import TypeAgreed
-from ....machines.store.effects import RowRange, encode_effects, is_last_piece, pieces_of
+from ....machines.store.effects import RangeItem, encode_effects, is_last_piece, pieces_of
 from ....session.engine import Engine
 from ....session.groups import LENGTH_BYTES
 from ....types import LogIndex, Term
@@ -97,7 +96,7 @@ class Appender:
     def begin(self, parts: Sequence[Part], basis: Basis) -> None:
         self._begin(parts, basis, [item for part in parts for item in part.items])
 
-    def begin_ranges(self, ranges: Sequence[RowRange | TypeAgreed], basis: Basis) -> None:
+    def begin_ranges(self, ranges: Sequence[RangeItem], basis: Basis) -> None:
         self._begin((), basis, list(map(encode_effects, ranges)))
 
     def _begin(self, parts: Sequence[Part], basis: Basis, items: list[bytes]) -> None:

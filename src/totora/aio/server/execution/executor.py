@@ -27,6 +27,7 @@ from ....machines.transactions.running import Moment
 from ....ports import CallThreads, Timer
 from ....types import LogIndex, Term
 from ..apply.progress import SLOW_NS
+from ..peers import Peers
 from ..replica.confirmation import Confirmation
 from ..replica.context import Context
 from .appender import Appender, Basis
@@ -62,7 +63,7 @@ class Executor:
         threads: CallThreads,
         confirmation: Confirmation,
         on_slow: Callable[[str, int], None],
-        do_members_agree: Callable[[], bool | None],
+        peers: Peers,
     ) -> None:
         self._context, self._engine = context, context.engine
         self._gate, self._local, self._progress = context.gate, context.local, context.progress
@@ -73,12 +74,12 @@ class Executor:
         self._passing: Final = {name for name, role in self._roles.items() if role is Role.OTHER}
         self._short: Final = ShortCommands(objects, self._roles)
         self._on_slow: Final = on_slow
-        self._do_members_agree: Final = do_members_agree
+        self._do_members_agree: Final = peers.have_same_types
+        self.runs_once: Final = self._local.runs_once(context.settings)
+        """False: it executes commands only until all members have chosen to execute them on every node."""
         self._runner: Final = Runner(context, threads, self._work, self._timed_out, self._report_if_slow)
         self._appender: Final = Appender(self._engine, context.settings)
-        self._ranges: Final = RangeWriter(
-            context, objects, self._appender, confirmation, self._work_if_needed, do_members_agree
-        )
+        self._ranges: Final = RangeWriter(context, objects, self._appender, confirmation, self.review, peers)
         self._group_max, self._renew_bytes = map(context.settings.threshold, (GROUP_MAX, RENEW_BYTES))
         self._deadlines: Final = Deadlines()
         self._waiting: Final = Waiting()
@@ -102,6 +103,10 @@ class Executor:
     @property
     def _is_wanted(self) -> bool:
         summary = self._state.log.summary
+        if not self.runs_once:  # The entries of earlier leaders may have a catalog.
+            is_behind = self._progress.is_restoring or self._local.time.term < self._state.current_term
+            may_have = is_behind and library_of(summary.machine_version) >= Rule.LOGGED_CATALOG
+            return may_have or self.objects.database.catalog is not None
         return summary.rules >= Rule.EFFECTS and self.objects.can_run_once(summary.machine_version)
 
     @property
@@ -194,9 +199,10 @@ class Executor:
                 self._recorder.state.settle()
                 if self._is_worn(self._recorder):
                     self._drop_state()
-        self._work_if_needed()
+        self.review()
 
-    def _work_if_needed(self) -> None:
+    def review(self) -> None:
+        """Call this regularly, because a member may get the release of this node without any entry."""
         if not self._is_soon and (self._queued or self._are_ranges_due()):
             self._context.guard(self._work)
 
@@ -283,7 +289,10 @@ class Executor:
         if (recorder := self._current_recorder()) is None:
             return False
         if self._are_ranges_due():
-            self._ranges.begin(recorder.state, self._current_basis()[0])
+            if not self._ranges.can_begin():
+                return False
+            if self._ranges.begin(recorder.state, self._current_basis()[0]):
+                self._drop_state()
             return True
         if not self._taken and leader.uncommitted_bytes <= UNCOMMITTED_BYTES_MAX:
             self._take()

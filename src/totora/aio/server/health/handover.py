@@ -111,7 +111,7 @@ class Handover:
 
     @property
     def _is_quarantined(self) -> bool:
-        return self._auditor is not None and self._auditor.quarantine is not None
+        return self._auditor is not None and self._auditor.refuses_calls
 
     @property
     def _is_too_slow(self) -> bool:
@@ -131,7 +131,7 @@ class Handover:
         penalty_ns = self._penalty_delay_ns if self._clock.now_ns() < self._penalty.until_ns else 0
         if self._supervisor.lingering:  # It may hold a lock that commands need, so any delay is possible.
             penalty_ns = NUMBER_MAX
-        is_wrong = self._auditor is not None and self._auditor.is_wrong
+        is_wrong = self._is_quarantined or (self._auditor is not None and self._auditor.is_wrong)
         priority = (
             0 if is_wrong or self._yields() or penalty_ns or self._delays.slow else self._settings.priority
         )

@@ -123,7 +123,8 @@ class Checkpoints:
     @property
     def awaits_removal(self) -> bool:
         """Whether the state cannot be saved, because other members may still need a removed attribute or field."""
-        return program_of(self._local.time.version) < self._local.signature.saves_since
+        keeps_all = self._local.group is not None and self._local.group.database.catalog is not None
+        return program_of(self._local.time.version) < self._local.signature.saves_since and not keeps_all
 
     @property
     def _label(self) -> Label:

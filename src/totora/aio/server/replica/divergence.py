@@ -182,6 +182,11 @@ class Auditor:
         """Why the node answers no calls. None: it does, or they wait because a restart would still forget the quarantine."""
         return self._explain_quarantine() if self._is_outvoted and self.audit.is_durable else None
 
+    @property
+    def refuses_calls(self) -> bool:
+        """Whether it is quarantined, or its release cannot use the state."""
+        return self.quarantine is not None or self._gate.unusable is not None
+
     def _explain_quarantine(self) -> str:
         id = self._context.raft.id
         remedy = f"run `totora repair --id {id}`"
@@ -521,13 +526,17 @@ class Auditor:
         self._recheck_index = max(self._recheck_index, index)
 
     def agrees_with_majority(self, index: LogIndex) -> bool:
-        """Whether the reports show that a majority had this node's state at its last comparison point, not before `index`."""
+        """Whether the reports show that a majority had this node's state at its last comparison point, not before `index`.
+
+        The other members must have compared theirs too, so that each difference is reported before row ranges replace it.
+        """
         raft, view = self._context.raft, self._state_view
         if view is None or view.checksum or self.comparer.confirmed_index < index:
             return False
         views = {id: self._reports.view_of(id, view.index) for id in self._reports.latest} | {raft.id: view}
         agreeing = {id for id, each in views.items() if each is not None and not each.checksum}
-        return has_quorum(raft.configuration, agreeing.__contains__)
+        is_complete = all(views.get(member.id) for member in raft.configuration.members)
+        return is_complete and has_quorum(raft.configuration, agreeing.__contains__)
 
     def polled(self) -> dict[NodeId, StateReport | None]:
         """The reports of this node and the connected members since `forget_answers`. None: it has not answered."""

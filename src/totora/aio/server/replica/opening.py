@@ -23,7 +23,7 @@ from ....errors import ConfigurationError
 from ....ports import Ports
 from ....schema.entry_types import NodeTypes
 from ....storage.audit import AuditFile
-from ....storage.checkpoints import CheckpointFiles
+from ....storage.checkpoints import CheckpointFiles, state_of
 from ....storage.identity import open_directory, require_same_list
 from ....storage.memory import MemoryDisk, MemoryStore
 from ....storage.snapshots import SnapshotFiles
@@ -32,9 +32,10 @@ from ....storage.wal import WriteAheadLog
 from ....types import Address, NodeId, format_address
 from ....wire.entries import EntryCodec
 from ...system.worker import on_worker
+from ..apply.machine_state import parts_of_machine
 from ..apply.stored_values import StoredValues
-from ..earlier_releases import require_decodable
-from .restoring import Origin, Restore, Restorer, with_audit
+from ..earlier_releases import batches_after, require_decodable
+from .restoring import Origin, Restore, Restorer, index_of, with_audit
 
 
 @dataclass(slots=True)
@@ -154,12 +155,31 @@ def open_store(
         must_decode = directory.must_decode
         if must_decode:
             require_decodable(ports.disk.path, store, recovered, entries)
-        directory.check_commands(recovered.summary.machine_version)
         usable = list(checkpoints.usable(recovered, lambda damage: warnings.append(str(damage))))
+        try:
+            directory.check_commands(recovered.summary.machine_version)
+        except ConfigurationError:
+            saved = [recovered.snapshot, *(each.checkpoint for each in usable[:1])]
+            base = max(saved, key=index_of)
+            pieces = (
+                iter(())
+                if base is None
+                else snapshots.parts(base)
+                if base is saved[0]
+                else state_of(checkpoints.parts(base))
+            )
+            later = batches_after(store, index_of(base), recovered)
+            if restore is None or not restore.values.corrects(
+                entries.stored, parts_of_machine(pieces), later
+            ):
+                raise
+            directory.forget_types()
         origin = Origin()
         if restore is not None:
             restorer = Restorer(restore, recovered.snapshot, snapshots, checkpoints)
             origin = restorer.restore_newest(usable, entries.stored)
+            later = batches_after(store, index_of(origin.checkpoint or recovered.snapshot), recovered)
+            restore.values.require_usable(ports.disk.path, entries.stored, later)
             if origin.label is None:
                 label = checkpoints.overtaken_label(
                     recovered.base_index, lambda damage: warnings.append(str(damage))

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import reprlib
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from typing import Any, Final, NamedTuple
 
 from ....core.rules import Rule
@@ -46,6 +46,7 @@ class Store:
     records_in: see `sharing.record_finder`.
     first_rows: the rows with which the object was first used; None: it is not in use yet.
     before_use: called before code of the user can read a row; None: it may. Only a table that lacks rows has it.
+    unindexed: the indexed fields that decoding fills in some rows, until a migration has stored them.
     new_draft: the class of its drafts, which a conversion replaces.
     """
 
@@ -64,6 +65,7 @@ class Store:
         "records_in",
         "replica",
         "table",
+        "unindexed",
     )
 
     def __init__(
@@ -80,10 +82,11 @@ class Store:
         self._own: Final[Metadata] = replica.__totora__
         self.codec, self.keys, self.records_in = codec, keys, records_in
         self.plain: Final = int if keys is None else keys.plain
-        self.table: Final = StoredTable(rows, None if keys is None else keys.decode_list)
+        self.table: Final = StoredTable(rows, None if keys is None else keys.hint)
         self.first_rows: Rows | None = None
         self._summed = Summed(Rows(), {})
         self._attached: Attached | None = None
+        self.unindexed: Collection[str] = ()
         self.new_draft: type[Draft] = Draft
         self.before_use: Callable[[], None] | None = None
 

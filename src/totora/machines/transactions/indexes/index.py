@@ -3,16 +3,17 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from dataclasses import dataclass
 from datetime import datetime
 from itertools import chain, islice
 from operator import itemgetter
 from typing import Any, ClassVar, Final, Generic, Protocol, TypeVar, TypeVarTuple, cast, overload
 
-from ....errors import ConfigurationError
+from ....errors import ConfigurationError, VersionTooNew
 from ...store.containers.rows import Rows
 from ..draft import Draft
+from ..running import HERE
 from .cursors import cursor_of, entry_of
 from .definitions import Definition
 from .entries import each_entry, entries_of, index_in
@@ -32,6 +33,8 @@ Rest = TypeVarTuple("Rest")
 
 class IndexedStore(Protocol):
     """The stored rows of a table (`tables.store.Store`)."""
+
+    unindexed: Collection[str]
 
     @property
     def is_only_read(self) -> bool: ...
@@ -150,6 +153,12 @@ class Index(Generic[K, V, *Fields]):
         entries = index_in(draft.rows, index) if store.is_only_read else index_for_command(draft, index)
         if count := entries_of(draft.rows).unreadable:
             raise ConfigurationError(f"{index.label} is incomplete, because {unreadable_rows(count)}")
+        if (
+            store.unindexed
+            and not HERE.call.migrating_to
+            and any(each in store.unindexed for each in index.fields)
+        ):
+            raise VersionTooNew(0, f"{index.label} is incomplete until the migration of this release has run")
         return draft, entries
 
     def _keys(self, entries: Rows, *, reverse: bool) -> Iterator[list[Any]]:

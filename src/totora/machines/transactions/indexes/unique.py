@@ -6,7 +6,7 @@ A duplicate is new if a row has got values that it did not have before, and anot
 from __future__ import annotations
 
 import reprlib
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from itertools import groupby
 from typing import Any
 
@@ -28,10 +28,11 @@ _KEYS = reprlib.Repr()
 _KEYS.maxstring = _KEYS.maxother = 100
 
 
-def require_unique(before: Rows, draft: Draft, encoded: Encoded) -> None:
+def require_unique(before: Rows, draft: Draft, encoded: Encoded, waiting: Collection[str] = ()) -> None:
     """Raises NotUnique if the commit of a draft would add a duplicate. This changes nothing.
 
     before: the rows with which the draft began.
+    waiting: the fields that cannot be stored yet. All rows have their default, so their indexes do not bind.
     """
     if before.derived is None or not (definitions := entries_of(before).definitions).unique:
         return
@@ -41,6 +42,8 @@ def require_unique(before: Rows, draft: Draft, encoded: Encoded) -> None:
         if (former := before.get(key)) != row:
             old[key], new[key] = definitions.fields_in(former), definitions.fields_in(row)
     for index in definitions.unique if new else ():
+        if waiting and any(each in waiting for each in index.fields):
+            continue
         heads = {key: _head(index, fields) for key, fields in new.items()}
         claimed: dict[bytes, Any] = {}
         for key, head in heads.items():

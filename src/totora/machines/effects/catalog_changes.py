@@ -1,0 +1,182 @@
+"""`CatalogChanges`: the changes by which a leader brings the catalog, the stored names and their types up to its release.
+
+They follow from the applied state, so all commands of the log must be applied. The release must be able to use that state.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from typing import Final
+
+from msgspec.structs import replace
+
+from ...core.version_numbers import includes, program_of
+from ...errors import VersionTooNew
+from ...schema.catalog import Catalog
+from ...schema.compatibility import SchemaComparison, Use
+from ..classes.metadata import lifetime_of
+from ..classes.transactional import atomic_transaction
+from ..program.program import Program
+from ..store.changes import (
+    Agreed,
+    CatalogAgreed,
+    Change,
+    CopyBegun,
+    FieldsRemoved,
+    Name,
+    NameRemoved,
+    NumbersSkipped,
+    TypeAgreed,
+    ValueStored,
+)
+from ..store.parts import EncodedParts, StreamParts, head_of
+from ..transactions.running import HERE
+from .agreement import adopted, schemas_of
+from .leader_state import LeaderState
+
+
+class CatalogChanges:
+    """version: the one in force."""
+
+    def __init__(self, program: Program, version: int) -> None:
+        self._program, self._database, self._places = program, program.database, program.release.places
+        self._version: Final = program_of(version) or 1
+        self._present: Final = {
+            name
+            for name, each in program.objects.items()
+            if includes(version, lifetime_of(each).since) and not lifetime_of(each).is_removed(version)
+        }
+        self._own: Final = {name: schema for name, schema in schemas_of(program) if name[0] in self._present}
+
+    def begin_copy(self) -> Iterator[Change]:
+        """The first step to a catalog. All members must have this release."""
+        yield from (NameRemoved(*name) for name in self._database.agreed if name not in self._own)
+        for name in self._own:
+            yield TypeAgreed(
+                *name, self._for_leader(name, self._adopted(name, is_required=True), may_split=True)
+            )
+        yield CopyBegun()
+
+    def end_copy(self, next_number: int) -> Iterator[Change]:
+        """The last step, which follows the last row range. next_number: see `Versions`."""
+        yield CatalogAgreed(self._catalog().encode())
+        for name, place in self._places.items():
+            if name in self._own and place.log is not None:
+                yield self._value(name)
+            if name in self._own and place.attribute.schema.removals:
+                yield FieldsRemoved(*name)
+        yield from (NumbersSkipped(owner, next_number) for owner in sorted(self._present) if next_number)
+
+    def due(self, *, have_types: bool, have_tables: bool) -> Iterator[Change]:
+        """All later ones. have_types, have_tables: all members have those of this release, and their version is in force."""
+        catalog, agreed = self._database.catalog, self._database.agreed
+        assert catalog is not None, "the copy has ended"
+        is_new_version = have_types and catalog.version < self._version
+        if is_new_version:
+            yield from (
+                NameRemoved(*name)
+                for name in agreed
+                if name not in self._own and self._is_removed(name, catalog)
+            )
+        for name, schema in self._own.items():
+            now = before = agreed.get(name)
+            if is_new_version or (have_types and before is None):
+                now = self._adopted(name, is_required=is_new_version)
+            if now is None or (now := self._for_leader(name, now, may_split=have_tables)) == before:
+                continue
+            yield TypeAgreed(*name, now)
+            if name in self._places and before is None:
+                yield self._value(name)
+            elif name in self._places and before is not None and is_new_version:
+                former = before.schema, *before.earlier
+                if any(SchemaComparison(each, schema, Use.STATE).dropped for each in former):
+                    yield FieldsRemoved(*name)
+        if have_types and _outline(own := self._catalog()) != _outline(catalog):
+            yield CatalogAgreed(own.encode())
+
+    @property
+    def knows_all(self) -> bool:
+        """Whether this release has all stored names and fields, so that its objects could hold the state."""
+        return all(
+            name in self._own and not SchemaComparison(each.schema, self._own[name], Use.STATE).dropped
+            for name, each in self._database.agreed.items()
+        )
+
+    def _is_removed(self, name: Name, catalog: Catalog) -> bool:
+        if name[0] in self._program.objects:
+            return name[0] not in self._present or 0 < self._program.release.removal_of(name) <= self._version
+        return catalog.version < self._program.signature.baseline
+
+    def _adopted(self, name: Name, *, is_required: bool) -> Agreed:
+        place, before = self._places.get(name), self._database.agreed.get(name)
+        is_table = place is not None and place.is_table
+        own = Agreed(
+            self._own[name], self._version, name in self._program.stores, is_table, is_split=is_table
+        )
+        agreed = adopted(own, before)
+        return replace(agreed, required=agreed.schema, history=0) if is_required else agreed
+
+    def _for_leader(self, name: Name, agreed: Agreed, *, may_split: bool) -> Agreed:
+        """What each leader records before it writes. None of it keeps the previous release from returning."""
+        if (place := self._places.get(name)) is None:
+            return agreed
+        return replace(
+            agreed,
+            is_table=place.is_table,
+            is_split=place.is_table and (agreed.is_split or may_split),
+            history=max(agreed.history, place.log.limit if place.log else 0),
+            code=0
+            if place.store is not None and place.store.unindexed
+            else self._program.usability.code_of(name),
+        )
+
+    def _value(self, name: Name) -> ValueStored:
+        place, start = self._places[name], len(head_of(*name))
+        encoded = (
+            EncodedParts(name, self._program.stores[name].settled(), is_table=place.is_table)
+            if place.log is None
+            else StreamParts(name, place.log.stream(place.replica))
+        )
+        return ValueStored(*name, [part[start:] for part, _ in encoded.parts()])
+
+    def _catalog(self) -> Catalog:
+        own, former = self._program.release.catalog, (self._database.catalog or Catalog()).objects
+        objects = {
+            name: replace(each, values=each.after(former.get(name, each)).values)
+            for name, each in own.objects.items()
+            if name in self._present
+        }
+        return replace(own, objects=objects, version=self._version)
+
+
+def _outline(catalog: Catalog) -> object:
+    """What equal releases have in common. A process may compute its defaults."""
+    schemas = {
+        name: (
+            {stored: schema.digest for stored, schema in each.attributes.items()},
+            {one.schema.digest for one in each.values},
+        )
+        for name, each in catalog.objects.items()
+    }
+    return catalog.version, schemas, {name: each.schema.digest for name, each in catalog.commands.items()}
+
+
+def unskipped(program: Program, next_number: int) -> list[str]:
+    """The objects that have yet to learn of the last restore from a backup."""
+    database = program.database
+    owners = {name[0] for name in program.stores if name in database.agreed and database.catalog}
+    return sorted(each for each in owners if database.skipped.get(each, 0) < next_number)
+
+
+def skip_numbers(state: LeaderState, next_number: int, on_error: Callable[[Exception], None]) -> None:
+    """Run their hooks like commands. Call it within a new `CurrentCall`. One that needs another release stays due."""
+    HERE.call.rows, HERE.call.new_command = state.rows, state.new_transaction
+    for name in unskipped(state.program, next_number):
+        replica = state.program.objects[name]
+        try:
+            atomic_transaction(replica).run(replica.skip_numbers, (next_number,))
+        except Exception as error:
+            on_error(error)
+            if isinstance(error, VersionTooNew):
+                continue
+        state.changes.append(NumbersSkipped(name, next_number))

@@ -1,0 +1,189 @@
+"""`conflicts`: the one function that decides whether a release can use the data of a log (docs/design/schemas.md).
+
+It compares types, never values. `usability` checks the values about which types say too little.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from typing import Any, Final, NamedTuple, cast
+from zlib import crc32
+
+from ...schema.catalog import VALUES, Catalog
+from ...schema.compatibility import Difference, SchemaComparison, Use
+from ...schema.conflicts import Conflict, Missing
+from ...schema.reading import lost_first_default
+from ...schema.schema import Schema
+from ...schema.upgrade import Upgrade
+from ..classes.events import EventLog, event_log_at
+from ..classes.replicated import Replicated
+from ..classes.tables.attribute import RowAttribute
+from ..classes.tables.store import Store, stores_of
+from ..snapshots.stored_types import gone_attribute
+from ..store.changes import Agreed, Name
+from ..store.database import key_class_of
+from ..transactions.indexes.definitions import Definitions
+from ..values.attributes import Attribute, state_of
+
+
+class Place(NamedTuple):
+    """An attribute of a transactional object. It has either a store, or a log of events."""
+
+    replica: Replicated
+    attribute: Attribute
+    store: Store | None
+    log: EventLog | None
+
+    @property
+    def is_table(self) -> bool:
+        return self.store is not None and self.store.table.is_table
+
+    @property
+    def hint(self) -> Any:
+        """The annotation of one row or event."""
+        return cast(RowAttribute, self.attribute).row_hint if self.log is None else self.log.event_type
+
+    @property
+    def indexes(self) -> Definitions | None:
+        return self.attribute.indexes if isinstance(self.attribute, RowAttribute) else None
+
+    def has_form_of(self, agreed: Agreed) -> bool:
+        """Whether both are events or both rows. A table must also have the keys of what is stored."""
+        has_keys = self.is_table or agreed.is_split
+        is_same = not has_keys or key_class_of(agreed.schema) == key_class_of(self.attribute.schema)
+        return is_same and agreed.has_rows == (self.store is not None)
+
+
+class Release:
+    """What one program declares about stored data."""
+
+    def __init__(self, objects: Mapping[str, Replicated], catalog: Catalog) -> None:
+        self.objects, self.catalog = objects, catalog
+        self.places: Final = {
+            (name, each.stored): Place(
+                replica, each, stores_of(replica).get(each.name), event_log_at(replica, each.stored)
+            )
+            for name, replica in objects.items()
+            if replica.__totora_transactional__
+            for each in state_of(type(replica)).attributes.values()
+        }
+
+    def storage_digest(self, *, runs_once: bool) -> int:
+        """Covers what the stored types do not show: which dictionaries are tables, and who executes commands."""
+        tables = sorted(name for name, each in self.places.items() if each.is_table)
+        return crc32(ascii((tables, runs_once)).encode()) | 1
+
+    def migrates(self, owner: str, version: int) -> bool:
+        """Whether an object has a migration after this version."""
+        return any(each > version for each in self.catalog.objects[owner].migrations)
+
+    def removal_of(self, name: Name) -> int:
+        """The version that removes this attribute; 0: none does."""
+        return state_of(type(self.objects[name[0]])).removed.get(name[1], 0) if name[0] in self.objects else 0
+
+
+def conflicts(catalog: Catalog, agreed: Mapping[Name, Agreed], release: Release) -> list[Conflict]:
+    """Why a release cannot use the data with this catalog and these types. Empty: it can.
+
+    It must read every value of the agreed types, unless a migration declares a later version. It may lack what was added since
+    the version came into force, as after going back. But then it must add nothing, because that may be a rename.
+    """
+    upgrade = Upgrade(catalog, release.catalog, catalog.version)
+    found, lacking = [*upgrade.snapshot_conflicts(), *upgrade.object_conflicts()], list[Conflict]()
+    new = {name: each for name, each in release.places.items() if name not in agreed}
+    adds, next_version = release.catalog.version > catalog.version or bool(new), upgrade.next_version
+    remedy = f"keep the former type, and fill a new field or attribute in a @migration({next_version})"
+    for name, each in agreed.items():
+        if name[1] == VALUES or name[0] not in release.objects:
+            continue
+        if (place := release.places.get(name)) is None:
+            if (gone := _missing(name, each, release, new, catalog.version, next_version)) is not None:
+                (found if each.required or release.removal_of(name) else lacking).append(gone)
+            continue
+        own, label = place.attribute.schema, place.attribute.label
+        comparison = SchemaComparison(each.schema, own, Use.STATE, next_version, in_force=catalog.version)
+        differences = comparison.conflicts or [
+            *_losses(comparison, each, place, catalog.version, next_version),
+            *(
+                ()
+                if release.migrates(name[0], catalog.version)
+                else _unversioned(each.schema, own, next_version)
+            ),
+        ]
+        found += (difference.conflict(label, remedy) for difference in differences)
+        lacking += (loss.conflict(label, remedy) for loss in _undeclared(comparison))
+        adds = adds or bool(comparison.added)
+    return list(dict.fromkeys(found + lacking if adds else found))
+
+
+def narrowed(agreed: Schema, own: Schema) -> list[Difference]:
+    """Where the agreed type has values that the other one does not decode."""
+    return SchemaComparison(agreed, own, Use.RESTORED).conflicts
+
+
+def _unversioned(agreed: Schema, own: Schema, next_version: int) -> Iterator[Difference]:
+    for each in narrowed(agreed, own):
+        remedy = (
+            f"keep the wider type, or narrow it in a release whose class has a @migration({next_version})"
+        )
+        yield Difference(each.path, each.change, remedy)
+
+
+def _undeclared(comparison: SchemaComparison) -> Iterator[Difference]:
+    return (loss for fields in comparison.dropped.values() for loss in fields.values() if loss is not None)
+
+
+def _losses(
+    comparison: SchemaComparison, agreed: Agreed, place: Place, version: int, next_version: int
+) -> Iterator[Difference]:
+    """The differences that not even a later version allows."""
+    own = place.attribute.schema
+    if not place.has_form_of(agreed):
+        yield Difference("", f"was {agreed.schema} and is now {own}, which is stored in another way")
+    if agreed.required is not None:
+        yield from _undeclared(
+            SchemaComparison(agreed.required, own, Use.STATE, next_version, in_force=version)
+        )
+    yield from (each for lost in comparison.lost.values() for each in lost.values() if each.missing)
+    if lost := lost_first_default(own, agreed.schema, agreed.common):
+        change = f"would change the stored values that lack a field, because {lost} when all members had it"
+        yield Difference(
+            "", change, "keep a type and a default that allow this value, or give the field another name"
+        )
+    for old, new in sorted(comparison.compared):
+        record = own.records[new]
+        for field, loss in comparison.dropped.get(agreed.schema.records[old], {}).items():
+            if old in agreed.schema.hashed_records:
+                yield Difference(
+                    field, "was removed from a key or a member of a set, so different ones may become equal"
+                )
+            elif loss is not None and record.is_closed:
+                yield loss
+            elif 0 < dict(record.removed).get(field, 0) <= version:
+                remedy = f"write @evolved(removed={ {field: next_version} }) above {record.label}"
+                missing = Missing("type", record.label, "removed", field)
+                yield Difference(field, f"is stored in version {version}, which is in force", remedy, missing)
+
+
+def _missing(
+    name: Name, agreed: Agreed, release: Release, new: dict[Name, Place], version: int, next_version: int
+) -> Conflict | None:
+    """The conflict for a stored attribute that a class lacks. new: loses the attribute that it has probably become."""
+    replica = release.objects[name[0]]
+    if not replica.__totora_transactional__:
+        return Conflict(
+            f"{name[0]} was transactional: run all members with execute_on='all' before it becomes a plain class"
+        )
+    if release.removal_of(name) > version:
+        return None
+    alike = (
+        other
+        for other, each in sorted(new.items(), key=lambda item: item[1].attribute.schema != agreed.schema)
+        if other[0] == name[0]
+        and all(
+            found.missing
+            for found in SchemaComparison(agreed.schema, each.attribute.schema, Use.STATE).conflicts
+        )
+    )
+    successor = next(alike, None)
+    return gone_attribute(replica, name[1], new.pop(successor).attribute if successor else None, next_version)

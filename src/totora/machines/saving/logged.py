@@ -1,0 +1,86 @@
+"""The parts of a snapshot that belong to a database with a catalog. They are restored as bytes, whatever the release knows."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from itertools import chain, islice
+from typing import Final
+
+import msgspec
+
+from ...core.batch import Batch
+from ...errors import ConfigurationError
+from ..classes.conversion import follow_conversion
+from ..classes.tables.attribute import RowAttribute
+from ..program.program import Program
+from ..program.release import Release
+from ..program.usability import Usability
+from ..program.views import show
+from ..snapshots.headers import Headers, header_part
+from ..snapshots.stored_types import catalog_of
+from ..store.database import Database
+from ..store.steps import finish
+from ..values.attributes import read_part
+
+_PREFIX: Final = "^"
+"""That of the second part. It says that the first one has the catalog of the log, and not that of the writer."""
+
+
+def marker_part(owner: str, database: Database) -> bytes:
+    return header_part(owner, _PREFIX, msgspec.json.encode(database.skipped, order="sorted").decode())
+
+
+def read_catalog(database: Database, parts: Iterator[bytes]) -> Iterator[bytes]:
+    """Reset a database, and give it the catalog and the types in a snapshot, if those are from the log. Returns all parts."""
+    first = list(islice(parts, 3))
+    database.reset()
+    if (
+        len(first) > 1
+        and (text := read_part(first[1])[1]).startswith(_PREFIX)
+        and (described := catalog_of(first[0]))
+    ):
+        list((headers := Headers()).read(first, {}))
+        database.catalog, database.agreed = described[0], headers.agreed
+        database.skipped = msgspec.json.decode(text[1:], type=dict[str, int])
+        database.tables.clear()
+        database.equal_rows.replace({})
+    return chain(first, parts)
+
+
+def usability_in(release: Release, parts: Iterator[bytes], batches: Iterable[Batch]) -> Usability:
+    """For the types at the end of a log, without restoring the values of its snapshot."""
+    read_catalog(database := Database({}), parts)
+    for name in database.agreed:
+        database.create(name)
+    return Usability(release, database).after(batches)
+
+
+def restore_values(program: Program, parts: Iterable[bytes]) -> Iterator[bytes]:
+    """Put the rows and events into the database, after `read_catalog`. Yields the parts of the ready-made objects."""
+    database = program.database
+    own = {name: each for name, each in program.objects.items() if each.__totora_transactional__}
+    for replica in own.values():
+        replica.forget()
+        follow_conversion(replica, replica.__totora_converted__)
+    for store in program.stores.values():
+        store.end_set_up()
+        store.rows.derived = None  # Building an index at once is faster.
+    for name in database.agreed:
+        database.create(name)
+    for part in parts:
+        owner, stored, value = read_part(part)
+        if (owner, stored) in database.agreed:
+            try:
+                database.load((owner, stored), value)
+            except ValueError as error:
+                raise ConfigurationError(
+                    f"{owner}.{stored} cannot be read from the snapshot: {error}"
+                ) from error
+        elif stored.isidentifier() or (owner in program.objects and owner not in own):
+            yield part
+    for name in database.agreed:
+        database.changed(name)
+    finish(show(program, database.agreed))
+    for _, attribute, view, _ in program.release.places.values():
+        if isinstance(attribute, RowAttribute) and view is not None:
+            finish(attribute.end_restore(view))
