@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 import pytest
 
 from totora import ConfigurationError, Events, Node, Service, Table, Transactional, command, query
+from totora.machines.transactions.held import UNCHECKED_MAX, Held
 
 STEPS = []
 
@@ -178,3 +179,30 @@ def test_kept_record_can_be_assigned_again(shop):
     for _ in range(3):
         run(shop.change, store)
     assert shop.left.wait() == 4
+
+
+@pytest.mark.parametrize("part", [lambda item: item, lambda item: item.tags])
+def test_every_record_of_a_large_cache_is_watched(shop, part):
+    kept = []
+    run(shop.change, lambda self: self.stock.update({str(number): Item() for number in range(700)}))
+    for method in shop.change, shop.look:
+        run(method, lambda self: kept.extend(map(part, self.stock.values())))
+        run(shop.look, lambda self: kept.extend(self.stock.values()))
+        for each in kept[:700:233]:
+            with pytest.raises(ConfigurationError, match="was kept"):
+                run(shop.change, lambda _, each=each: getattr(each, "tags", each).clear())
+        kept.clear()
+    run(shop.change, lambda self: self.stock.clear())
+
+
+@pytest.mark.parametrize("link", [lambda item: None, lambda item: item, lambda item: lambda: item])
+def test_dropped_records_are_freed_also_in_a_cycle(link):
+    held, kept = Held(frozenset({Item, dict, list})), []
+    for number in range(5 * UNCHECKED_MAX):
+        values = [item := Item()]
+        item.link = link(item)
+        held.add(values.copy())
+        if number % 100 == 0:
+            kept.append(item)
+    assert {*map(id, kept)} <= held.values.keys()
+    assert len(held.values) < 2 * UNCHECKED_MAX

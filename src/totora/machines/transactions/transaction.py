@@ -93,9 +93,10 @@ class Transaction:
 
     def execute(self, function: Callable[..., R], values: tuple[Any, ...] = ()) -> R:
         """Call the function as a part of this transaction."""
-        call, kept = HERE.call, None if self.group is None else self.group.kept
+        call = HERE.call
+        kept = self.group.kept if call.may_keep and self.group is not None else None
         # Only the leader may refuse this, because replicas differ in what their processes keep.
-        watched = kept.watch() if self.is_recorded and kept is not None and kept.values else None
+        watched = kept.watch() if self.is_recorded and kept is not None else None
         outer, token = call.transaction, _INHERITED.set(self)
         call.transaction, self.is_running = self, True
         try:
@@ -103,7 +104,7 @@ class Transaction:
         finally:
             call.transaction, self.is_running = outer, False
             _INHERITED.reset(token)
-            if call.may_keep and kept is not None:
+            if kept is not None:
                 kept.add(self.drafts.values())
         if call.is_expired:
             raise CallInterrupted

@@ -1,0 +1,86 @@
+"""`Held`: the decoded values that the program still refers to, found by their reference counts.
+
+Weak references cannot do this, because lists, dictionaries and classes with slots have none.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from gc import get_referents, is_tracked
+from itertools import compress
+from sys import getrefcount
+from types import ModuleType
+from typing import Final
+
+UNCHECKED_MAX: Final = 256
+"""Dropped values are freed when there are this many values more than twice those that the program had the last time."""
+
+_SEARCHED_MAX: Final = 16
+"""The search for cycles ends when it has seen this many objects for each value."""
+
+_IN_ONE_PLACE: Final = max(map(getrefcount, [object()])) + 1
+"""The count of a value that only one container and the list of the caller refer to."""
+
+
+class Held:
+    """Several threads may use this at once. Their references can only make it keep a value longer.
+
+    changing: the classes of the values that can be changed in place, or may contain one that can.
+    values: records and parts of records, by their `id`.
+    """
+
+    def __init__(self, changing: frozenset[type]) -> None:
+        self._may_change = changing.__contains__
+        self.values: Final[dict[int, object]] = {}
+        self._limit = UNCHECKED_MAX
+
+    def add(self, values: list[object]) -> None:
+        """Keep what the program refers to. The caller has each of the values in one container besides this list."""
+        if len(self.values) > self._limit:
+            if len(self.current()) > self._limit // 2:
+                self._forget_cycles()
+            self._limit = 2 * len(self.values) + UNCHECKED_MAX
+        values[:] = compress(values, map(self._may_change, map(type, values)))
+        self.values.update(self._referenced(values))
+
+    def current(self) -> list[object]:
+        """Forget the values that the program has dropped, and return the others."""
+        before = list(self.values.values())
+        self.values.update(found := self._referenced(before))
+        for key in set(map(id, before)).difference(found):
+            self.values.pop(key, None)
+        return list(found.values())
+
+    def _referenced(self, values: list[object]) -> dict[int, object]:
+        """The values, and those inside them, that have a further reference. A cycle has one, so the search ends there."""
+        found: list[object] = []
+        while values:
+            counts = list(map(getrefcount, values))
+            if max(counts) > _IN_ONE_PLACE:
+                found += compress(values, map(_IN_ONE_PLACE.__lt__, counts))
+                values = list(compress(values, map(_IN_ONE_PLACE.__ge__, counts)))
+            values = get_referents(*values)
+            values = list(compress(values, map(self._may_change, map(type, values))))
+        return dict(zip(map(id, found), found, strict=True))
+
+    def _forget_cycles(self) -> None:
+        """Forget the values that only refer to each other, as after a query that has linked its records.
+
+        Like Python's collector, this subtracts the references within a group of objects from their counts.
+        """
+        group = self.values.copy()
+        own, level = set(group), list(group.values())
+        while level and len(group) < _SEARCHED_MAX * len(own):
+            level = [
+                group.setdefault(id(each), each)
+                for each in filter(is_tracked, get_referents(*level))
+                if id(each) not in group and not issubclass(type(each), (type, ModuleType))
+            ]
+        level = list(group.values())
+        inner = Counter([*own, *map(id, get_referents(*level))])
+        counts = zip(group, map(getrefcount, level), strict=True)
+        reached = {key for key, count in counts if count > _IN_ONE_PLACE + inner[key]}
+        while level := list(map(group.pop, reached)):
+            reached = group.keys() & map(id, get_referents(*level))
+        for key in own.intersection(group):
+            self.values.pop(key, None)
