@@ -55,10 +55,10 @@ _SETTINGS: Final = Settings(segment_bytes=1 << 20, migration_timeout_s=3_600)
 _Node: TypeAlias = Node[Any, Any, Any, Any]
 
 
-class _TrialNode(Node[Any, Any, Any, Any]):
+class _DryRunNode(Node[Any, Any, Any, Any]):
     """A node that tests a program on a copy of the data."""
 
-    _is_trial = True
+    _is_dry_run = True
 
 
 @dataclass(frozen=True, slots=True)
@@ -104,7 +104,7 @@ def check_upgrade(
     with TemporaryDirectory(prefix="totora-check-") as folder:
         copy = Path(folder, "data")
         id, index = _copy(Path(source), copy)
-        node: _Node = _TrialNode(
+        node: _Node = _DryRunNode(
             id,
             {id: _ADDRESS},
             objects=objects.objects if isinstance(objects, Service) else objects,

@@ -83,7 +83,7 @@ def converts(state: State, version: int) -> bool:
     return any(in_force < each <= program_of(version) for each in state.conversion_versions)
 
 
-def needs_trial(state: State, version: int) -> bool:
+def needs_migration(state: State, version: int) -> bool:
     """Whether migrations lie between the version in force and this one."""
     in_force = program_of(state.log.summary.machine_version)
     return any(in_force < each <= program_of(version) for each in state.migration_versions)
@@ -91,7 +91,7 @@ def needs_trial(state: State, version: int) -> bool:
 
 def must_prepare(state: State, version: int) -> bool:
     """Whether the leader must execute its whole log before it raises the version to this one."""
-    return needs_trial(state, version) or converts(state, version) or needs_comparison(state, version)
+    return needs_migration(state, version) or converts(state, version) or needs_comparison(state, version)
 
 
 def is_upgrade_due(state: State) -> bool:
@@ -120,7 +120,9 @@ def next_version(state: State) -> int:
     """
     if state.configuration.cluster_id is None:
         version = min(state.machine_versions.values())
-        is_later = state.migrates_alone and needs_trial(state, version) and final_rules(state) >= Rule.EFFECTS
+        is_later = (
+            state.migrates_alone and needs_migration(state, version) and final_rules(state) >= Rule.EFFECTS
+        )
         return library_version(Rule.EFFECTS) if is_later else version
     version = final_version(state)
     is_kept = (is_held(state) and not awaits_first_version(state)) or must_prepare(state, version)

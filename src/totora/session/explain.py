@@ -10,7 +10,7 @@ from ..core.quorum import has_quorum
 from ..core.raft import Raft
 from ..core.roles import Candidate, Leader, PreCandidate
 from ..core.version_numbers import program_of
-from ..core.versions import final_version, is_comparison_due, is_held, needs_trial
+from ..core.versions import final_version, is_comparison_due, is_held, needs_migration
 from ..types import BEHIND, NodeId
 
 LATE_S: Final = 1.0
@@ -57,7 +57,7 @@ def _explain_cluster(raft: Raft, linked: AbstractSet[NodeId], now: int) -> str |
             return f"node {raft.id} was just elected and has not committed an entry of term {raft.current_term} yet"
         case Leader(transfer=transfer) if transfer is not None:
             return f"node {raft.id} is handing over to node {transfer.target}"
-        case Leader(upgrade=batch, allows_reads=allows_reads) if batch is not None and needs_trial(
+        case Leader(upgrade=batch, allows_reads=allows_reads) if batch is not None and needs_migration(
             raft.state, batch.machine_version
         ):
             version = program_of(batch.machine_version)
@@ -91,7 +91,7 @@ def explain_version(raft: Raft) -> str:
     reasons += [f"node {id} cannot be reached" for id in missing]
     if not reasons and is_held(raft.state):
         return "the release is held until `totora finalize`"
-    if not reasons and needs_trial(raft.state, final_version(raft.state)):
+    if not reasons and needs_migration(raft.state, final_version(raft.state)):
         return "its migrations have not succeeded yet, see `totora status`"
     if not reasons and is_comparison_due(raft.state):
         return "the members have not confirmed yet that their states agree, see `totora status`"

@@ -219,12 +219,12 @@ def test_saved_state_is_that_of_the_capture_whatever_changes_meanwhile(seed, sma
                 piece.verify()
         parts = list(parts_of(piece.data for piece in pieces))
         assert [part for part in parts if part in expected] == expected
-        assert capture.noted_checksums == at_once.noted_checksums
-        assert capture.noted_checksums.former == at_once.noted_checksums.former
+        assert capture.compared_checksums == at_once.compared_checksums
+        assert capture.compared_checksums.former == at_once.compared_checksums.former
         # A capture that has not made the parts decodes each at once, as earlier releases do.
-        earlier = Capture(world.objects.objects).verify_all(expected).noted_checksums
+        earlier = Capture(world.objects.objects).verify_all(expected).compared_checksums
         compared = [name for name in earlier if "Shop.recorded" not in name]
-        assert [capture.noted_checksums[name] for name in compared] == [earlier[name] for name in compared]
+        assert [capture.compared_checksums[name] for name in compared] == [earlier[name] for name in compared]
         world = World()
         with marked():
             world.objects.restore(iter(parts))

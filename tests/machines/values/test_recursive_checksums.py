@@ -74,7 +74,7 @@ def thread(monkeypatch):
 @pytest.mark.parametrize("added", ["", "votes: int = 0"])
 def test_equal_states_agree_in_all_divisions(thread, added):
     for one, other in product(DIVISIONS, repeat=2):
-        assert not differing(thread(one).noted_checksums, thread(other, added=added).noted_checksums)
+        assert not differing(thread(one).compared_checksums, thread(other, added=added).compared_checksums)
 
 
 @pytest.mark.parametrize("level", range(3))
@@ -104,7 +104,7 @@ def test_all_levels_are_compared_with_the_earlier_release(thread, division):
     for level in range(DEPTH + 1):
         mine = thread(division, level)
         assert differing(theirs, mine.checksums) == ["Forum.posts"]
-        assert differing_names(mine.noted_checksums, note) == ["Forum.posts", "~Forum.posts"]
+        assert differing_names(mine.compared_checksums, note) == ["Forum.posts", "~Forum.posts"]
 
 
 def test_removal_of_the_recursive_field_agrees_with_a_footer_of_the_earlier_release(thread):

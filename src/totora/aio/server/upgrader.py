@@ -23,7 +23,7 @@ from ...core.versions import (
     is_comparison_due,
     is_held,
     is_upgrade_due,
-    needs_trial,
+    needs_migration,
 )
 from ...errors import ConfigurationError, RaftError, Unavailable
 from ...machines.classes.migrations import MigrationFailed
@@ -198,7 +198,7 @@ class Upgrader:
             raise Unavailable("an election or an upgrade is in progress")
         if self._replica is not None and (unusable := self._replica.context.gate.unusable):
             raise ConfigurationError(unusable)
-        if not self._is_fit:
+        if not self._has_valid_state:
             raise Unavailable(f"the state of node {raft.id}, which leads, is in doubt")
         self._require_same_release(force=force)
 
@@ -280,7 +280,7 @@ class Upgrader:
 
     def _review_comparison(self, replica: Replica, leader: Leader) -> None:
         comparison, now = self._compare(replica), replica.context.clock.now_ns()
-        if comparison.is_confirmed and self._is_fit:
+        if comparison.is_confirmed and self._has_valid_state:
             self._comparison = None
             self._engine.upgrade(UpgradeBegun())
             self.review()
@@ -296,7 +296,7 @@ class Upgrader:
         return self._replica.context.progress.applied_index
 
     @property
-    def _is_fit(self) -> bool:
+    def _has_valid_state(self) -> bool:
         """Whether a migration on the state of this node says something about the other members."""
         if self._replica is None:
             return True
@@ -343,7 +343,7 @@ class Upgrader:
         elif (
             is_upgrade_due(raft.state)
             and not (is_comparison_due(raft.state) or self._is_forbidden)
-            and self._is_fit
+            and self._has_valid_state
         ):
             self._engine.upgrade(UpgradeBegun())
 
@@ -365,7 +365,7 @@ class Upgrader:
             and self._executor.runs_once
             and self._executor.objects.can_run_once(version)
             and rules >= Rule.EFFECTS
-            and needs_trial(state, version)
+            and needs_migration(state, version)
         )
 
     @property
@@ -381,9 +381,9 @@ class Upgrader:
 
     def _prepare(self, batch: Batch) -> None:
         self._outcome, state = None, self._engine.raft.state
-        if not (self._is_wanted(batch) and self._is_fit):
+        if not (self._is_wanted(batch) and self._has_valid_state):
             self._engine.upgrade(UpgradeEnded())
-        elif self._replica is None or not needs_trial(state, batch.machine_version):
+        elif self._replica is None or not needs_migration(state, batch.machine_version):
             # An entry may stop a converted class, and the plain one can return only before its version is in force.
             if self._applied_index >= batch.first_index - 1 or not converts(state, batch.machine_version):
                 self._decide(batch, None, None)
@@ -441,7 +441,7 @@ class Upgrader:
             context,
             executor.objects,
             batch,
-            lambda: self._is_wanted(batch) and self._is_fit,
+            lambda: self._is_wanted(batch) and self._has_valid_state,
             lambda error: self._decide(batch, error, None),
             partial(self._migrated, batch),
             self._peers.have_same_types,

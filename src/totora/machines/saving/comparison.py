@@ -45,7 +45,11 @@ def _differ_in_sets(objects: Mapping[str, Replicated], one: bytes, other: bytes,
         return False
     # Decoding runs the code of the user, which could hide a difference. Another order leaves the same bytes.
     is_compared = bool(first.all_checksums)
-    return is_compared and first.noted_checksums == second.noted_checksums and Counter(one) == Counter(other)
+    return (
+        is_compared
+        and first.compared_checksums == second.compared_checksums
+        and Counter(one) == Counter(other)
+    )
 
 
 def recorded_checksums(objects: Mapping[str, Replicated], parts: Iterable[bytes]) -> dict[str, int]:

@@ -190,7 +190,7 @@ class Capture:
         return self._checksums_without(set())
 
     @property
-    def noted_checksums(self) -> dict[str, int]:
+    def compared_checksums(self) -> dict[str, int]:
         """`checksums`, and the strict ones. A difference in the latter is only a reason for doubt."""
         ordinary, everything = self.checksums, self.all_checksums
         strict = {STRICT + name: checksum for name, checksum in (everything | self._strict_sums).items()}

@@ -29,21 +29,21 @@ class KeptRecords:
     """The records, and parts of records, that something referred to when their call ended. Any thread may add some."""
 
     def __init__(self) -> None:
-        self._held: Final[dict[str, tuple[Codec, Held]]] = {}
-        """By the label of the table. Its store would keep all rows in memory after a restore has replaced them."""
+        self._held: Final[dict[tuple[str, frozenset[type]], tuple[Codec, Held]]] = {}
+        """By the label and the classes of a table. Its store would keep all rows in memory after a restore has replaced them."""
 
     def add(self, drafts: Iterable[Draft]) -> None:
         """The call with these drafts has ended."""
         for draft in drafts:
             if (codec := draft.store.codec).may_change:
-                if (label := draft.store.label) not in self._held:
-                    self._held.setdefault(label, (codec, Held(codec.changing)))
-                self._held[label][1].add(list(draft.values.values()))
+                if (key := (draft.store.label, codec.changing)) not in self._held:
+                    self._held.setdefault(key, (codec, Held(codec.changing)))
+                self._held[key][1].add(list(draft.values.values()))
 
     def watch(self) -> Watched:
         """A command begins that may use kept values."""
         watched: Watched = []
-        for label, (codec, held) in self._held.copy().items():
+        for (label, _), (codec, held) in self._held.copy().items():
             if held.values and (values := held.current()):
                 watched.append((label, codec, values, _contents(codec, values)))
                 if len(values) > CHEAP_MAX:

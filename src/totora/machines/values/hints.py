@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import enum
 import reprlib
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from copy import copy
 from itertools import repeat
 from types import NoneType, UnionType
@@ -183,7 +183,7 @@ def too_deep(label: str, value: Any) -> str:
     """Describe why the encoding of a value does not end, with both paths if it contains itself."""
     above: dict[int, int] = {}
     steps: list[str] = []
-    stack = [iter([(label, value)])]
+    stack: list[Iterator[tuple[str, Any]]] = [iter([(label, value)])]
     while stack:
         step, value = next(stack[-1], ("", None))
         if not step:
@@ -195,12 +195,21 @@ def too_deep(label: str, value: Any) -> str:
             return f"{outer} and {inner} are one object, which contains itself: refer to it by a key"
         else:
             above[id(value)] = len(steps)
-            steps.append(step)
-            stack.append(iter(_inner_values(value)))
+            steps.append("[...]" if step[0] in "[{" else step)  # Keys are data, which stays out of the log.
+            stack.append(inner_values(value))
     return f"{label} is nested too deeply for a snapshot: keep the items in a dictionary"
 
 
-def _inner_values(value: Any) -> list[tuple[str, Any]]:
-    if isinstance(value, dict | list | tuple | set | frozenset):
-        return [("[...]", inner) for inner in (value.values() if isinstance(value, dict) else value)]
-    return [(f".{name}", getattr(value, name, None)) for name in fields_of(type(value))]
+def inner_values(value: Any) -> Iterator[tuple[str, Any]]:
+    """The values directly inside a value, each with its part of a path."""
+    items: Iterable[tuple[Any, Any]] = ()
+    if names := fields_of(type(value)):
+        yield from ((f".{name}", getattr(value, name, None)) for name in names)
+    elif isinstance(value, set | frozenset):
+        yield from (("{...}", member) for member in value)
+    elif isinstance(value, dict):
+        yield from ((".keys()", key) for key in value)
+        items = value.items()
+    elif isinstance(value, list | tuple):
+        items = enumerate(value)
+    yield from ((f"[{reprlib.repr(key)}]", inner) for key, inner in items)

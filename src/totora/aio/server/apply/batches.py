@@ -29,7 +29,6 @@ from ....machines.transactions import nesting
 from ....machines.transactions.local_failures import is_local
 from ....machines.transactions.running import RUNNING, Moment, marked_steps
 from ....schema.depth import CALL_DEPTH_MAX, is_too_deep
-from ....schema.interface import refusal_in
 from ....types import FAR_NS, LogIndex
 from ....wire.results import encode_with_digests, encode_without_digests
 from ...api.execution import Execution
@@ -159,8 +158,7 @@ class ExecutedBatches:
         try:
             self._local.commands.decode(payload)
         except ValueError as wrong:
-            is_checked = self._local.signature.has_objects and self._local.rules >= Rule.CHECKED_CALLS
-            if is_checked and (why := refusal_in(payload)) is not None:
+            if (why := self._local.refusal_in(payload)) is not None:
                 return CommandFailed(index, InvalidRequest(why))
             if self._around.must_decode():
                 raise ConfigurationError(

@@ -12,6 +12,7 @@ from typing import Any, Final
 
 from ....config import Settings
 from ....core.batch import Batch
+from ....core.rules import Rule
 from ....core.summary import LogSummary
 from ....core.version_numbers import program_of
 from ....errors import ConfigurationError
@@ -33,6 +34,7 @@ from ....machines.transactions.running import RUNNING, Running
 from ....ports import SnapshotMachine
 from ....schema.declarations import Declarations
 from ....schema.depth import CALL_DEPTH_MAX
+from ....schema.interface import refusal_in
 from ....wire.entries import EntryCodec
 from ...host.user_code.every_node.completeness import Completeness
 from ...host.user_code.program import fingerprint_of
@@ -100,6 +102,10 @@ class LocalMachine:
 
     def skip(self, command: object) -> None:
         """This command is not executed, because it is in `Settings.skip_entries`."""
+
+    def refusal_in(self, payload: bytes | memoryview) -> str | None:
+        """The reason, if this entry stands for a call that a node has refused."""
+        return None
 
     def effects_applier(self) -> Callable[[Effects], object]:
         return lambda effects: None
@@ -190,6 +196,9 @@ class LocalObjects(LocalMachine):
 
     def skip(self, command: object) -> None:
         skip_timer(self.replicas, command)
+
+    def refusal_in(self, payload: bytes | memoryview) -> str | None:
+        return refusal_in(payload) if self.rules >= Rule.CHECKED_CALLS else None
 
     def effects_applier(self) -> Callable[[Effects], object]:
         start, around = (

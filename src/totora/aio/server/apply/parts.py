@@ -44,7 +44,7 @@ class CustomCapture:
         parts = machine.snapshot()
         # A generator has not even begun: each of its parts would belong to a later state.
         self._parts = iter(list(parts)) if isgeneratorfunction(machine.snapshot) else parts
-        self.checksums = self.noted_checksums = {WHOLE_SNAPSHOT: 0}
+        self.checksums = self.compared_checksums = {WHOLE_SNAPSHOT: 0}
 
     def step(self) -> bool:
         return False

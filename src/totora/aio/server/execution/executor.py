@@ -18,7 +18,7 @@ from ....core.proposals import is_appended, is_new
 from ....core.roles import Leader
 from ....core.rules import Rule
 from ....core.version_numbers import library_of
-from ....core.versions import needs_trial
+from ....core.versions import needs_migration
 from ....machines.effects.leader_state import LeaderState
 from ....machines.effects.recorder import Recorder, Role, roles_of
 from ....machines.objects import Objects
@@ -176,7 +176,7 @@ class Executor:
         is_allowed = library_of(state.log.summary.machine_version) >= Rule.PASSING_RENEWALS
         if not isinstance(leader, Leader) or (upgrade := leader.upgrade) is None:
             return is_allowed
-        is_migration = self._is_wanted and needs_trial(state, upgrade.machine_version)
+        is_migration = self._is_wanted and needs_migration(state, upgrade.machine_version)
         return is_migration and (is_allowed or leader.upgrade_index == upgrade.first_index)
 
     def _let_pass(self) -> None:

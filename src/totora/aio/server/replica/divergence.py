@@ -158,9 +158,9 @@ class Auditor:
         """Differences up to this entry are accepted. It is older than this start, whatever the setting says."""
         self._recheck_index: LogIndex = self._progress.restored_index + 1 if checkpoints.is_disputed else 0
         """The states must be compared after this entry, although no call waits for that."""
-        self._retrial_index: LogIndex = context.raft.log.last_index + 1 if self._is_outvoted else 0
+        self._outvoted_recheck_index: LogIndex = context.raft.log.last_index + 1 if self._is_outvoted else 0
         """The node has started in quarantine, and is still to be compared at a point from this entry on. 0: it is not."""
-        self._recheck_index = max(self._recheck_index, self._retrial_index)
+        self._recheck_index = max(self._recheck_index, self._outvoted_recheck_index)
         self._leader_has_loss = False
         """Whether the leader's state allowed no checkpoints at the last comparison."""
         self._state_view: StateView | None = None
@@ -448,8 +448,8 @@ class Auditor:
         attributes. The strict ones cover all that a snapshot can bring back.
         """
         self._leader_has_loss = bool(finding.entry.has_loss)
-        if 0 < self._retrial_index <= finding.entry.point_index:
-            self._retrial_index = 0
+        if 0 < self._outvoted_recheck_index <= finding.entry.point_index:
+            self._outvoted_recheck_index = 0
             has_loss = self._leader_has_loss or self.comparer.has_loss
             if finding.is_identical and (has_loss or self._checkpoints.awaits_removal):
                 self._checkpoints.quarantine = None
@@ -706,7 +706,7 @@ class Auditor:
 
     def _reset(self) -> None:
         self._check = self._mismatch = self._unannounced_index = self._state_view = None
-        self._retry_ns = self._recheck_index = self._retrial_index = 0
+        self._retry_ns = self._recheck_index = self._outvoted_recheck_index = 0
         self._difference = self._undecided = self._unranked = ""
         self._reports.views.clear()
         self.comparer.reset()

@@ -240,7 +240,7 @@ class StateSaver:
     def _finished(self, job: SaveJob, snapshot: Snapshot | None, error: BaseException | None) -> None:
         job.snapshot = snapshot
         if self._job is job and job.state is not None and self._applier is not None:
-            job.checksums = job.state.capture.noted_checksums
+            job.checksums = job.state.capture.compared_checksums
             self._applier.local.state.size_bytes = job.state.size_bytes
             former, self.loss = self.loss, next(iter(job.state.capture.losses), None)
             if former is None and self.loss is not None:

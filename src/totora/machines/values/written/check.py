@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-import reprlib
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from contextvars import ContextVar
 from enum import Enum, auto
@@ -20,6 +19,7 @@ from ....schema.depth import DEPTH_MAX, is_too_deep
 from ....schema.field_types import as_text
 from ....schema.models import is_model, model_data
 from ....schema.type_info import fields_of
+from ..hints import inner_values
 from .comparison import Difference
 
 PATH_STEPS_MAX: Final = 4
@@ -190,21 +190,7 @@ def _free_frames(count_max: int) -> int:
 
 
 def _steps(value: Any) -> list[tuple[str, Any]]:
-    """The values directly inside a value, each with its part of a path, as far as they can be read."""
+    """The `inner_values`, as far as they can be read."""
     found: list[tuple[str, Any]] = []
-    failure_of(lambda: found.extend(islice(_inner_values(value), CONVERTED_ITEMS_MAX)))
+    failure_of(lambda: found.extend(islice(inner_values(value), CONVERTED_ITEMS_MAX)))
     return found
-
-
-def _inner_values(value: Any) -> Iterator[tuple[str, Any]]:
-    items: Iterable[tuple[Any, Any]] = ()
-    if names := fields_of(type(value)):
-        yield from ((f".{name}", getattr(value, name, None)) for name in names)
-    elif isinstance(value, set | frozenset):
-        yield from (("{...}", member) for member in value)
-    elif isinstance(value, dict):
-        yield from ((".keys()", key) for key in value)
-        items = value.items()
-    elif isinstance(value, list | tuple):
-        items = enumerate(value)
-    yield from ((f"[{reprlib.repr(key)}]", inner) for key, inner in items)
