@@ -7,6 +7,7 @@ from zipfile import ZipFile
 
 import pytest
 
+from totora import Replicated, migration
 from totora.aio.host.user_code.every_node.completeness import COMPARED_MAX, Completeness
 from totora.aio.host.user_code.program import LIBRARY_ONLY, fingerprint_of
 from totora.machines import Objects
@@ -188,3 +189,14 @@ def test_function_without_a_module():
     kinds = [type("Shop", (), {"price": eval(f"lambda self: {n}", {})}) for n in (1, 1, 2)]  # noqa: S307
     first, same, changed = (fingerprint_of([kind]) for kind in kinds)
     assert first == same != changed
+
+
+def test_migration_is_no_data_outside_the_state():
+    class Shop(Replicated):
+        total: int
+
+        @migration(2)
+        def reset(self) -> None:
+            self.total = 0
+
+    assert Completeness({"Shop": Shop()}, [Shop]).holds()

@@ -17,7 +17,7 @@ _MARK: Final = "__totora_mark__"
 _MARKS: Final = "__totora_marks__"
 
 
-class _Mark:
+class Mark:
     """position: how many names the body had, from its first mark on. is_kept: the marked method is known not to be hidden."""
 
     def __init__(self, marked: object, decorator: str, position: int) -> None:
@@ -27,7 +27,7 @@ class _Mark:
         self.is_kept = False
 
 
-class _Marks(list[_Mark]):
+class _Marks(list[Mark]):
     """Those of one body. They leave its class at once, because a protocol would take them for a member."""
 
     def __set_name__(self, owner: type, name: str) -> None:
@@ -53,7 +53,7 @@ def note_mark(marked: object, decorator: str) -> None:
         frame = frame.f_back
     body = frame.f_locals if frame is not None and "__qualname__" in frame.f_locals else {}
     marks = body.setdefault(_MARKS, _Marks())
-    marks.append(mark := _Mark(marked, decorator, len(body) - list(body).index(_MARKS)))
+    marks.append(mark := Mark(marked, decorator, len(body) - list(body).index(_MARKS)))
     setattr(marked, _MARK, mark)
 
 
@@ -72,13 +72,13 @@ def require_visible(kind: type) -> None:
         overridden.update(members)
 
 
-def _mark_of(member: object) -> _Mark | None:
+def _mark_of(member: object) -> Mark | None:
     """This runs no code of the member, which may be a lazy proxy."""
     mark = inspect.getattr_static(member, _MARK, None) if callable(member) else None
-    return mark if isinstance(mark, _Mark) else None
+    return mark if isinstance(mark, Mark) else None
 
 
-def _require_unwrapped(name: str, member: object, mark: _Mark) -> None:
+def _require_unwrapped(name: str, member: object, mark: Mark) -> None:
     if mark.marked() is None:
         if mark.decorator == "migration":
             text = f"the migration {name} is replaced, so it never runs: give each new migration its own name"

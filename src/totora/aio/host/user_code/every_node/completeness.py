@@ -27,6 +27,7 @@ from uuid import UUID
 
 from msgspec import Struct
 
+from .....machines.classes.marks import Mark
 from .....machines.classes.metadata import is_ready_made
 from .....machines.classes.replicated import Call, Method, Replicated
 from .....machines.classes.state_guard import is_check
@@ -196,7 +197,7 @@ def _has_no_data(value: Any) -> bool:
     if kind is ModuleType or issubclass(kind, FunctionType | BuiltinFunctionType | type):
         module = value.__name__ if kind is ModuleType else value.__module__
         return is_library(str(module)) and module != "random"
-    return issubclass(kind, (*_CONSTANTS, *_TIMES, *_MEMBERS, Logger, LoggerAdapter, NewType))
+    return issubclass(kind, (*_CONSTANTS, *_TIMES, *_MEMBERS, Logger, LoggerAdapter, NewType, Mark))
 
 
 def _may_store(code: CodeType, saved: set[str], outer: Sequence[str]) -> bool:
