@@ -77,7 +77,7 @@ def test_timer_for_the_past_follows_those_that_are_due(cluster, kind):
     assert state(cluster).rung == ["due after 0", "meanwhile after 2"]
     warned = [each["command"] for each in logged(cluster.world, "timer_behind")]
     assert warned == ([] if kind in ("now", "catches up") else ["Chains.link"])
-    assert required(cluster) == {7}
+    assert required(cluster) == {8}
 
 
 def test_chain_that_catches_up_too_slowly_is_reported(cluster, monkeypatch):

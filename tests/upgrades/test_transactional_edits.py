@@ -12,13 +12,9 @@ TITLE = "edit of a transactional class"
 NO_PREPARE = "add a `prepare()` that changes the state"
 """Such a class cannot be defined."""
 
-COMMON = [
-    (name, record, how)
-    for name, edit in EDITS.items()
-    for record in edit.records
-    for how in SITUATIONS
-    if name != NO_PREPARE
-]
+EDITED = [(name, record) for name, edit in EDITS.items() for record in edit.records if name != NO_PREPARE]
+COMMON = [(*edit, how) for at, edit in enumerate(EDITED) for how in list(SITUATIONS)[at % 3 :: 3]]
+"""Two situations for each. `test_edits` has all for execution on every node, and `tests.deploys` for commands that run once."""
 OWN = [(name, how) for name in OWN_EDITS for how in SITUATIONS]
 
 
@@ -35,7 +31,7 @@ def in_both_ways(cases, step):
     return [(*case, way) for case in cases for way in ("all", "leader")][:: by_level(quick=step, ci=1)]
 
 
-@pytest.mark.parametrize(("name", "record", "how", "execute_on"), in_both_ways(COMMON, 67))
+@pytest.mark.parametrize(("name", "record", "how", "execute_on"), in_both_ways(COMMON, 31))
 def test_edit_has_the_outcome_of_a_plain_class(name, record, how, execute_on):
     releases = tuple(map(transactional, EDITS[name].releases(record)))
     if name == "remove a field with `removed=`" and execute_on == "leader":  # New rows lack it on all nodes.
