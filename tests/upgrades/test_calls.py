@@ -226,9 +226,10 @@ def test_old_caller_resets_no_field(base):
         old, old_cache, _ = await cluster.client(SHOP, 2)
         await new.save(1, noted := new.Order(1, "fragile"))
         await new_cache.put("a", noted)
-        for call in (lambda: old.save(1, old.Order(2)), lambda: old_cache.put("a", old.Order(2))):
-            with pytest.raises(InvalidRequest, match=r"Order\.note"):
-                await call()
+        with pytest.raises(InvalidRequest, match=r"Order\.note"):
+            await old_cache.put("a", old.Order(2))
+        with suppress() if base == "Transactional" else pytest.raises(InvalidRequest, match=r"Order\.note"):
+            await old.save(1, old.Order(1))
         assert await new.get(1) == await new_cache.get("a") == noted
         for cents in (1, 2):
             await old_cache.put("b", old.Order(cents))
@@ -250,7 +251,7 @@ WRITES = [
     ("self.rows.clear()", False),
     ("self.feed = [order]", True),
     ("self.feed[0] = order; self.feed[1].note = 'other'", True),
-    ("self.feed.append(self.rows[1]); self.rows[1] = order", True),
+    ("self.feed.append(self.rows[1]); self.rows[1] = order", False),
     ("del self.rows[1]; self.rows[2] = order", True),
     ("del self.rows[1]; self.feed.append(order)", True),
     ("del self.feed[0]; self.rows[2] = order", True),
@@ -390,11 +391,10 @@ def test_old_timer_resets_no_field():
         await cluster.deploy(NOTE, 2, 3, 1)
         await cluster.world.sleep(8)
         shop = cluster.objects[1][0]
-        await shop.save(1, noted := shop.Order(1, "fragile"))
+        await shop.save(1, shop.Order(1, "fragile"))
         assert await shop.get(2) is None
         await cluster.world.sleep(20)
-        assert (await shop.get(1), await shop.get(2)) == (noted, shop.Order(5))
-        assert "Order.note" in cluster.statuses()[0].failed_timers
+        assert (await shop.get(1), await shop.get(2)) == (shop.Order(5, "fragile"), shop.Order(5))
 
     Cluster().run(scenario, edited("after(5", "after(25"))
 

@@ -98,7 +98,7 @@ class Fitting:
         if (source, target) in assumed:
             return True
         assumed.add((source, target))
-        pairs = _paired(own, other)
+        pairs = pairs_of(own, other)
         return all(each.optional for each in _unpaired(other, pairs)) and all(
             paired is not None
             and not (own.omits_defaults and field.default)
@@ -114,7 +114,7 @@ class Fitting:
             return data
         if data[0] not in ARRAYS and data[0] not in MAPS:
             return _fit_scalar(source, target, data)
-        own, other = _member_for(self._source, source, data), _member_for(self._target, target, data)
+        own, other = member_for(self._source, source, data), member_for(self._target, target, data)
         if own is None:
             return data
         if isinstance(own, Record) and isinstance(other, Record):
@@ -153,7 +153,7 @@ class Fitting:
         return array_of((*items[:start], *self._fields(own, other, values).values(), *rest))
 
     def _fields(self, own: Record, other: Record, values: dict[str, bytes]) -> dict[str, bytes]:
-        pairs = _paired(own, other)
+        pairs = pairs_of(own, other)
         for field, paired in pairs:
             value = values.get(field.name)
             if paired is None:
@@ -224,7 +224,7 @@ def _is_same_class(one: Record, other: Record) -> bool:
     return (one.in_order, one.tag_field, one.tag) == (other.in_order, other.tag_field, other.tag)
 
 
-def _paired(own: Record, other: Record) -> list[tuple[Field, Field | None]]:
+def pairs_of(own: Record, other: Record) -> list[tuple[Field, Field | None]]:
     """Each field of a record, with the one that reads it in the other."""
     if own.in_order:
         by_position = dict(enumerate(other.fields))
@@ -238,7 +238,7 @@ def _unpaired(other: Record, pairs: list[tuple[Field, Field | None]]) -> list[Fi
     return [field for field in other.fields if field.name not in names]
 
 
-def _member_for(schema: Schema, kind: Kind, data: bytes) -> Record | Compound | None:
+def member_for(schema: Schema, kind: Kind, data: bytes) -> Record | Compound | None:
     """The member of a union that reads this array or map."""
     is_map = data[0] in MAPS
     for member in members_of(kind):

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Final
+from typing import Final, TypeVar
 
 from ...errors import ConfigurationError, EntryTooLarge
 from ..classes.context import Context
@@ -15,10 +15,12 @@ from ..transactions.transaction import at_commit, staged, writing
 from .delays import Delays
 from .queues import Job
 
+V = TypeVar("V")
+
 JOB_BYTES_MAX: Final = 1 << 20
 
 
-def put_in_transaction(delays: Delays, encode: Callable[[], bytes], delay_ns: int) -> int:
+def put_in_transaction(delays: Delays, given: V, encode: Callable[[V], bytes], delay_ns: int) -> int:
     """Reserve an ID, and add the job when the current transaction succeeds. Returns the ID.
 
     delays: those of the queue that the command names. The job goes to the queue with that name on the executing node, which is
@@ -32,7 +34,7 @@ def put_in_transaction(delays: Delays, encode: Callable[[], bytes], delay_ns: in
         )
     if transaction.group is not None:
         delays = _in_group(transaction.group, delays)
-    queue, value = delays.queue, encode()
+    queue, value = delays.queue, encode(given)
     if len(value) > JOB_BYTES_MAX:
         raise EntryTooLarge(len(value), JOB_BYTES_MAX, "the job of a command")
     if (id := job_id_in_test(transaction, queue)) is not None:
@@ -42,6 +44,7 @@ def put_in_transaction(delays: Delays, encode: Callable[[], bytes], delay_ns: in
     if delay_ns:
         Context(delays).after(delay_ns / 1e9, delays.release, job.id)
     counter.last = job.id
+    transaction.sends(given)
     at_commit(JobAdded(object_name(queue), job.id, value, delay_ns > 0), queue.insert, job, delay_ns > 0)
     return job.id
 

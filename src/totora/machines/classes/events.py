@@ -213,6 +213,7 @@ class EventLog(Declaration):
         position: int = latest.next_position if latest.last else moment.batch.first_index
         if transaction is not None:
             latest.last, latest.next_position = position, position + 1
+            transaction.sends(event)
         change = EventEmitted(*self._name_in(replica), position, encoded)
         at_commit(change, self._add_own, replica, copy, encoded, position)
         return position

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
+from functools import partial
 from typing import Any, Final
 
 from msgspec.structs import replace
@@ -12,6 +13,7 @@ from ...errors import InvalidRequest, VersionTooNew
 from ...schema.catalog import VALUES
 from ...schema.compatibility import SchemaComparison, Use
 from ...schema.fitting import Fitting, Unfit
+from ...schema.interface import ANY
 from ...schema.models import encode
 from ...schema.reading import LEFT_OUT, Reading, with_first_defaults
 from ...schema.schema import Schema
@@ -24,6 +26,7 @@ from ..store.changes import Agreed, Change, EventEmitted, JobAdded, Name, TypeAg
 from ..store.containers.rows import Rows
 from ..store.database import Version
 from ..transactions.draft import Draft, Encoded
+from ..values.parts import Parts
 
 EARLIER_MAX: Final = 16
 """See `Agreed.earlier`. The latest ones are kept."""
@@ -80,6 +83,14 @@ class Agreement:
         self._checks: Final[dict[Name, _Check | None]] = {}
         self.pending: Final[list[TypeAgreed]] = []
         """The changes of the agreed types that no call has taken yet."""
+        self.hidden: Final = {
+            place: fields
+            for place in (self._stores if self._has_catalog and not is_migration else ())
+            if place in self._agreed
+            and (fields := _hidden(self._own[place], self._agreed[place], self._version))
+        }
+        """The stored fields that this program lacks, like `Matching.lacked`. `HiddenFields` keeps their values."""
+        self._parts: Final[dict[tuple[Name, frozenset[tuple[str, str]]], Parts]] = {}
         self.adopt_version()
         for place in () if self._has_catalog else self._own:
             agreed = self._agreed.get(place)
@@ -112,13 +123,23 @@ class Agreement:
             ).added
         return self._waiting.get(place, set())
 
+    def parts(self, place: Name, lacked: frozenset[tuple[str, str]]) -> Parts:
+        """For the rows, events or jobs of a place."""
+        if (place, lacked) not in self._parts:
+            own = Agreed(self._own.get(place, ANY), 0, place in self._stores, self._is_table(place))
+            stored = own if own.has_rows and place not in self.hidden else self._agreed.get(place, own)
+            self._parts[place, lacked] = Parts(
+                _of_values(place, own, own.schema), _of_values(place, own, stored.schema), lacked
+            )
+        return self._parts[place, lacked]
+
     def rows(self, place: Name, draft: Draft, encoded: Encoded) -> Encoded:
         """The rows of a transaction as they are to be stored. Raises VersionTooNew."""
         if place in self._checks and self._checks[place] is None:
             return encoded
         former = self._rows[draft.store.table]
         if place not in self._agreed and not draft.is_cleared:
-            is_changed = (not _is_only_read(draft, former.get(key), row) for key, row in encoded)
+            is_changed = (not is_only_read(draft, former.get(key), row) for key, row in encoded)
             if draft.count == former.count and not any(is_changed):
                 return [(key, former.get(key) or row) for key, row in encoded]
         elif place not in self._agreed and not (encoded or former.count):
@@ -126,7 +147,12 @@ class Agreement:
         return (
             self._fitted(
                 place,
-                lambda check: check.rows(draft, former, encoded, keeps_read=place not in self._rewritten),
+                lambda check: check.rows(
+                    draft,
+                    former,
+                    encoded,
+                    keeps_read=place not in self._rewritten and place not in self.hidden,
+                ),
             )
             or encoded
         )
@@ -164,7 +190,7 @@ class Agreement:
         if place not in self._checks:
             if place not in self._agreed:
                 raise _NotAgreed(f"{'.'.join(place)} is new, and cannot be changed")
-            check = _Check(place, self._own[place], self._agreed[place], self._version)
+            check = _Check(place, self._own[place], self._agreed[place], self._version, place in self.hidden)
             self._checks[place] = check if check.is_needed else None
         return None if (found := self._checks[place]) is None else use(found)
 
@@ -220,12 +246,8 @@ def _following(before: Agreed, schema: Schema, common: Schema | None, version: i
 class _Check:
     """The checks for one place, whose agreed type differs from that of this program."""
 
-    def __init__(self, place: Name, own: Schema, agreed: Agreed, version: int) -> None:
-        def of_values(schema: Schema) -> Schema:
-            if agreed.is_table:
-                return schema.parameter(1)
-            return schema if agreed.has_rows or place[1] == VALUES else event_schema(schema)
-
+    def __init__(self, place: Name, own: Schema, agreed: Agreed, version: int, keeps_hidden: bool) -> None:
+        of_values = partial(_of_values, place, agreed)
         values = of_values(own)
         # A field that is left out is read with its first default, so only that value may be left out.
         source = with_first_defaults(own, agreed.schema, agreed.common)
@@ -234,7 +256,9 @@ class _Check:
         lossy = (each for each in (*agreed.earlier, agreed.schema) if _loses_fields(each, own, version))
         pending = _pending_removals(own, version)
         self._reads: Final = [
-            Fitting(without_removed(of_values(each), values, pending), values) for each in lossy
+            Fitting(without_removed(of_values(each), values, pending), values)
+            for each in lossy
+            if not keeps_hidden
         ]
         self._keys: Final = Fitting(own.parameter(0), agreed.schema.parameter(0))
         self._has_wider_keys: Final = agreed.is_table and self._keys.is_needed
@@ -265,7 +289,7 @@ class _Check:
         fitted: Encoded = []
         for key, row in encoded:
             old = former.get(key)
-            if keeps_read and old is not None and _is_only_read(draft, old, row):
+            if old is not None and (old == row or (keeps_read and is_only_read(draft, old, row))):
                 fitted.append((key, old))
                 continue
             self._require_read(draft, former, (key,))
@@ -298,7 +322,25 @@ class _Check:
                     ) from None
 
 
-def _is_only_read(draft: Draft, old: bytes | None, new: bytes) -> bool:
+def _of_values(place: Name, agreed: Agreed, schema: Schema) -> Schema:
+    if agreed.is_table:
+        return schema.parameter(1)
+    return schema if agreed.has_rows or place[1] == VALUES else event_schema(schema)
+
+
+def _hidden(own: Schema, agreed: Agreed, version: int) -> set[tuple[str, str]]:
+    """Empty if the rows may have other unknown fields too. `_Check` then refuses to change those rows."""
+    if _pending_removals(own, version) or any(_loses_fields(each, own, version) for each in agreed.earlier):
+        return set()
+    found, records = SchemaComparison(agreed.schema, own, Use.STATE), agreed.schema.records
+    return {
+        (own.records[new].label, name)
+        for old, new in found.compared
+        for name in found.dropped.get(records[old], ())
+    }
+
+
+def is_only_read(draft: Draft, old: bytes | None, new: bytes) -> bool:
     """Whether both rows have the same value for this program."""
     if old is None or old == new:
         return old is not None

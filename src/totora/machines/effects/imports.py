@@ -72,6 +72,8 @@ def record_import(
             for source, new in written.items()
         ]
         owners = sorted({source.owner for source in written})
+        if (fields := state.hidden_fields()) is not None:
+            fields.complete(encoded)
         state.commit([QueriesWoken(owner, None) for owner in owners], encoded, {})
     if others:
         state.changes.insert(0, RecordsImported(version, list(names), others, is_forced, conflicts))

@@ -15,6 +15,7 @@ import msgspec
 from ...core.rules import Rule
 from ...core.version_numbers import library_of
 from ...errors import EntryTooLarge
+from ...schema.catalog import VALUES
 from ...schema.interface import CallMatch
 from ..builtin.queues import Queue
 from ..classes.events import COUNTERS as EVENT_COUNTERS
@@ -25,6 +26,9 @@ from ..classes.timers import OWN_IDS, next_run
 from ..program.program import Program
 from ..store.changes import (
     Change,
+    EventEmitted,
+    JobAdded,
+    Name,
     RowsWritten,
     TableCleared,
     TimerCancelled,
@@ -39,8 +43,10 @@ from ..transactions.draft import Draft, Encoded, RowStore
 from ..transactions.group import Owner
 from ..transactions.indexes.unique import require_unique
 from ..transactions.transaction import Transaction
+from ..values.parts import Parts
 from .agreement import Agreement
-from .callers import require_kept, result_for
+from .callers import result_for
+from .hidden_fields import HiddenFields
 
 EFFECTS_BYTES_MAX: Final = 1 << 30
 """The limit for the effects of one request. Every node keeps them in memory until they are complete."""
@@ -57,7 +63,7 @@ class LeaderState:
     counters: the latest IDs, positions and time, by the `id` of their owner.
     timers: those that were set (with their time and call) or removed (None) since `settle`.
     keys: the idempotency keys that were used since then.
-    changes: those of the current call.
+    changes: those of the current call. command: its name.
     caller: how that call differs in the release that has sent it, such as the fields that it lacks; None: not at all.
     size_bytes: of all changes so far. room_bytes: how much the current request may add.
     is_uncertain: it has the rows of an import that the nodes may still refuse (`imports`), or the failure of an interrupted
@@ -87,6 +93,8 @@ class LeaderState:
         self.keys: Final[set[str]] = set()
         self.changes: list[Change] = []
         self.caller: CallMatch | None = None
+        self.command = ""
+        self._hidden = frozenset[tuple[str, str]]()
         self._agreement: Agreement | None = None
         self.size_bytes, self.room_bytes = 0, EFFECTS_BYTES_MAX
         self.is_uncertain = self.is_changing = False
@@ -96,6 +104,7 @@ class LeaderState:
     ) -> None:
         """Store only values of the agreed types from now on. See `Agreement`."""
         self._agreement = Agreement(self.program, version, do_members_agree, self.rows, first)
+        self._hidden = self._hidden.union(*self._agreement.hidden.values())
 
     def take_types(self) -> list[TypeAgreed]:
         """The changes of the agreed types that are due without a command. The caller must append them."""
@@ -114,7 +123,23 @@ class LeaderState:
         self.keys.clear()
 
     def new_transaction(self, own: Owner) -> Transaction:
-        return (RecordedTransaction if self.caller is None else CheckedTransaction)(self, own, self._rules)
+        is_usual = self.caller is None and not self._hidden
+        return (RecordedTransaction if is_usual else CheckedTransaction)(self, own, self._rules)
+
+    @property
+    def lacked(self) -> frozenset[tuple[str, str]]:
+        """The fields that this program or the current caller lacks."""
+        return self._hidden | self.caller.lacked if self.caller else self._hidden
+
+    def hidden_fields(self) -> HiddenFields | None:
+        """For a new transaction; None: it needs none."""
+        if not self.lacked:
+            return None
+        return HiddenFields(lambda store: self.parts(self._names.get(store, ("", ""))), self.rows)
+
+    def parts(self, place: Name) -> Parts:
+        assert self._agreement is not None, "the types are checked"
+        return self._agreement.parts(place, self.lacked)
 
     def timer(self, id: int) -> tuple[int, bytes] | None:
         """The time and the call of a pending timer."""
@@ -277,23 +302,50 @@ class RecordedTransaction(Transaction):
 
 
 class CheckedTransaction(RecordedTransaction):
-    """The transaction for a caller with another release. It fails unless that caller can read its result, and resets no field."""
+    """The transaction if the caller has another release, or the leader lacks stored fields.
 
-    __slots__ = ()
+    It fails unless the caller can read its result, and it resets no field that one of them lacks.
+    """
 
-    @property
-    def caller(self) -> CallMatch:
-        assert self._state.caller is not None, "it was chosen for such a call"
-        return self._state.caller
+    def __init__(self, state: LeaderState, own: Owner, rules: int) -> None:
+        super().__init__(state, own, rules)
+        self._fields: Final = state.hidden_fields()
+        self._sent: object = None
+        if self._fields is not None:
+            self.new_draft = self._fields.new_draft
+
+    def _parts_of_call(self, name: str) -> Parts:
+        schema = self._state.program.interface.calls[name].arguments
+        return Parts(schema, schema, self._state.lacked)
 
     def execute(self, function: Callable[..., Any], values: tuple[Any, ...] = ()) -> Any:
+        state = self._state
+        if self._fields and values[1:] and (parts := self._parts_of_call(state.command)).is_needed:
+            self._fields.arguments.extend(parts.of_value((state.command, *values[1:])))
         result = super().execute(function, values)
-        if self.caller.result is not None:
-            result_for(self.caller, result)
+        if state.caller is not None and state.caller.result is not None:
+            result_for(state.caller, result)
         return result
 
+    def sends(self, value: object) -> None:
+        self._sent = value
+
+    def add(self, change: Change, effect: Any, values: tuple[Any, ...]) -> None:
+        """Take messages apart now, because the command may change their objects afterwards."""
+        super().add(change, effect, values)
+        if self._fields and isinstance(change, TimerSet | TimerRepeats):
+            self._fields.timers.extend(self._parts_of_call(name_of_call(change.call)).of(change.call))
+        elif self._fields and isinstance(change, EventEmitted | JobAdded):
+            if isinstance(change, JobAdded):
+                parts, data = self._state.parts((change.queue, VALUES)), change.value
+            else:
+                parts, data = self._state.parts((change.owner, change.stream)), change.event
+            if parts.is_needed:
+                self._fields.messages.append((change, parts.of(data, self._sent)))
+
     def commit(self, encoded: list[tuple[Draft, Encoded]]) -> None:
-        require_kept(self.caller.lacked, self._state.rows, encoded)
+        if self._fields is not None:
+            self._fields.complete(encoded)
         super().commit(encoded)
 
 

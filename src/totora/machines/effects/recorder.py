@@ -179,6 +179,7 @@ class Recorder:
         return item
 
     def _begin(self, name: str, timer: int) -> None:
+        self.state.command = name
         if not timer and self._is_late(name):
             raise _Late
         if self.interrupted >= INTERRUPTED_MAX:

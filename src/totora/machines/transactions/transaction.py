@@ -60,6 +60,8 @@ class Transaction:
     is_recorded: ClassVar[bool] = False
     """True if only the leader executes it (`effects`)."""
 
+    new_draft: Callable[..., Draft] = Draft
+
     def __init__(self, own: Owner | None, writes: bool = True, rules: int = RULES) -> None:
         self.own, self.writes, self.rules = own, writes, rules
         self.group = None if own is None else own.group
@@ -160,6 +162,9 @@ class Transaction:
         """See `at_commit`."""
         self._added.append(change)
         self.effects.append(partial(effect, *values))
+
+    def sends(self, value: object) -> None:
+        """The next event or job that is added has this value."""
 
     def counters_of(self, owner: object) -> object:
         """The object that has the counters of this one, as they were before this transaction."""

@@ -194,7 +194,7 @@ class Store:
             self.table.rows if version is None else version.get(self.table, self.table.rows)
         )  # A copy is in none.
         # At the leader, a migration has converted rows before the stored ones are.
-        draft = transaction.drafts[self] = (Draft if type(rows) is Rows else self.new_draft)(
+        draft = transaction.drafts[self] = (transaction.new_draft if type(rows) is Rows else self.new_draft)(
             self,
             rows,
             transaction.rules >= Rule.OWN_VIEWS,

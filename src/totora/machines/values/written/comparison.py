@@ -21,6 +21,7 @@ from ....schema.lossless import check_zone
 from ....schema.model_unions import ModelUnion
 from ....schema.type_info import fields_of
 from ..layout import Branch, Layout, Variant, layout_of
+from ..watched_dict import WatchedDict
 
 _ZONED: Final = (datetime, time)
 _SIMPLE: Final = frozenset((NoneType, bool, int, float, str))
@@ -289,7 +290,9 @@ def _are_flat_and_equal(written: Iterable[Any], read: Iterable[Any], place: _Pla
 def _may_become(written: Any, kind: type, place: _Place) -> bool:
     """Whether the annotation allows this value, and stands for another class."""
     if kind in _INTERFACES:
-        return isinstance(written, place.interfaces) and isinstance(written, _INTERFACES[kind])
+        return isinstance(written, (WatchedDict, *place.interfaces)) and isinstance(
+            written, _INTERFACES[kind]
+        )
     if place.layout.is_untyped or kind not in (str, int, float):
         return False
     return (kind is float and isinstance(written, int)) or (

@@ -1,0 +1,198 @@
+"""`HiddenFields`: keeps the values of fields that the leader or the caller of a command lacks (docs/design/calls.md).
+
+They stay with the record that was read, wherever it is stored. A new record under an existing key or attribute takes those
+of the one that it replaces. A command that drops a record with such values, and creates one of its class, is refused,
+because that may be a copy.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from typing import Any, Final
+
+from ...errors import VersionTooNew
+from ...schema.fitting import Fitting, Unfit
+from ..store.changes import EventEmitted, JobAdded
+from ..store.database import Version
+from ..transactions.draft import Draft, Encoded, RowStore
+from ..values.parts import Part, Parts
+from ..values.written.check import Checks, failure_of
+from .agreement import is_only_read
+from .callers import CallerRefused, reset_text
+
+
+class TracedDraft(Draft):
+    """Notes each record when it is decoded, before the command can move it.
+
+    replaced: for an assigned key, the last value under it that was read from any row.
+    """
+
+    def __init__(self, fields: HiddenFields, store: RowStore, *more: Any) -> None:
+        super().__init__(store, *more)
+        self._fields: Final = fields
+        self.replaced: Final[dict[Any, Part]] = {}
+
+    def put(self, key: Any, value: Any) -> None:
+        if (part := self._fields.read.get(id(self.values.get(key)))) is not None:
+            self.replaced[key] = part
+        super().put(key, value)
+
+    def add(self, key: Any, value: Any) -> None:
+        self.replaced.pop(key, None)
+        super().add(key, value)
+
+    def get(self, key: Any) -> Any:
+        if key not in self.values and self.has(key) and (row := self.rows.get(key)):
+            self.values[key] = self._fields.decode(self.store, key, row)
+            if self.observer is not None:
+                self.observer.touched.append(key)
+        return super().get(key)
+
+
+class HiddenFields:
+    """The records of one transaction. before: the rows with which it begins.
+
+    arguments: the parts of its call. messages: its events and jobs. timers: the calls of its timers.
+    """
+
+    def __init__(self, parts_of: Callable[[RowStore], Parts], before: Version) -> None:
+        self._parts_of, self._before = parts_of, before
+        self.arguments: Final[list[Part]] = []
+        self.messages: Final[list[tuple[EventEmitted | JobAdded, Part]]] = []
+        self.timers: Final[list[Part]] = []
+        self._rows: Final[dict[tuple[RowStore, Any], Part]] = {}
+        self.read: Final[dict[int, Part]] = {}
+        """By the `id` of the object, which the part keeps alive."""
+        self._given: Final[set[tuple[str, str, bytes]]] = set()
+        """What decoding has put into the lacked fields of the arguments. It counts as a default."""
+        self._stored: Final[set[Part]] = set()
+        self._updated: Final[dict[Part, Part]] = {}
+        """The new record for each one that it replaces."""
+        self._in_rows: Final[dict[int, Part]] = {}
+        """The same new records by their `id`, so that messages get the values of their rows."""
+        self._created: Final[dict[str, set[str]]] = {}
+        """The classes of the new records, each with the lacked fields that the command has set in all of them."""
+
+    def new_draft(self, store: RowStore, *more: Any) -> Draft:
+        return TracedDraft(self, store, *more) if self._parts_of(store).is_needed else Draft(store, *more)
+
+    def decode(self, store: RowStore, key: Any, row: bytes) -> Any:
+        value, data = store.codec.decode(row), store.codec.prepared(row)
+        part = self._rows[store, key] = self._parts_of(store).of(data, value, watches=True)
+        self.read.update((id(each.value), each) for each in part if each.value is not None)
+        return part.value
+
+    def complete(self, encoded: list[tuple[Draft, Encoded]]) -> None:
+        """Add the values to the rows, events and jobs. Raises VersionTooNew or CallerRefused."""
+        self._given.update((each.label, *item) for each in self.arguments for item in each.used.items())
+        encoded = [each for each in encoded if self._parts_of(each[0].store).is_needed]
+        for draft, rows in encoded:
+            removed = set(draft.removed)
+            rows[:] = [
+                (key, self._row(draft, key, row, draft.is_cleared or key in removed)) for key, row in rows
+            ]
+        # A message does not count as keeping a record, because a row may still have got a copy in its place.
+        stored, updated = self._stored.copy(), self._updated.copy()
+        self._in_rows.update((id(each.value), each) for each in updated.values())
+        for change, part in self.messages:
+            if isinstance(change, JobAdded):
+                change.value = self._completed(part, None, change.queue)
+            else:
+                change.event = self._completed(part, None, change.stream)
+        for each in self.timers:
+            self._note_created(each)
+        # A new record in the place of a moved one may be the copy of a third one, even of one without values.
+        doubled = {each.label: each for each in stored & updated.keys() if each.used}
+        for place, part in self._replaced(encoded) if self._created else ():
+            if part.label in self._created and part not in stored and part not in updated:
+                source = part if part.used else doubled.get(part.label, part)
+                if lost := source.used.keys() - self._created[part.label]:
+                    raise _refusal(source, min(lost), place)
+
+    def _former(self, store: RowStore, key: Any) -> Part | None:
+        if (part := self._rows.get((store, key))) is None and (row := self._before[store.table].get(key)):
+            return self._parts_of(store).of(store.codec.prepared(row))
+        return part
+
+    def _row(self, draft: Draft, key: Any, row: bytes, is_deleted: bool) -> bytes:
+        store = draft.store
+        if (former := None if is_deleted else self._former(store, key)) is not None:
+            self._rows[store, key] = former
+        part = self._parts_of(store).of(row, draft.written.get(key))
+        replaced = draft.replaced.get(key, former) if isinstance(draft, TracedDraft) else former
+        completed, old = (
+            self._completed(part, replaced, store.name_of(key)),
+            self._before[store.table].get(key),
+        )
+        has_same_values = former is not None and [each.used for each in part] == [
+            each.used for each in former
+        ]
+        if old and has_same_values and is_only_read(draft, old, completed):
+            return old
+        if completed == row:
+            return row
+        # The code of a record has not seen the values that only the caller lacks.
+        checked: list[bytes] = []
+        if error := failure_of(
+            lambda: checked.append(store.encode(key, store.codec.decode(completed), Checks.AS_WRITTEN))
+        ):
+            raise CallerRefused(
+                f"{store.name_of(key)} is invalid with the fields that the caller lacks: {error}"
+            )
+        return completed if any(each.hidden for each in part) else checked[0]
+
+    def _completed(self, part: Part, former: Part | None, place: str) -> bytes:
+        """former: what was under its key or attribute."""
+        if (source := self.read.get(id(part.value))) is not None:
+            self._stored.add(source)
+            names = source.hidden
+        else:
+            names = part.lacked.keys() - self._note_created(part)
+            source = self._in_rows.get(id(part.value))
+            if former is not None and not former.is_deleted and former.label == part.label:
+                source, self._updated[former] = former, part
+        changed: dict[Any, bytes] = {}
+        for slot, inner in part.inner.items():
+            former = None if source is None or type(slot) is int else source.inner.get(slot)
+            changed[slot] = self._completed(inner, former, place)
+        if source is not None:
+            for name in sorted(names & source.used.keys()):
+                changed[name] = part.used[name] = _moved(source, part, name, place)
+                self._stored.update(source.inner.get(name, ()))
+        return part.with_items(changed)
+
+    def _note_created(self, part: Part) -> set[str]:
+        """Returns the lacked fields that the command has set."""
+        names = {name for name, value in part.used.items() if (part.label, name, value) not in self._given}
+        if part.label:
+            self._created[part.label] = self._created.get(part.label, names) & names
+        return names
+
+    def _replaced(self, encoded: list[tuple[Draft, Encoded]]) -> Iterator[tuple[str, Part]]:
+        """The former parts of the rows that are written or deleted."""
+        passed = {each.label for each in self.arguments}
+        for draft, rows in encoded:
+            store, written = draft.store, dict(rows)
+            cleared = (key for keys, _ in self._before[store.table].spans() for key in keys)
+            for key in cleared if draft.is_cleared else (*draft.removed, *written):
+                # Without a read or an argument, the new row under a deleted key cannot be a copy.
+                is_renewed = key in written and (store, key) not in self._rows
+                for each in self._former(store, key) or ():
+                    if not is_renewed or each.label in passed:
+                        yield store.name_of(key), each
+
+
+def _moved(source: Part, target: Part, name: str, place: str) -> bytes:
+    """The value of a field for another record, whose stored type may be an earlier one."""
+    if source.record is target.record or name not in source.hidden:
+        return source.used[name]
+    try:
+        kinds = source.lacked[name].kind, target.lacked[name].kind
+        return Fitting(source.parts.stored, target.parts.stored).convert(*kinds, source.used[name])
+    except (KeyError, Unfit):
+        raise _refusal(source, name, place) from None
+
+
+def _refusal(part: Part, name: str, place: str) -> Exception:
+    text = reset_text(f"`{part.label}.{part.lacked[name].attribute}`", place)
+    return VersionTooNew(0, text) if name in part.hidden else CallerRefused(text)

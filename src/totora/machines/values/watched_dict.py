@@ -1,0 +1,29 @@
+"""`WatchedDict`: tells `del d[k]; d[k] = x` from `d[k] = x`, which leave equal dictionaries (`effects.hidden_fields`)."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, MutableMapping
+from typing import Any
+
+
+class WatchedDict(dict[Any, Any]):
+    """It is stored like a dictionary, and its copies are ordinary ones. on_delete: what to call for each key."""
+
+    on_delete: Mapping[Any, Callable[[], object]] = {}
+
+    def __delitem__(self, key: Any) -> None:
+        self.pop(key)
+
+    def pop(self, key: Any, /, *default: Any) -> Any:
+        if key in self.on_delete:
+            self.on_delete[key]()
+        return super().pop(key, *default)
+
+    def popitem(self) -> tuple[Any, Any]:
+        return (key := next(reversed(self)), self.pop(key)) if self else super().popitem()
+
+    def clear(self) -> None:
+        MutableMapping.clear(self)
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return dict, (dict(self),)
