@@ -1,7 +1,7 @@
 """A call is understood completely, or not executed, whichever releases its caller and the nodes have."""
 
 import asyncio
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from dataclasses import replace
 
 import pytest
@@ -228,7 +228,9 @@ def test_old_caller_resets_no_field(base):
         await new_cache.put("a", noted)
         with pytest.raises(InvalidRequest, match=r"Order\.note"):
             await old_cache.put("a", old.Order(2))
-        with suppress() if base == "Transactional" else pytest.raises(InvalidRequest, match=r"Order\.note"):
+        with (
+            nullcontext() if base == "Transactional" else pytest.raises(InvalidRequest, match=r"Order\.note")
+        ):
             await old.save(1, old.Order(1))
         assert await new.get(1) == await new_cache.get("a") == noted
         for cents in (1, 2):
@@ -423,5 +425,44 @@ def test_job_with_a_new_value_waits_for_a_worker_that_reads_it():
             await jobs.put(order)
             async with await worker as task:
                 assert task.value.cents == order.cents
+
+    Cluster().run(scenario)
+
+
+def test_job_keeps_the_default_of_its_writer():
+    async def scenario(cluster):
+        shop, _, jobs = await cluster.client(edited("cents: int = 0", "cents: int = 9"))
+        await jobs.put(shop.Order())
+        async with await cluster.objects[1][2].take() as task:
+            assert task.value.cents == 9
+
+    Cluster().run(scenario)
+
+
+@pytest.mark.parametrize("edit", [("A = 1", "A = 1; B = 2"), ("# fields", "note: str = ''")])
+def test_first_job_that_an_old_worker_cannot_decode_is_set_aside(edit):
+    old = edited(
+        "class Order", "class Size(enum.Enum):\n    A = 1\n\nclass Order",
+        "omit_defaults", "forbid_unknown_fields",
+        "cents: int = 0", "size: Size = list(Size)[-1]",
+    )  # fmt: skip
+
+    async def scenario(cluster):
+        shop, _, jobs = await cluster.client(edited(*edit, source=old), 2)
+        await jobs.put(shop.Order())
+        assert await cluster.objects[3][2].try_take() is None
+        async with await jobs.take() as task:
+            assert task.value == shop.Order()
+
+    Cluster().run(scenario, old)
+
+
+def test_dict_keeps_a_field_that_no_member_has():
+    async def scenario(cluster):
+        shop, cache, _ = await cluster.client(edited("# fields", "note: str = ''"), 2)
+        await cache.put("a", shop.Order(1, "fragile"))
+        old_cache = cluster.objects[3][1]
+        with pytest.raises(InvalidRequest, match=r"Order\.note"):
+            await old_cache.put("a", await old_cache.get("a"))
 
     Cluster().run(scenario)

@@ -3,17 +3,16 @@
 from __future__ import annotations
 
 import enum
-from collections.abc import Collection
 from functools import lru_cache
 from itertools import cycle
-from typing import Final, NamedTuple
+from typing import Final
 
 import msgspec
 
 from .fitting import Fitting, Unfit, has_default
 from .models import UNSET_KEY
 from .schema import Compound, Field, Kind, Record, Schema, members_of
-from .translation import Rewriter, array_of
+from .translation import array_of
 
 _ITEMS: Final = msgspec.msgpack.Decoder(list[msgspec.Raw]).decode
 _UNTYPED: Final = frozenset(("any", "custom"))
@@ -214,45 +213,6 @@ def reads(writer: bytes, reader: bytes, value: bytes) -> bool:
     except (Mismatch, ValueError):
         return False
     return True
-
-
-class FieldUse(NamedTuple):
-    """One field of one record. value: empty for the default, and then `record` has the other values that are no defaults."""
-
-    field: str
-    value: bytes
-    record: frozenset[tuple[str, bytes]] = frozenset()
-
-
-class UsedFields(Rewriter):
-    """Finds out where the values of a type use some fields. fields: like `Matching.lacked`."""
-
-    def __init__(self, schema: Schema, fields: Collection[tuple[str, str]]) -> None:
-        self._wanted: Final = fields
-        self._found: list[FieldUse] = []
-        super().__init__(schema)
-
-    def find(self, data: bytes) -> list[FieldUse]:
-        """Each such field of each record in a stored value."""
-        self._found = []
-        self(data)
-        return self._found
-
-    def _selects(self, kind: Record | Compound | str) -> bool:
-        return isinstance(kind, Record) and any((kind.label, f.name) in self._wanted for f in kind.fields)
-
-    def _edit(self, record: Record, values: dict[str, bytes]) -> dict[str, bytes]:
-        present = [each for each in record.fields if each.name in values]
-        used = {each.name: values[each.name] for each in present if not has_default(each, values[each.name])}
-        for field in record.fields:
-            if (record.label, field.name) in self._wanted:
-                value = used.get(field.name, b"")
-                self._found.append(
-                    FieldUse(_named(record, field), value, frozenset(() if value else used.items()))
-                )
-            elif field.name in values:
-                self.rewrite(field.kind, values[field.name])
-        return values
 
 
 def _is_call(record: Record) -> bool:

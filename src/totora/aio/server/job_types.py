@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from contextlib import suppress
+from functools import partial
 from typing import Final
 
 import msgspec
@@ -26,8 +27,8 @@ class JobTypes:
         self._queues: Final = {
             object_name(each.queue): each for each in program.listed.values() if isinstance(each, SetAside)
         }
-        self._pending: Final[dict[tuple[str, bytes], None]] = {}
-        self._is_sending = False
+        self._pending: Final[dict[tuple[str, bytes], bool]] = {}
+        """Each with whether it is being sent."""
         for name, types in stored.objects.items():
             for each in types.values:
                 self.compare({name: each.schema})
@@ -37,29 +38,24 @@ class JobTypes:
         for name in self._queues:
             if name in values and values[name] != self._own[name] and len(self._pending) < TYPES_MAX:
                 for schema in (self._own[name], values[name]):
-                    self._pending[name, msgspec.msgpack.encode(schema)] = None
+                    self._pending.setdefault((name, msgspec.msgpack.encode(schema)), False)
 
     def tick(self) -> None:
         context = self._context
-        if (
-            self._is_sending
-            or context.progress.is_restoring
-            or context.raft.log.summary.rules < Rule.SET_ASIDE
-        ):
+        if context.progress.is_restoring or context.raft.log.summary.rules < Rule.SET_ASIDE:
             return
-        while self._pending:
-            name, schema = next(iter(self._pending))
-            if schema not in self._queues[name].types:
-                call = msgspec.msgpack.encode((f"{object_name(self._queues[name])}.add_type", schema))
-                deadline_ns = context.clock.now_ns() + context.settings.request_timeout_ns
-                with suppress(RaftError):
-                    context.engine.proposals.submit((call,), None, deadline_ns, self._sent)
-                    self._is_sending = True
-                context.engine.flush()
-                return
-            del self._pending[name, schema]
+        for name, schema in [key for key, is_sent in self._pending.items() if not is_sent]:
+            if schema in self._queues[name].types:
+                del self._pending[name, schema]
+                continue
+            call = msgspec.msgpack.encode((f"{object_name(self._queues[name])}.add_type", schema))
+            deadline_ns = context.clock.now_ns() + context.settings.request_timeout_ns
+            with suppress(RaftError):
+                context.engine.proposals.submit((call,), None, deadline_ns, partial(self._sent, name, schema))
+                self._pending[name, schema] = True
+            context.engine.flush()
 
-    def _sent(self, outcome: object) -> None:
-        self._is_sending = False
+    def _sent(self, name: str, schema: bytes, outcome: object) -> None:
+        self._pending[name, schema] = False
         if not isinstance(outcome, RaftError):
-            del self._pending[next(iter(self._pending))]
+            del self._pending[name, schema]

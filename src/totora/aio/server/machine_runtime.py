@@ -7,6 +7,7 @@ from dataclasses import replace
 from typing import Protocol
 
 from ...schema.catalog import Catalog
+from ...schema.schema import Schema
 from ...types import LogIndex
 from .apply.applier import Applier
 from .apply.local_machine import LocalMachine, LocalObjects
@@ -100,10 +101,18 @@ class ObjectsRuntime(MachineRuntime):
         self._program, self._releases = objects.program, links.releases
         self._job_types = JobTypes(context, objects.program, stored)
         if links.releases is not None:
-            links.releases.on_values = self._job_types.compare
+            links.releases.on_values = self._add_types
             self.admission = Admission(context, objects.program, links.releases)
         self._needed_version = objects.needed_version
         self._application = Application(objects, context.progress, context.clock)
+
+    def _add_types(self, values: dict[str, Schema]) -> None:
+        """Workers need a type before its first job, so it cannot wait for the next tick."""
+        assert self.admission is not None, "the node meets other releases"
+        self.admission.add_types(values)
+        self._job_types.compare(values)
+        if self.timers is not None:
+            self.context.clock.call_soon(lambda: self.context.guard(self._job_types.tick))
 
     def tick(self) -> None:
         if self._releases is not None and self.timers is not None:

@@ -194,5 +194,5 @@ def _moved(source: Part, target: Part, name: str, place: str) -> bytes:
 
 
 def _refusal(part: Part, name: str, place: str) -> Exception:
-    text = reset_text(f"`{part.label}.{part.lacked[name].attribute}`", place)
+    text = reset_text(part.name_of(name), place)
     return VersionTooNew(0, text) if name in part.hidden else CallerRefused(text)

@@ -49,6 +49,9 @@ class Part:
             found += each.inner.values()
         return iter(found)
 
+    def name_of(self, field: str) -> str:
+        return f"`{self.label}.{self.lacked[field].attribute}`"
+
     def delete(self) -> None:
         self.is_deleted = True
 

@@ -5,7 +5,8 @@ The node that computes the result decides. That is the leader for commands that 
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections import deque
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from functools import cached_property, lru_cache, partial
 from typing import Final
@@ -24,8 +25,11 @@ from ....machines.classes.idempotency import inner_call, with_inner_call
 from ....machines.classes.metadata import name_of_call
 from ....machines.effects.callers import reset_text
 from ....machines.program.program import Program
+from ....machines.values.parts import Parts
+from ....schema.catalog import VALUE_TYPES_MAX, Catalog
 from ....schema.interface import CallMatch, Interface, refused_call
-from ....schema.matching import Matching, Mismatch, Purpose, UsedFields
+from ....schema.matching import Matching, Mismatch, Purpose
+from ....schema.schema import Schema
 from ....session.forwarded import check_shape
 from ....types import NodeId
 from ....wire.handshake import Hello
@@ -57,6 +61,24 @@ class Admission:
         self._only = lru_cache(MATCHES_MAX)(Interface.only)
         self._match = lru_cache(MATCHES_MAX)(CallMatch)
         self._matching = lru_cache(MATCHES_MAX)(Matching)
+        self._value_types: Final = {
+            name: deque([each], VALUE_TYPES_MAX)
+            for name, each in self.own.values.items()
+            if each.records and isinstance(program.objects.get(name), Dictionary)
+        }
+        """For each `Dict` of records, the types in the catalog and those of all releases that this node has met."""
+        self._catalog: Catalog | None = None
+        self._lacks_fields = False
+
+    def add_types(self, values: Mapping[str, Schema]) -> None:
+        """Values may have been stored with these types."""
+        for name, types in self._value_types.items():
+            if name in values and values[name] not in types:
+                with suppress(ValueError, LookupError, RecursionError):  # A description may be invalid.
+                    self._lacks_fields |= bool(
+                        self._matching(self.own.values[name], values[name], Purpose.STORED).lacked
+                    )
+                    types.append(values[name])
 
     def interface_of(self, hello: Hello, described: bytes) -> Interface | None:
         """That of a client; None: it has this release, perhaps without some objects. Raises ProtocolError."""
@@ -73,28 +95,30 @@ class Admission:
         """The proposal for the leader. Raises Unavailable if the client should use another node."""
         if caller is not None and not self._runs_once:
             body, _ = self._converted(message, caller, bool)
-            message, caller = replace(message, body=body), None
+            message = replace(message, body=body)
         return self.for_leader(message, caller)
 
     def for_leader(self, message: Propose, caller: Interface | None = None) -> Propose:
-        """Add the types of the calls, if the leader executes them and has other ones."""
+        """Add the types of the calls, if the leader checks them and has other ones."""
         own, leader = self.own, self._raft.leader_id
         if leader is None or self.releases.digests.get(leader, own.digest) in (0, (caller or own).digest):
             return message
-        if not self._runs_once:
-            return message
         names = frozenset(_name_of(inner_call(call)) for call in _calls_in(message))
-        return replace(message, caller=self._only(caller or own, names).encoded)
+        if not self._runs_once:  # Only the leader knows the latest value of a `Dict`.
+            names = frozenset(each for each in names if each.rpartition(".")[0] in self._value_types)
+        return replace(message, caller=self._only(caller or own, names).encoded) if names else message
 
     def admit(self, message: Propose, proposal: Proposed) -> bool:
         """Prepare a proposal at the leader. False: its sender must try again, because another node is about to lead."""
-        if not message.caller:
-            others = self.releases.others
-            if not others or all(each.values == self.own.values for each in others.values()):
-                return True
-        if is_appended(self._raft.state, proposal):
+        if (catalog := self._program.database.catalog) is not self._catalog and catalog is not None:
+            self._catalog = catalog
+            for name, types in catalog.objects.items():
+                for each in types.values:
+                    self.add_types({name: each.schema})
+        if not (message.caller or self._lacks_fields) or is_appended(self._raft.state, proposal):
             return True
         caller = self._decoded(message.caller) if message.caller else self.own
+        self.add_types(caller.values)
         try:
             proposal.body, proposal.matches = self._converted(message, caller, self.releases.hand_over)
         except Unavailable:
@@ -131,17 +155,16 @@ class Admission:
         dictionary, known = self._program.objects.get(owner), caller.values.get(owner)
         if not isinstance(dictionary, Dictionary) or known is None or method not in ("put", "swap"):
             return
-        for release in (self.own, *self.releases.others.values()):
+        for stored in self._value_types.get(owner, ()):
             with suppress(ValueError, LookupError, RecursionError):  # The value may have any type.
-                stored = release.values[owner]
                 if not (lacked := self._matching(known, stored, Purpose.STORED).lacked):
                     continue
                 if self._context.progress.applied_index < self._raft.commit_index:
                     raise Unavailable("it has not applied the latest entries yet")
                 item = dictionary.items[msgspec.msgpack.decode(call, type=_Write).key]
-                for each in UsedFields(stored, lacked).find(item.value):
-                    if each.value:
-                        raise InvalidRequest(reset_text(each.field, f"{owner}[{item.key[:100]!r}]"))
+                for part in Parts(stored, stored, lacked).of(item.value):
+                    for field in part.used:
+                        raise InvalidRequest(reset_text(part.name_of(field), f"{owner}[{item.key[:100]!r}]"))
 
     # -- queries
 
