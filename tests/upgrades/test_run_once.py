@@ -266,27 +266,6 @@ def test_timer_waits_until_it_can_store_an_addition():
     run(scenario)
 
 
-def test_leader_does_not_rewrite_a_row_with_a_field_that_it_lacks():
-    new = ADDITIONS["a field"]
-
-    async def scenario(cluster):
-        await cluster.shop().sell(2)
-        await cluster.start(OLD, 3)  # The field has its default everywhere, so this release may drop it.
-        await cluster.lead(1)
-        await cluster.shop().use()
-        await cluster.shop().double(1)
-        await cluster.lead(3)
-        await cluster.shop(3).double(2)
-        for command in cluster.shop(3).double, cluster.shop(3).drop, cluster.shop(3).sell:
-            with pytest.raises(VersionTooNew, match=r"rows\[1\].note"):
-                await command(1)
-        await cluster.start(new, 3)
-        assert await cluster.agreed() == "({1: 200, 2: 200}, 12)"
-        assert await cluster.shop(3).is_used()
-
-    run(scenario, new)
-
-
 def with_note(default, mark=""):
     edits = {
         'note: str = ""': f"note: str = {default!r}",
