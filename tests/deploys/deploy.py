@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import random
 import traceback
 from collections import Counter
 from contextlib import suppress
@@ -86,6 +87,8 @@ class Deploy:
         await self.check()
         for step, following in zip(self.plan.steps, (*self.plan.steps[1:], None), strict=False):
             self.report.steps_begun += 1
+            if step.action != "call" and any(self.hosts.first_rules.values()):
+                await self.upgrade_totora()
             if (step.action, step.release) in self.refused:
                 continue
             before = self.report.counts["refused starts"]
@@ -275,6 +278,19 @@ class Deploy:
         if not refusal:
             await hosts.set_members([*hosts.members, id])
         return not refusal
+
+    async def upgrade_totora(self):
+        """The program stays. A restart and calls come while the leader copies the rows for the first catalog."""
+        rng = random.Random(self.plan.seed)
+        for host in range(self.plan.size):
+            await self.restart(Step(rng.choice(("restart", "kill", "lag")), host, None, rng.randrange(10**6)))
+        if self.plan.holds:
+            await self.hosts.finalize()
+        for action in "call", rng.choice(("kill", "crash", "snapshot", "lead", "restore", "replace")), "call":
+            await getattr(self, action)(Step(action, rng.randrange(3), None, rng.randrange(10**6)))
+        if not await self.hosts.until(lambda: any(each[2] == "catalog_stored" for each in self.world.log)):
+            raise Failure("upgrade not completed", self.hosts.any_node().status())
+        await self.check()
 
     # -- steps
 

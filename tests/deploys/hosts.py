@@ -7,9 +7,11 @@ import json
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
+from unittest.mock import patch
 
 from totora import Client, ConfigurationError, DecodeFailed, RaftError, Settings
 from totora.aio.remote.backup import back_up
+from totora.core import versions
 from totora.machines import Objects
 from totora.sim import Host, World
 from totora.sim.env.disk import MemoryDisk
@@ -42,6 +44,7 @@ class Hosts:
             plan.seed, size=plan.size, settings=replace(SETTINGS, hold=plan.holds), limit_s=5_000
         )
         self.load = load
+        self.first_rules = dict.fromkeys(self.world.hosts, plan.first_rules)
         self.members = list(self.world.hosts)
         self.processes, self._workers = {}, {}
 
@@ -87,7 +90,8 @@ class Hosts:
             process = self.load(program)
             machine = Objects(process.service)
             self.world.machine = [machine].pop
-            machine.bind(await self[id].start())
+            with patch.object(versions, "RULES", self.first_rules.pop(id, None) or versions.RULES):
+                machine.bind(await self[id].start())
         except ConfigurationError as error:
             return str(error)
         self.processes[id] = process

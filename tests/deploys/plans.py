@@ -13,6 +13,7 @@ from difflib import unified_diff
 from tests.deploys.edits import KINDS, PARTS, Edit, edited
 from tests.deploys.programs import smallest
 from tests.deploys.source import outline
+from totora.core.rules import RULES
 
 
 @dataclass(frozen=True)
@@ -41,6 +42,8 @@ class Step:
 
 @dataclass(frozen=True)
 class Plan:
+    """first_rules: the first calls run under these, and totora is upgraded before any other step."""
+
     seed: int
     releases: tuple[Release, ...]
     steps: tuple[Step, ...]
@@ -48,6 +51,7 @@ class Plan:
     is_frozen: bool = False
     holds: bool = False
     size: int = 3
+    first_rules: int | None = None
 
     def programs(self):
         programs = []
@@ -126,6 +130,7 @@ class _Generator:
             rng.random() < 0.3,
             rng.random() < 0.5,
             self.size,
+            first_rules=7 if self.seed % 5 == 4 and RULES > 7 else None,
         )
 
     def edits(self):

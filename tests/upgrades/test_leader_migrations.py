@@ -469,6 +469,7 @@ def test_failed_migration_stops_the_leader_of_a_new_cluster(tmp_path):
     assert asyncio.run(version(THIRD)) == 3
 
 
+@pytest.mark.ci
 def test_migration_that_ignores_its_interruption_lets_the_node_continue(tmp_path):
     nodes, may_end = free_addresses(1), threading.Event()
     source = FIRST.replace(
@@ -480,7 +481,7 @@ def test_migration_that_ignores_its_interruption_lets_the_node_continue(tmp_path
             await objects[0].add([1])
         users = (objects := objects_of(source))[0]
         users.pause = lambda: str(may_end.wait(HANG_S))
-        settings = replace(SETTINGS, migration_timeout_s=0.01, heartbeat_s=0.02)
+        settings = replace(SETTINGS, migration_timeout_s=1, heartbeat_s=0.02)
         async with Node(1, nodes, objects=objects, data_dir=tmp_path, settings=settings) as node:
             await users.add.using(timeout_s=HANG_S)([2])
             failure = await eventually("the failure", lambda: node.status().upgrade.failed_migration)

@@ -1,11 +1,14 @@
-"""A node runs no code of the user to follow the leader, so a release may accept values that the previous one rejects."""
+"""A release may accept values that the previous one rejects. Nodes of the previous one keep following the leader."""
+
+import asyncio
 
 import pytest
 
 from tests import probe
 from tests.upgrades.deployment import WINDOW_S
+from tests.upgrades.edits import objects_of
 from tests.upgrades.shop import OLD, changed, run
-from totora import DecodeFailed
+from totora import Client, DecodeFailed, Unavailable
 from totora.machines.classes.events import EncodedEvents
 
 CHECK = """
@@ -37,11 +40,10 @@ def release(limit, statement="pass"):
 @pytest.mark.parametrize(
     "statement",
     [
-        "self.sold.emit(Sold(500))",
         "mails.put.direct(Mail(500))",
         "Context(self).after(3600, self.remind, Mail(500))",
     ],
-    ids=["event", "job", "timer"],
+    ids=["job", "timer"],
 )
 def test_follower_decodes_nothing_to_apply_save_or_restore(statement):
     async def scenario(cluster):
@@ -59,17 +61,21 @@ def test_follower_decodes_nothing_to_apply_save_or_restore(statement):
     run(scenario, release(100))
 
 
-def test_only_a_listener_that_rejects_the_event_gets_an_error():
+def test_only_nodes_and_listeners_that_reject_an_event_get_errors():
     async def scenario(cluster):
         await cluster.start(release(1000, "self.sold.emit(Sold(500))"), 3)
         await cluster.lead(3)
         await cluster.shop(3).use()
         await cluster.shop(3).sell(2)
-        old = cluster.shop(1).sold.listen(0)
-        first = await anext(old)
-        with pytest.raises(DecodeFailed, match="another type"):
-            await anext(old)
-        assert (await anext(cluster.shop(1).sold.listen(first.position + 1))).value.id == 2
+        with pytest.raises(Unavailable, match="too large"):
+            await cluster.shop(1).view()
+        ports, objects = cluster.world.client_ports(cluster.world.fork()), objects_of(release(100))
+        async with asyncio.timeout(60), Client(cluster.world.addresses, objects=objects, ports=lambda: ports):
+            old = objects[0].sold.listen(0)
+            first = await anext(old)
+            with pytest.raises(DecodeFailed, match="another type"):
+                await anext(old)
+            assert (await anext(objects[0].sold.listen(first.position + 1))).value.id == 2
         await cluster.start(release(1000), 1)
         assert (await anext(cluster.shop(1).sold.listen(first.position))).value.id == 500
 

@@ -63,6 +63,7 @@ EVENTS: Final[Mapping[str, str]] = {
         "has used: split the work into commands of about 1,000 lookups, or freeze the records"
     ),
     "large_attribute": "encodes all of {attribute} in each command that uses it, and it has more than 64 KiB: make it a Table",
+    "catalog_stored": "has all stored types and rows from the log since entry {index:,}, so the program may change again",
     "release_unusable": "answers no calls: {why}",
     "unmarked_conversion": "may diverge during this upgrade: {cause}",
     "unsafe_command": "found a mistake at {file}:{line}: {cause}",

@@ -20,6 +20,9 @@ ROWS_MAX: Final = 4_096
 BYTES_MAX: Final = 128 << 10
 """The ranges that are appended together end with the row that reaches one of these limits. A node applies them in one step."""
 
+DECODED_COST: Final = 16
+"""A row that the leader must decode counts as this many."""
+
 _ENCODE: Final = msgspec.msgpack.Encoder().encode
 
 
@@ -38,12 +41,15 @@ def unequal_tables(program: Program, version: int, extents: Extents) -> dict[Nam
     }
 
 
-def next_ranges(extents: Extents, tables: Mapping[Name, Store], rows_of: Version) -> list[RowRange]:
+def next_ranges(
+    program: Program, extents: Extents, tables: Mapping[Name, Store], rows_of: Version
+) -> list[RowRange]:
     """The ranges that follow the applied ones. rows_of: the rows of each store at the end of the log."""
     ranges: list[RowRange] = []
     count = size_bytes = 0
     for name, store in tables.items():
         start, stop = extents.get(name, b""), ALL
+        fill = program.usability.index_filler(name)
         keys: list[Any] = []
         rows: list[bytes] = []
         spans = rows_of[store.table].spans(store.table.key_at(start))
@@ -52,8 +58,11 @@ def next_ranges(extents: Extents, tables: Mapping[Name, Store], rows_of: Version
                 stop = _ENCODE([key])
                 break
             keys.append(key)
-            rows.append(row)
-            count, size_bytes = count + 1, size_bytes + len(row) + len(_ENCODE(key))
+            rows.append(fill(key, row) if fill else row)
+            count, size_bytes = (
+                count + (DECODED_COST if fill else 1),
+                size_bytes + len(row) + len(_ENCODE(key)),
+            )
         if keys or stop == ALL:
             ranges.append(RowRange(*name, store.keys is not None, start, stop, _ENCODE(keys), _ENCODE(rows)))
         if stop != ALL:

@@ -6,15 +6,20 @@ what `__post_init__` does. Only in these cases are values read: all of them once
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import suppress
 from typing import Any, Final
 
+from msgspec.structs import replace
+
 from ...core.batch import Batch
+from ...errors import InvalidRequest
 from ...schema.catalog import Catalog
 from ...schema.compatibility import SchemaComparison, Use
 from ...schema.conflicts import Conflict
 from ...schema.fitting import Fitting, Unfit, shared_part
 from ...schema.models import encode
+from ...schema.schema import Schema
 from ...schema.translation import ToStored
 from ..snapshots.agreed_values import reading_of, values_of
 from ..store.changes import (
@@ -33,6 +38,7 @@ from ..store.steps import Steps, finish
 from ..values.layout import layout_of
 from ..values.row_codec import RowCodec
 from ..values.stored_fields import is_changed
+from ..values.written.check import Checks
 from .release import Place, Release, conflicts, narrowed
 
 
@@ -68,6 +74,36 @@ class Usability:
             self._compared, catalog = database.agreed, database.catalog
             self._conflicts = [] if catalog is None else conflicts(catalog, database.agreed, self._release)
         return (self._conflicts or list(self._of_values())) if database.observers else self._conflicts
+
+    def early_conflicts(self, former: Mapping[str, Mapping[str, Schema]]) -> list[Conflict]:
+        """Before the first catalog, a node cannot keep what it lacks. So an edited release needs all of the agreed types.
+
+        former: the schemas of the previous program. Release 0.5.0 may have accepted it although it lacks some.
+        """
+        before = {
+            (owner, stored): each.digest
+            for owner in former
+            for stored, each in former[owner].items()
+            if stored
+        }
+        now = {name: each.attribute.schema.digest for name, each in self._release.places.items()}
+        agreed = {
+            name: replace(each, required=each.schema)
+            for name, each in self._database.agreed.items()
+            if name in before
+        }
+        if self._database.catalog or all(before[name] == now.get(name) for name in agreed):
+            return []
+        return conflicts(
+            Catalog(version=max(each.version for each in agreed.values())), agreed, self._release
+        )
+
+    def index_filler(self, name: Name) -> Callable[[Any, bytes], bytes] | None:
+        """For the copy before the first catalog, because release 0.5.0 asked for no migration. None: no row needs it."""
+        place, agreed = self._release.places[name], self._database.agreed.get(name)
+        if agreed and agreed.required and not agreed.earlier and place.indexes and self.code_of(name):
+            return _Reader(self._database, name, place, Findings(), rounds=False).filled
+        return None
 
     def _of_values(self) -> Iterator[Conflict]:
         version = self._database.catalog.version if self._database.catalog else 0
@@ -183,6 +219,13 @@ class _Reader:
             yield 1
         if not found.unindexed:
             found.fields.clear()
+
+    def filled(self, key: Any, row: bytes) -> bytes:
+        """A row with the indexed fields that decoding gives it."""
+        if self._store and not self._rejection(key, row) and key in self._found.unindexed:
+            with suppress(InvalidRequest):
+                return self._store.encode(key, self._store.codec.decode(row), Checks.EITHER)
+        return row
 
     def _events(self, latest: Iterable[int] | None) -> Iterator[tuple[int, bytes | None]]:
         stream, rejected = self._database.streams[self._name], self._found.rejected

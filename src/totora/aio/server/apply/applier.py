@@ -339,7 +339,10 @@ class Applier:
 
     def _take_ranges(self, batch: Batch) -> Steps[None]:
         """Apply the row ranges that end with this batch of effects. A type among them may need many steps."""
+        had_catalog = self.local.has_catalog
         yield from marked_steps(self._run, self.local.apply_ranges(self._effects))
+        if self.local.has_catalog and not had_catalog and self.local.first_rules < Rule.LOGGED_CATALOG:
+            self._around.log("info", "catalog_stored", index=batch.last_index)
         self.progress.changed_index = batch.last_index
         self._pass_effects(batch)
 

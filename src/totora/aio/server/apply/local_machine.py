@@ -157,6 +157,10 @@ class LocalMachine:
         """See `Release.storage_digest`."""
         return 0
 
+    @property
+    def has_catalog(self) -> bool:
+        return self.group is not None and self.group.database.catalog is not None
+
     def why_unusable(self) -> str | None:
         """Why this release cannot use the applied state; None: it can."""
         return None

@@ -166,7 +166,8 @@ class ObjectValues(StoredValues):
         is_unchanged = last is not None and last.digest == self._digest and not self._checks_all
         if not is_unchanged and (self._objects.program.has_transactions or self._objects.database.catalog):
             with marked():
-                for conflict in self._objects.program.usability.after(batches).conflicts():
+                later = self._objects.program.usability.after(batches)
+                for conflict in later.conflicts() or later.early_conflicts(last.objects if last else {}):
                     raise ConfigurationError(f"{path} holds data of another type: {conflict.text}")
 
     @cached_property

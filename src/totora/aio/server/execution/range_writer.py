@@ -188,7 +188,9 @@ class RangeWriter:
         else:
             yield from state.take_types()
         tables = unequal_tables(self._objects.program, self._raft.log.summary.machine_version, extents)
-        yield from (ranges := next_ranges(extents, tables, state.rows))
+        with marked(self._raft.log.summary.rules):
+            ranges = next_ranges(self._objects.program, extents, tables, state.rows)
+        yield from ranges
         if self._copy is not None and sum(each.stop == ALL for each in ranges) == len(tables):
             self._copy = None
             yield OwnChanges(list(self._changes().end_copy(self._objects.versions.next_number)))

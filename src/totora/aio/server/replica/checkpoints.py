@@ -123,8 +123,8 @@ class Checkpoints:
     @property
     def awaits_removal(self) -> bool:
         """Whether the state cannot be saved, because other members may still need a removed attribute or field."""
-        keeps_all = self._local.group is not None and self._local.group.database.catalog is not None
-        return program_of(self._local.time.version) < self._local.signature.saves_since and not keeps_all
+        local = self._local
+        return program_of(local.time.version) < local.signature.saves_since and not local.has_catalog
 
     @property
     def _label(self) -> Label:

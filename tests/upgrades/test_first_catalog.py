@@ -1,0 +1,57 @@
+"""Clusters whose commands have run once under rules 7, so that their log has agreed types but no catalog yet."""
+
+import pytest
+
+from tests.sim.releases import logged
+from tests.upgrades.shop import ADDITIONS, GOLD, LINES, NOTE, OLD, run, using
+from tests.upgrades.transactional_edits import changed
+from totora import ConfigurationError
+from totora.core import versions
+
+SECOND = {"@command\n    def drop": "@command(changed=2)\n    def drop"}
+STALE = {"@dataclass\nclass Row": "@evolved(removed={'note': 2})\n@dataclass\nclass Row"}
+EDITS = {
+    "false value": (ADDITIONS["an attribute"], OLD, "Shop.limit"),
+    "empty table": (changed(ADDITIONS["a table"], {"self.notes[1] = 'x'": "pass"}), OLD, "Shop.notes"),
+    "narrower type": (changed(OLD, {"cents: int": "cents: int | None"}), OLD, "cents"),
+    "unused enum member": (changed(OLD, GOLD), OLD, "tier"),
+    "stale mark": (changed(OLD, NOTE, SECOND), changed(OLD, SECOND, STALE), "note"),
+}
+
+
+@pytest.fixture(autouse=True)
+def _rules_7(monkeypatch):
+    monkeypatch.setattr(versions, "RULES", 7)
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize(("first", "edited", "why"), EDITS.values(), ids=EDITS)
+def test_edit_that_comes_with_the_upgrade_is_checked_against_the_types(first, edited, why, monkeypatch):
+    async def scenario(cluster):
+        await cluster.shop(3).use()
+        monkeypatch.undo()
+        with pytest.raises(ConfigurationError, match=why):
+            await cluster.start(edited, 3)
+        await cluster.start(first, 3)
+
+    run(scenario, first)
+
+
+@pytest.mark.ci
+def test_upgrade_completes_an_index_of_a_field_that_decoding_fills(monkeypatch):
+    edit = {
+        LINES: LINES + "    euros: int = 0\n    def __post_init__(self): self.euros = self.cents // 100\n",
+        "Table[int, Row]\n": "Table[int, Row] = Table()\n    by_euros = rows.index(lambda row: row.euros)\n",
+    }
+    indexed = using("pass", "self.by_euros.where(1).keys()", edit)
+
+    async def scenario(cluster):
+        await cluster.start(indexed, 1, 2, 3)
+        assert not await cluster.shop().is_used()
+        monkeypatch.undo()
+        await cluster.start(indexed, 1, 2, 3)
+        await cluster.world.until(lambda: logged(cluster.world, "catalog_stored"))
+        await cluster.agreed()
+        assert [await cluster.shop(id).is_used() for id in cluster.hosts] == [True] * 3
+
+    run(scenario)
