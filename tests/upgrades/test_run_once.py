@@ -180,7 +180,7 @@ def test_addition_is_stored_only_when_no_member_can_lose_it(name):
 @pytest.mark.parametrize("start", ["version", "migration", "way"])
 def test_first_command_stores_no_addition_that_a_member_lacks(start, is_mixed):
     migration = {
-        "    @query\n": "    @migration(2)\n    def fill(self) -> None: ...\n\n    @query\n",
+        "    @query\n    def view": "    @migration(2)\n    def fill(self) -> None: ...\n\n    @query\n    def view",
         "evolved,": "evolved, migration,",
     }
     edit = {"version": RING, "migration": migration, "way": {}}[start]
