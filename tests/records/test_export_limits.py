@@ -85,24 +85,26 @@ def test_large_row_is_refused_first_if_every_node_executes(tmp_path):
 
 
 @pytest.mark.ci
-@pytest.mark.parametrize("item", ["[]", "{}", "0.1", "[[[[0]]]]", f'"{"x" * 100}"'], ids=range(5))
+@pytest.mark.parametrize(
+    "item", ["[]", "{}", "0.1", "[[[[0]]]]", f'"{"x" * 100}"', '{"a":0.1}'], ids=range(6)
+)
 def test_memory_of_a_line_is_estimated_before_it_is_used(item, tmp_path):
     def run(count, *words, code):
-        line = f'{{"object":"Notes","attribute":"texts","key":"a","value":[{f"{item}," * count}0]}}'
+        line = f'{{"object":"Notes","attribute":"others","key":{count},"value":[{f"{item}," * count}0]}}'
         (file := tmp_path / "line").write_text(line)
         tracemalloc.start()
         try:
-            said = cluster.run("import", file, *words, code=code).stderr
+            said = cluster.run("import", file, "--dry-run", *words, code=code).stderr
             return line, said, tracemalloc.get_traced_memory()[1]
         finally:
             tracemalloc.stop()
 
     with running(notes) as cluster:
-        run(1, code=1)
-        line, said, peak_bytes = run(30_000, code=1)
-        assert "Expected `str`" in said
-        assert peak_bytes < excess_mib(line, 0) << 20
-        line, said, peak_bytes = run((8 << 20) // (len(item) + 1), "--line-memory=65", code=1)
+        run(1, code=0)
+        fixed_bytes = run(1, code=0)[2]
+        line, said, peak_bytes = run(20_000 // (1 + item.count("[") + item.count("{")), code=0)
+        assert peak_bytes - fixed_bytes < excess_mib(line, 0) << 20
+        line, said, peak_bytes = run((2 << 20) // (len(item) + 1), "--line-memory=17", code=1)
         assert "give --line-memory" in said
         assert peak_bytes < 6 * len(line)
 

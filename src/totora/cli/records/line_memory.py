@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from itertools import islice
 from typing import Final
 
 LINE_MEMORY_MIB: Final = 512
@@ -11,8 +12,9 @@ LINE_MEMORY_MIB: Final = 512
 COPIES: Final = 8
 """The text of a line is in memory about so many times: read, parsed, decoded, and encoded."""
 
-_COLLECTION_BYTES: Final = 200
-_ITEM_BYTES: Final = 64
+_OBJECT_BYTES: Final = {"[": 200, "{": 200, ":": 250, ",": 160}
+"""For each collection, field and item. A valid value exists twice, because its digest needs a copy."""
+
 _BEFORE_STRING: Final = re.compile(r'([^"]*)(?:"(?:[^"\\]+|\\.)*+"?)?')
 
 
@@ -21,9 +23,11 @@ def excess_mib(line: str, limit_mib: int) -> int:
     need_bytes = COPIES * (len(line) if line.isascii() else len(line.encode()))
     if need_bytes + _objects_bytes(line) <= limit_mib << 20:
         return 0
-    need_bytes += sum(_objects_bytes(each[1]) for each in _BEFORE_STRING.finditer(line))
+    parts = (each[1] for each in _BEFORE_STRING.finditer(line))
+    while some := list(islice(parts, 1_000)):
+        need_bytes += _objects_bytes("".join(some))
     return (need_bytes >> 20) + 1 if need_bytes > limit_mib << 20 else 0
 
 
 def _objects_bytes(text: str) -> int:
-    return _COLLECTION_BYTES * (text.count("[") + text.count("{")) + _ITEM_BYTES * text.count(",")
+    return sum(size_bytes * text.count(sign) for sign, size_bytes in _OBJECT_BYTES.items())
