@@ -18,8 +18,8 @@ from support.ports import free_addresses
 from support.waiting import HANG_S, eventually_in_thread
 from tests.cli.in_process import invoke
 from tests.pages import ROOT
-from tests.records.shop import Running
-from totora import Context, Events, Node, Settings, Table, Transactional, command, migration, query
+from tests.records.shop import Running, saved
+from totora import Baseline, Context, Events, Node, Settings, Table, Transactional, command, migration, query
 from totora.aio.points import find_point
 from totora.cli.records import importing
 from totora.objects import Counter, Dict, Queue, Set
@@ -350,11 +350,79 @@ def test_bad_migration_is_undone():
     with running(second, "data") as site:
         eventually_in_thread("it has run", lambda: site.names() == {1: "corrupted"})
         site.backup("--history")
-        assert "an import runs no migration" in site.undo(at, f"--until={site.index()}").stderr
+        for later in range(at, site.index()):  # Also between the entries of the migration.
+            said = site.undo(later, f"--until={site.index()}", "--dry-run").stdout
+            assert ("change 1" in said) == ('"a"' in Path("past.jsonl").read_text())
+        assert "undoes the migration to version 2" in site.undo(at, f"--until={site.index()}").stderr
         assert site.names() == {1: "a"}
     assert restore(at).exit_code == 0
     with running(first, "new") as site:
         assert site.names() == {1: "a"}
+
+
+class Capitals(Names):
+    @migration(2, table="rows")
+    def convert(self, id: int, name: str) -> None:
+        self.rows[id] = name.upper()
+
+
+class Extended(Names):
+    @command(since=2)
+    def added(self) -> None: ...
+
+
+def capitals():
+    return [Capitals("names")]
+
+
+def without_the_migration():
+    return [Names("names"), Baseline(2)]
+
+
+def extended():
+    return [Extended("names")]
+
+
+def deleted_in_version_1():
+    """Writes past.jsonl, and returns the option that names the deletion."""
+    with running(first, "data") as site:
+        site.write({1: "a", 2: "b"})
+        site.run("export", "past.jsonl", f"--at={site.index()}")
+        site.write({2: "b"})
+        return f"--until={site.index()}"
+
+
+@pytest.mark.ci
+def test_row_that_has_missed_a_migration_is_refused_until_it_is_converted():
+    def refused(*words):
+        before = site.names()
+        assert 'set "version" to 2' in site.run("import", "past.jsonl", *words, code=1).stderr
+        assert site.names() == before
+
+    until = deleted_in_version_1()
+    with running(capitals, "data") as site:
+        eventually_in_thread("it has run", lambda: site.names() == {2: "B"})
+        for words in (), (until,), ("--force",), (f"--until={site.index()}",):
+            refused(*words)
+        site.node.wait(site.node.snapshot)
+        site.write({2: "B"})
+        site.node.wait(site.node.snapshot)
+        refused()
+        line = json.loads(Path("past.jsonl").read_text().splitlines()[0])
+        site.run("import", saved(Path("converted.jsonl"), [line | {"value": "A", "version": 2}]))
+        assert site.names() == {1: "A", 2: "B"}
+    with running(without_the_migration) as site:
+        site.write({})
+        refused()
+
+
+@pytest.mark.ci
+def test_version_without_a_migration_needs_no_conversion():
+    until = deleted_in_version_1()
+    with running(extended, "data") as site:
+        eventually_in_thread("it is in force", lambda: site.objects[0].program_version == 2)
+        site.run("import", "past.jsonl", until)
+        assert site.names() == {1: "a", 2: "b"}
 
 
 def test_import_says_that_the_log_has_no_effects():

@@ -88,6 +88,12 @@ class Cluster:
         self._client, self._records = client, whole.program.records
         self._releases = sorted({each.upgrade.version for each in statuses if each.upgrade is not None})
         self._described = {each.name: each for each in description.sources}
+        self._baseline = whole.signature.baseline
+        self._migrations = {
+            version: f"{type(replica).__name__}.{name}"
+            for version, found in whole.program.migrations_between(1, description.latest)
+            for replica, name in found
+        }
         self._latest = description.latest
         self._has_pieces = all(each.upgrade and each.upgrade.rules >= Rule.LARGE_IMPORTS for each in statuses)
         self._fittings: dict[Source, Fitting] = {}
@@ -127,6 +133,23 @@ class Cluster:
             )
         if self._described[source.name].is_unused and (why := await self._why_members_may_differ()):
             raise Failed(f"{source.label} is unused, so some members may not have it yet, and {why}")
+
+    def require_migrated(self, version: int) -> None:
+        """Raises Failed if a migration may lie between this version and the one in force.
+
+        Any migration counts, because it may also change other objects, and one of a missing row leaves no trace in the log.
+        """
+        first, last = sorted((version, self.version))
+        between = [
+            f"the migration {name} lies" for due, name in self._migrations.items() if first < due <= last
+        ]
+        if first < min(self._baseline, last):
+            between.append("deleted migrations may lie")
+        if between:
+            raise Failed(
+                f"it is of version {version} of the program, and {between[0]} between that and version {self.version}. "
+                f'An import runs none: convert the values in the file, and set "version" to {self.version}'
+            )
 
     def require_fitting(self, source: Source, value: bytes) -> None:
         """Raises Failed if the release of the version in force could not read this value."""

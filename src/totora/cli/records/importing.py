@@ -160,6 +160,9 @@ class Import:
             if line.source not in self._writable:
                 await self._cluster.require_writable(line.source)
                 self._writable.add(line.source)
+            if line.version is not None:
+                undone = self.undo.later.undone_version if self.undo and line.is_from_here else 0
+                self._cluster.require_migrated(max(line.version, undone))
             self._cluster.require_fitting(line.source, line.record[1])
         except Failed as error:
             raise Failed(f"line {line.number:,}: {error}") from error

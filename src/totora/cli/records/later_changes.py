@@ -31,6 +31,7 @@ from .plan import Plan, Touch
 _Touched: TypeAlias = Iterator[tuple[Name, bytes | None, bool]]
 """The source, the key or None for all keys, and whether the record is deleted."""
 
+_MIGRATION: Final = "a migration"
 _ITEMS: Final = msgspec.msgpack.Decoder(list[msgspec.Raw]).decode
 _DECODE: Final = msgspec.msgpack.decode
 
@@ -39,7 +40,6 @@ class LaterChanges:
     """Reads the log after the entry `at` into the plan. until: the last entry of the mistake, if the user has named it.
 
     index: the last entry that it has read. gap: why it may have missed changes; None: it has seen all.
-    versions: those of the program that have been in force.
     """
 
     def __init__(self, cluster: Cluster, plan: Plan, at: LogIndex, until: Wanted | None) -> None:
@@ -50,7 +50,13 @@ class LaterChanges:
         self.at: Final = at
         self.index = at
         self.gap: str | None = None
-        self.versions: Final[set[int]] = set()
+        self._version_at_end = 0
+        self._undone_commands: Final[set[str]] = set()
+
+    @property
+    def undone_version(self) -> int:
+        """The version after the mistake if that consists only of migrations, so that unmigrated values are wanted; else 0."""
+        return self._version_at_end if self._undone_commands == {_MIGRATION} else 0
 
     async def follow(self) -> None:
         """Read all entries that are committed now. Raises Failed if they cannot show what `until` needs."""
@@ -77,8 +83,9 @@ class LaterChanges:
 
     def _read(self, batch: Batch) -> None:
         self._effects.add(batch)
-        self.versions.update(filter(None, [program_of(batch.machine_version)]))
         self._is_undone = self._is_undone and not is_after(batch, self._until or 0)
+        if self._is_undone:
+            self._version_at_end = max(self._version_at_end, program_of(batch.machine_version))
         for each in self._effects.migrations if batch.first_index > self.index else ():
             self._note(batch.first_index, b"", self._of_effects(each.changes))
         calls = map(bytes, batch.payloads()) if batch.kind == Kind.ENTRIES else ()
@@ -97,8 +104,10 @@ class LaterChanges:
             self.gap = f"these objects cannot read entry {index:,}"
             return
         named = CallReader(None).read(call) if found else None
-        command = "a migration" if named is None else f"{named.object}.{named.command}"
+        command = _MIGRATION if named is None else f"{named.object}.{named.command}"
         is_undone = index <= self._until if isinstance(self._until, int) else self._is_undone
+        if found and is_undone:
+            self._undone_commands.add(command)
         self._plan.add_touches(
             (self._sources[name], key, Touch(index, command, is_deleted, is_undone))
             for name, key, is_deleted in found

@@ -38,6 +38,7 @@ class Line(NamedTuple):
     digest: of its value. exported: the digest of the value at its export; None: it was not exported under this key.
     is_from_here: it was exported from the cluster that imports it.
     at: the entry after which it had its value; None: it is no line of the past. is_expired: its time has passed since.
+    version: that of the program for which its value is meant; None: the line does not say.
     """
 
     number: int
@@ -48,6 +49,7 @@ class Line(NamedTuple):
     is_from_here: bool
     at: int | None
     is_expired: bool
+    version: int | None
 
 
 class LineFormat:
@@ -62,7 +64,7 @@ class LineFormat:
         self._has_models = has_models(source.value_hint)
         self._keys = None if source.key_hint is None else source.key_form
         self._head = {"object": source.owner} | ({"attribute": source.attribute} if source.attribute else {})
-        self._fields = {*self._head, "value", "exported", "at"}
+        self._fields = {*self._head, "value", "exported", "at", "version"}
         self._fields |= {"key"} if self._keys else {"encoded"} if self._is_set else set()
         self._fields |= {"ttl_s", "expires_at"} if isinstance(source, DictSource) else set()
 
@@ -95,7 +97,7 @@ class LineFormat:
         source, data, value = self.source, self.located(key), self.decoded(key, stored)
         data["value"] = source.form.to_json(value)
         if self._point is not None:
-            data["at"] = self._point.entry
+            data["at"], data["version"] = self._point.entry, self._version
         if ttl_ns and self._point is not None and self._point.time_s:
             data["expires_at"] = min(round(self._point.time_s + ttl_ns / 1e9, 3), TTL_NS_MAX // 10**9)
         elif ttl_ns:
@@ -143,15 +145,12 @@ class LineFormat:
         if self._has_models and digest != exported:
             # Only as a check: a validator may change a value each time, and stored models have passed it already.
             _converted("value", partial(form.unpacked, validate=True), packed)
-        if (at := data.get("at")) is not None and not (
-            type(at) in (int, Decimal) and 0 < at < 2**63 and at == int(at)
-        ):
-            raise ValueError("`at` is damaged: take it from the export again")
+        at, version = _number(data, "at"), _number(data, "version")
         ttl_ns = _ns(data, "ttl_s")
         if end_ns := _ns(data, "expires_at"):
             ttl_ns = max(end_ns - time.time_ns(), 0)
         record, is_expired = (key, stored, ttl_ns), bool(end_ns and not ttl_ns)
-        return Line(number, source, record, digest, exported, is_from_here, at and int(at), is_expired)
+        return Line(number, source, record, digest, exported, is_from_here, at, is_expired, version)
 
     def _member(self, text: Any, digest: str) -> bytes | None:
         """The bytes of a member as it was exported; None: there are none, or its value was edited."""
@@ -196,6 +195,14 @@ def _converted(field: str, convert: Callable[[Any], Any], data: Any) -> Any:
         return convert(data)
     except ValueError as error:
         raise ValueError(f"`{field}` is not valid: {error}") from error
+
+
+def _number(data: dict[str, Any], field: str) -> int | None:
+    if (number := data.get(field)) is None:
+        return None
+    if type(number) not in (int, Decimal) or not 0 < number < 2**63 or number != int(number):
+        raise ValueError(f"`{field}` is damaged: take it from the export again")
+    return int(number)
 
 
 def _ns(data: dict[str, Any], field: str) -> int:

@@ -65,5 +65,5 @@ class Undo:
             yield f"warning: those entries also wrote {count(number, 'record')} that the file lacks: nothing is deleted"
         if self.later.gap is not None:
             yield f"warning: {self.later.gap}, so a missing record returns even if it was changed or deleted on purpose"
-        if len(self.later.versions) > 1:
-            yield f"warning: the lines are of version {min(self.later.versions)} of the program, and an import runs no migration"
+        if version := self.later.undone_version:
+            yield f"warning: this undoes the migration to version {version}, which does not run again"
