@@ -178,7 +178,7 @@ def test_stopped_and_slow_nodes_are_reported(nodes):
     [
         ("", (2, 3), 0, None),
         ("voter", (), 0, None),
-        ("voter", (3,), 0, "start a third node with --join"),
+        ("voter", (3,), 0, None),
         ("voter learner", (), 0, "run `totora members promote 3`"),
         ("voter joining!", (), 0, "start node 3 with --join"),
         ("voter voter learner", (9,), 1, None),
@@ -198,6 +198,13 @@ def test_margin_and_unfinished_replacement(roles, removed, spare, remedy):
     found = {1: status(1, "leader", peers=peers, removed=removed)}
     assert describe_margins(found)[0].startswith(f"the cluster survives {spare} more")
     assert [remedy in each for each in diagnose(found)] == ([True] if remedy else [])
+
+
+def test_two_voters_are_a_problem_while_a_third_node_is_listed():
+    leader = status(1, "leader", peers=(PeerStatus(id=2, address="a:1", linked=True),), removed=(3,))
+    found = {1: leader, 2: status(2)}
+    assert diagnose(found, {id: NODES[id] for id in found}) == []
+    assert "start node 3 with --join" in " ".join(diagnose(found | {3: Unavailable("refused")}, NODES))
 
 
 def test_longest_history_is_shown():

@@ -92,7 +92,7 @@ def diagnose(found: Statuses, nodes: Mapping[NodeId, Address] | None = None) -> 
         lines += _problems_of(status)
     if leader is not None:
         lines += _stopped_voters(found, leader)
-        lines += _unfinished_replacement(leader)
+        lines += _unfinished_replacement(leader, nodes or {})
     lines += _failed_migration(answered)
     if answered and (timers := max(answered, key=lambda each: each.applied_index).failed_timers):
         lines.append(timers)
@@ -243,13 +243,14 @@ def _other_voters(status: NodeStatus) -> list[PeerStatus]:
     ]
 
 
-def _unfinished_replacement(leader: NodeStatus) -> Iterator[str]:
-    """Two voters are no problem only in a cluster that has never had, or been given, a third member."""
+def _unfinished_replacement(leader: NodeStatus, nodes: Mapping[NodeId, Address]) -> Iterator[str]:
+    """Two voters are intended unless a third member waits for its vote, or --nodes still lists a removed one."""
     waiting = next((peer for peer in leader.peers if peer.member in ("learner", "joining")), None)
-    if len(_other_voters(leader)) != 1 or not (waiting or leader.removed):
+    removed = [id for id in leader.removed if id in nodes]
+    if len(_other_voters(leader)) != 1 or not (waiting or removed):
         return
     if waiting is None:
-        remedy = "start a third node with --join, and run `totora members add`"
+        remedy = f"unless that is intended, start node {removed[0]} with --join, and run `totora members add`"
     else:
         start = "" if waiting.linked else f"start node {waiting.id} with --join, and "
         is_learner = waiting.member == "learner"
