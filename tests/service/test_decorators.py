@@ -165,3 +165,30 @@ def test_wrapped_migration_that_does_not_run_fails(body):
 
     with pytest.raises(ConfigurationError, match="its body has not run"):
         Objects([Shop()]).migrate(1, 2)
+
+
+def test_class_may_unpack_a_method_after_its_definition():
+    def define():
+        class Shop(Transactional):
+            @lambda method: ("audited", method)
+            @command
+            def pay(self) -> int:
+                return 1
+
+        return Shop
+
+    unpacked = define()
+    unpacked.pay = unpacked.pay[1]
+    unpacked.pay.__set_name__(unpacked, "pay")
+    assert unpacked().pay.direct() == 1
+    with pytest.raises(ConfigurationError, match=r"hides the command Shop\.pay"):
+        define()()
+
+
+def test_asynchronous_method_of_a_mixin_gives_a_warning():
+    class Mixin:
+        @query
+        async def unused(self) -> None: ...
+
+    with pytest.warns(RuntimeWarning, match="remove `async`"):
+        type("Shop", (Mixin, Transactional), {})

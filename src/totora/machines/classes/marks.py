@@ -9,7 +9,7 @@ from __future__ import annotations
 import inspect
 import warnings
 from typing import Final
-from weakref import WeakKeyDictionary, ref
+from weakref import WeakKeyDictionary, WeakSet, ref
 
 from ...errors import ConfigurationError
 
@@ -37,13 +37,14 @@ class _Marks(list[Mark]):
             if mark.name not in members:
                 # A decorator below the mark may have dropped the name. It is then the next method of the body.
                 following = next(iter(names[mark.position :]), "")
-                is_method = callable(member := members.get(following)) or hasattr(type(member), "__get__")
+                is_method = _is_method(members.get(following))
                 mark.name = following if is_method and not following.startswith("__") else ""
         _BY_CLASS[owner] = self
         type.__delattr__(owner, name)
 
 
 _BY_CLASS: Final[WeakKeyDictionary[type, _Marks]] = WeakKeyDictionary()
+_UNDECIDED: Final[WeakSet[type]] = WeakSet()
 
 
 def note_mark(marked: object, decorator: str) -> None:
@@ -57,8 +58,13 @@ def note_mark(marked: object, decorator: str) -> None:
     setattr(marked, _MARK, mark)
 
 
-def require_visible(kind: type) -> None:
-    """Raises ConfigurationError if a decorator hides a marked method that this class has or inherits."""
+def require_visible(kind: type, *, is_complete: bool) -> None:
+    """Raises ConfigurationError if a decorator hides a marked method that this class has or inherits.
+
+    is_complete: it gets an instance. Before that, a metaclass or a class decorator may still unpack a wrapper that is no method.
+    """
+    if is_complete and kind not in _UNDECIDED:
+        return
     overridden: set[str] = set()
     for base in kind.__mro__:
         members = vars(base)
@@ -67,9 +73,16 @@ def require_visible(kind: type) -> None:
             mark.is_kept |= isinstance(members[name], mark.kind)
         for name, mark in [*marks, *((mark.name, mark) for mark in _BY_CLASS.get(base, ()))]:
             if not mark.is_kept and name in members and name not in overridden:
-                _require_unwrapped(f"{base.__name__}.{name}", members[name], mark)
-                mark.is_kept = True
+                if is_complete or _is_method(members[name]):
+                    _require_unwrapped(f"{base.__name__}.{name}", members[name], mark)
+                    mark.is_kept = True
+                else:
+                    _UNDECIDED.add(kind)
         overridden.update(members)
+
+
+def _is_method(member: object) -> bool:
+    return callable(member) or hasattr(type(member), "__get__")
 
 
 def _mark_of(member: object) -> Mark | None:

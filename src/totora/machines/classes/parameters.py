@@ -35,15 +35,17 @@ def _is_cached(function: object) -> bool:
     return hasattr(function, "cache_clear")  # As those of functools and cachetools.
 
 
-def require_runnable(name: str, function: Any, *, changes: bool) -> None:
+def require_runnable(name: str, function: Any, *, changes: bool, is_own: bool) -> None:
     """Raises ConfigurationError if a call of this method might not run its body.
 
     The cache of a query only gives a warning, because it is correct if the result does not depend on the state.
+    So does an inherited `async def`: each call of it fails with an error, and the rest of the class works.
     """
     if inspect.iscoroutinefunction(function) or inspect.isasyncgenfunction(function):
-        raise ConfigurationError(
-            f"{name} is asynchronous, but commands and queries run synchronously: remove `async`"
-        )
+        text = f"{name} is asynchronous, but commands and queries run synchronously: remove `async`"
+        if is_own or hasattr(function, "__wrapped__"):
+            raise ConfigurationError(text)
+        warnings.warn(text, RuntimeWarning, stacklevel=1)
     if isinstance(function, classmethod) or not function_signature(function).parameters:
         raise ConfigurationError(f"{name} must be a method that takes self")
     if _is_cached(inspect.unwrap(function, stop=_is_cached)):

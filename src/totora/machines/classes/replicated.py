@@ -100,14 +100,19 @@ class Replicated:
     ) -> None:
         """Raises ConfigurationError for classes that cannot be replicated."""
         super().__init_subclass__()
-        require_visible(cls)
+        require_visible(cls, is_complete=False)
         require_plain_migrations(cls)
         cls.__totora_changes__ = cls.__totora_changes__.then(AttributeChanges(renamed, removed))
         for name, method in {
             name: each for base in reversed(cls.__mro__) for name, each in vars(base).items()
         }.items():
             if isinstance(method, Method):
-                require_runnable(f"{cls.__name__}.{name}", method.function, changes=method.changes)
+                require_runnable(
+                    f"{cls.__name__}.{name}",
+                    method.function,
+                    changes=method.changes,
+                    is_own=name in vars(cls),
+                )
             if isinstance(method, Method) and name in vars(cls):
                 require_parameters(f"{cls.__name__}.{name}", method.function)
         for name in () if cls.__totora_transactional__ else migrations_of(cls):
@@ -123,6 +128,7 @@ class Replicated:
                 )
 
     def __init__(self, name: str | None = None) -> None:
+        require_visible(type(self), is_complete=True)
         versions = (method.version for method in methods_of(type(self)))
         version = program_of(
             joined(self.__totora_converted__, *versions, *migrations_of(type(self)).values())
