@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 from contextlib import ExitStack
 from dataclasses import dataclass
-from datetime import UTC, date, datetime
+from datetime import UTC, date, datetime, timedelta
 from unittest import mock
 
 import pytest
@@ -64,3 +64,23 @@ def test_frozen_time_is_stored_and_stops_no_timeout(freeze, has_uvloop, is_froze
         assert shop.order.wait(datetime.now(UTC)) == THEN
         service.advance(61)
         assert shop.first.wait() == Order(THEN, [THEN.date()] * 2, 7)
+
+
+class Watch(Transactional):
+    @command
+    def of_command(self) -> datetime:
+        return Context(self).now
+
+    @query
+    def of_query(self) -> datetime:
+        return Context(self).now
+
+
+@pytest.mark.parametrize("method", ["of_command", "of_query"])
+def test_next_call_has_the_time_that_a_test_has_set(method):
+    """It is never earlier, because tests often choose midnight."""
+    with Service(watch := Watch()).testing():
+        for number in range(8):
+            then = THEN + number * timedelta(days=999, seconds=0.3)
+            with time_machine.travel(then, tick=False):
+                assert then <= getattr(watch, method).wait() < then + timedelta(hours=1)

@@ -18,6 +18,9 @@ from ..types import FAR_NS, NodeId
 TOLERANCE_NS: Final = 600_000_000
 """A leader corrects its time by whole seconds if it is off by more than this."""
 
+TEST_LEAD_NS: Final = 500_000_000
+"""This makes the leader of a test round a correction up, so that a frozen midnight does not give the previous day."""
+
 CHECK_NS: Final = 100_000_000
 """A leader compares its time with the clocks this often."""
 
@@ -46,7 +49,7 @@ class Clocks:
     """The wall clocks of the members, as one node knows them.
 
     due_ns: when to call `outgoing` next.
-    skipped_ns: the time that a test has skipped.
+    skipped_ns: the time that a test has skipped. is_of_test: a test may set the wall clock just before a call.
     """
 
     def __init__(self, id: NodeId, clock: Clock) -> None:
@@ -65,6 +68,7 @@ class Clocks:
         self._ask_ns = 0
         self.due_ns = FAR_NS
         self.skipped_ns = 0
+        self.is_of_test = False
 
     def start(self) -> None:
         """The commands of this node can read the time. Other nodes only answer requests."""

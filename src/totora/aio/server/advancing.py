@@ -31,6 +31,7 @@ async def advance(runner: TimerRunner | None, duration_ns: int, check_open: Call
         check_open()  # A timer may have stopped the node.
         await context.wait(partial(applier.at, progress.applied_index + 1), ROUND_NS)
 
+    context.guard(engine.follow_test_clock)
     while (now_ns := runner.now_ns()) is None or local.time.term != context.raft.current_term:
         await next_entry()
     end_ns = now_ns + duration_ns
@@ -58,8 +59,12 @@ def _skip_to(runner: TimerRunner, time_ns: int) -> None:
 
 
 def client_ports(runner: TimerRunner | None, breakpoints: Breakpoints) -> Ports:
-    """The ports of a test's client. Its wall clock, from which `Once` takes the period, advances with the node's."""
+    """The ports of a test's client. Its wall clock, from which `Once` takes the period, advances with the node's.
+
+    From now on, the node reads the wall clock at each call.
+    """
     assert runner is not None, "a service has objects"
+    runner.context.engine.clocks.is_of_test = True
     return replace(real_ports(None, None), clock=_AdvancedClock(runner.context.engine.clocks, breakpoints))
 
 
