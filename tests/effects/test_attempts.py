@@ -1,5 +1,6 @@
 """A call or a timer that ends the process of the leader is not executed without a limit."""
 
+import asyncio
 import sys
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
@@ -11,6 +12,7 @@ from support.processes import Processes
 from support.waiting import HANG_S, eventually_in_thread
 from tests.effects.fatal import Fatal
 from tests.effects.ledger import Ledgers
+from tests.effects.test_overload import run, work
 from totora import Client, CommandInterrupted, ConfigurationError, OutcomeUnknown, Settings
 from totora.aio.host.attempts import CALLS_MAX, ENDS_MAX, SHORT_NOTED_MAX, Attempts
 from totora.aio.system.crash_note import FileNote
@@ -78,7 +80,44 @@ def test_short_commands_soon_need_no_write_and_a_full_disk_stops_none(tmp_path, 
         attempts.begin((1, number), "A.add", is_short=True)
         attempts.executed(1)
         attempts.committed(number)
-    assert max(writes) == SHORT_NOTED_MAX
+    assert max(writes) == SHORT_NOTED_MAX + 1
+
+
+@pytest.mark.parametrize("is_committed", [False, True])
+@pytest.mark.parametrize("others", [0, SHORT_NOTED_MAX - 1, SHORT_NOTED_MAX, 3 * SHORT_NOTED_MAX])
+def test_short_command_is_found_behind_any_number_of_others(tmp_path, others, is_committed):
+    def lead():
+        attempts = Attempts(FileNote(str(tmp_path)), lambda *_, call: None)
+        for number in range(1, others + 1):
+            attempts.begin((1, number), "A.add", is_short=True)
+            attempts.executed(1)
+            if is_committed:
+                attempts.committed(number)
+        attempts.begin((2, 1), "A.end", is_short=True)
+
+    for _ in range(ENDS_MAX + (others >= SHORT_NOTED_MAX)):
+        lead()
+    with pytest.raises(CommandInterrupted, match=r"A\.end"):
+        lead()
+
+
+@pytest.mark.parametrize("next_ms", [0, 900])
+def test_call_is_counted_if_the_disk_refuses_its_effects(tmp_path, monkeypatch, next_ms):
+    note, logged = FileNote(str(tmp_path)), []
+    monkeypatch.setattr("totora.aio.host.supervisor.Attempts", lambda _, log: Attempts(note, log))
+
+    async def scenario(world, app):
+        calls = [work(app, 10**15, 300, 1)]
+        await world.sleep(0.2)
+        noted = bytes(note.open(1_024))
+        calls.append(work(app, 1, next_ms, 1))
+        world.leader().fail_next("pwrite")
+        await asyncio.gather(*calls, return_exceptions=True)
+        assert bytes(note.open(1_024)) == noted
+
+    run(scenario, size=1)
+    Attempts(note, lambda _, event, call: logged.append(call))
+    assert logged == ["Mill.work"]
 
 
 def test_node_works_without_its_note(tmp_path):

@@ -49,6 +49,26 @@ def test_status_names_a_blocking_command_and_its_leader_hands_over_once_it_is_ab
     Ledgers().run(scenario)
 
 
+@pytest.mark.parametrize("is_earlier", [False, True])
+def test_only_a_command_that_began_before_a_call_was_abandoned_delays_the_handover(monkeypatch, is_earlier):
+    monkeypatch.setattr("totora.sim.env.call_threads._CallThread.interrupt", lambda _: None)
+
+    async def scenario(cluster):
+        world, leader = cluster.world, cluster.hosts[cluster.leader]
+        leader.query_ns = iter([100 * SECOND_NS, 6 * SECOND_NS, *[0] * 100]).__next__
+        call = SupervisedCall(probe.runtime(leader.running)._supervisor)
+        assert not call.run(lambda: None)
+        activity = Activity("query in a thread", "A.hang", 1)
+        call.watch(Terms(lambda: activity, is_earlier * SECOND_NS, lambda _: None, lambda: None))
+        await world.sleep(0.1)
+        paid = cluster.ledger(leader.id).pay.using(timeout_s=60)(1)
+        await world.sleep(5.5)
+        assert (cluster.leader == leader.id, paid.done()) == (is_earlier, not is_earlier)
+        await paid
+
+    Ledgers().run(scenario)
+
+
 def test_pause_is_no_evidence_against_a_call_and_no_part_of_its_time():
     async def scenario(cluster):
         host, outcomes = cluster.hosts[cluster.leader], []

@@ -150,6 +150,26 @@ def test_client_stays_only_while_the_leader_executes(place, is_stuck, monkeypatc
     run(scenario, place)
 
 
+def test_client_leaves_a_follower_that_gives_no_results_while_the_leader_executes(monkeypatch):
+    left, give_up = [], ClusterConnection.give_up
+    monkeypatch.setattr(
+        ClusterConnection, "give_up", lambda *args, **more: left.append(give_up(*args, **more))
+    )
+
+    async def scenario(world, app):
+        applier = probe.runtime(world.hosts[world.leader().id % 3 + 1].running).machine.applier
+        applier.pause()
+        calls = [work(app, 1, 0)]
+        await world.sleep(0.1)
+        calls.append(work(app, 2, 3_000))
+        await world.sleep(2.5)
+        assert left
+        applier.resume()
+        assert await asyncio.gather(*calls) == [1, 2]
+
+    run(scenario, "client of follower")
+
+
 def test_leases_outlast_slow_commands_of_their_process():
     async def scenario(world, app):
         await app.jobs.put(1)

@@ -25,8 +25,8 @@ CALLS_MAX: Final = 32
 """So many such calls are remembered."""
 
 SHORT_NOTED_MAX: Final = 64
-"""A note costs a system call, so only the first short commands of a leadership get one. The retry of a call that has
-ended the previous leader is among them."""
+"""A note costs a system call, so only the first short commands of a leadership get one. If the previous process
+may have ended during a call, all of them do."""
 
 _MIGRATION: Final = 1 << 63
 
@@ -36,6 +36,8 @@ Call: TypeAlias = tuple[int, int]
 _CURRENT: Final = struct.Struct("<QQ112s")
 _ENDED: Final = struct.Struct("<QQQ")
 _NONE: Final = bytes(16)
+_UNNAMED: Final = struct.pack("<QQ", 1, 0)
+"""Takes the place of `_NONE` in the file once short commands run without a note."""
 
 
 class Attempts:
@@ -50,10 +52,11 @@ class Attempts:
         }
         self._losses: Final[dict[Call, int]] = {}
         self._blockers: Final[deque[Call]] = deque(maxlen=CALLS_MAX)
-        self._noted = self._running = self._largest = _NONE
+        self._noted = self._running = self._largest = self._idle = _NONE
         self._largest_bytes = self._short_calls = 0
         self._until_index: LogIndex = 0
         first, number, name = _CURRENT.unpack_from(self._memory)
+        self._notes_all: Final = bool(first or number)
         if number:
             self._count((first, number))
             log("warning", "ended_in_command", call=name.rstrip(b"\0").decode(errors="replace"))
@@ -86,7 +89,7 @@ class Attempts:
         if self._ends and self._ends.get(call, 0) >= ENDS_MAX:
             raise CommandInterrupted(
                 f"the process of a leader has ended {ENDS_MAX} times during {name}, so this call is not executed again, "
-                "and has had no effect: look for a lack of memory or a crash of an extension"
+                "and has had no effect: look for a lack of memory or disk space, or a crash of an extension"
             )
         if self._losses and self._losses.get(call, 0) >= ENDS_MAX:
             if not call[0]:
@@ -100,8 +103,11 @@ class Attempts:
                 "function, such as a sort or a regular expression: do the work in smaller steps, or set execute_on='all'"
             )
         self._short_calls += is_short
-        if not is_short or self._short_calls <= SHORT_NOTED_MAX:
+        if not is_short or self._short_calls <= SHORT_NOTED_MAX or self._notes_all:
             self._running = _CURRENT.pack(*call, name.encode())
+            self._write()
+        elif self._idle is _NONE:
+            self._idle = _UNNAMED
             self._write()
 
     def begin_migrations(self, program: int, version: int) -> None:
@@ -134,10 +140,14 @@ class Attempts:
 
     def stop(self, cause: BaseException | None) -> None:
         if not isinstance(cause, MemoryError | StorageError):
-            self._largest = _NONE
+            self._largest = self._idle = _NONE
+        if not isinstance(cause, MemoryError):  # A call that still runs has written nothing to the log.
             self.end()
         self._memory = bytearray(len(self._memory))  # The file may soon belong to the next start.
 
     def _write(self) -> None:
-        if (note := self._largest if self._running is _NONE else self._running) is not self._noted:
+        note = self._largest if self._running is _NONE else self._running
+        if note is _NONE:
+            note = self._idle
+        if note is not self._noted:
             self._memory[: len(note)] = self._noted = note

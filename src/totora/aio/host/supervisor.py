@@ -66,16 +66,24 @@ class Supervisor:
         """The number of abandoned calls that do not end."""
         return sum(call.abandoned_ns >= LINGERING_NS for call in list(self.calls))
 
+    @property
+    def abandoned_ns(self) -> int:
+        """The longest time for which one of the calls has been abandoned."""
+        return max((call.abandoned_ns for call in self.calls), default=0)
+
     def problems(self) -> list[str]:
         """The end of a sentence about each call that harms others. It may be called from any thread."""
         return list(filter(None, (call.problem() for call in list(self.calls))))
 
-    def stop(self, cause: BaseException | None) -> None:
-        """The node stops, and closes the threads. If it lacks memory or disk space, the noted call may be the cause."""
-        for call in list(self.calls):
-            call.close()
+    def note_stop(self, cause: BaseException | None) -> None:
+        """If the node lacks memory or disk space, the noted call may be the cause. Call this before any call is given up."""
         if "attempts" in vars(self):
             self.attempts.stop(cause)
+
+    def stop(self) -> None:
+        """The node stops, and closes the threads."""
+        for call in list(self.calls):
+            call.close()
 
 
 class SupervisedCall:

@@ -227,6 +227,7 @@ class Accepted(StreamEnd):
     wants_results: a client that wants the results of its commands.
     interface: its calls; None: they are those of this node.
     waits_until_ns: until then, it may wait for one of those results.
+    result_index: the last committed entry whose result it has waited for.
     renewals: the request IDs of its latest renewals of leases.
     delivered: called with each message after the handshake.
     on_traffic: called with the size of received and written data. Only clients have it.
@@ -245,7 +246,7 @@ class Accepted(StreamEnd):
         self.wants_results = False
         self.interface: Interface | None = None
         self.renewals: tuple[int, ...] = ()
-        self.waits_until_ns = self._last_command_id = 0
+        self.waits_until_ns = self.result_index = self._last_command_id = 0
         self._clock = clock
         self._out_bytes = 0
         self._on_hello = on_hello

@@ -103,11 +103,16 @@ class Handover:
         """What makes this node a bad leader; None: nothing does."""
         if self._is_quarantined:
             return "quarantined"
-        executor = self._executor
-        has_long_work = executor is not None and (executor.is_appending or executor.running_ns >= SECOND_NS)
-        if self._supervisor.lingering and not has_long_work and leader.upgrade is None:
+        if self._supervisor.lingering and not self._has_long_work and leader.upgrade is None:
             return _LINGERING
         return "slow" if self._is_too_slow else None
+
+    @property
+    def _has_long_work(self) -> bool:
+        """A command that began after a call was abandoned does not count, because it may wait for a lock of that call."""
+        if (executor := self._executor) is None:
+            return False
+        return executor.is_appending or executor.running_ns > self._supervisor.abandoned_ns
 
     @property
     def _is_quarantined(self) -> bool:

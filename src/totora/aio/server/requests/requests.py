@@ -499,6 +499,8 @@ class Requests:
             self._links.send_client(client, message)
             return
         is_renewal = message.request_id in client.renewals
+        if not is_renewal:
+            client.result_index = max(client.result_index, message.first_index)
         # The client may leave long before its timeout, so this is checked from time to time.
         deadline_ns = self.clock.now_ns() + (RENEWAL_RESULT_NS if is_renewal else self._timeout_ns)
 
