@@ -148,7 +148,7 @@ def _marks(program, owner):
     renamed = {each.name: each.id for each in slots if each.name != each.id and each.declares_name}
     marks = {
         "added": {each.name: each.added for each in slots if each.added},
-        "renamed": {} if owner in ("Parameters", "Color") else renamed,
+        "renamed": {} if owner == "Color" else renamed,
         "removed": {each.id: each.removed for each in program.slots if each.owner == owner and each.removed},
     }
     return ", ".join(f"{name}={value}" for name, value in marks.items() if value)

@@ -142,7 +142,12 @@ CALLS = [
     (RENAMED, lambda shop: shop.pay.using(key="a")(), "total"),
     (edited("paid: int = 0", "paid: str = ''"), lambda shop: shop.pay(), "paid"),
     (edited("cents: int = 70, tip: int = 1", "tip: int = 1, cents: int = 70"), lambda shop: shop.pay(), "Receipt(paid=69)"),
-    (edited("tip", "gift"), lambda shop: shop.pay(gift=5), "Receipt(paid=65)"),
+    (edited("tip", "gift"), lambda shop: shop.pay(gift=5), "gift"),
+    (
+        edited("tip", "gift", "@command\n    def pay", "@command(renamed={'gift': 'tip'})\n    def pay"),
+        lambda shop: shop.pay(gift=5),
+        "Receipt(paid=65)",
+    ),
     (
         edited("@dataclass\nclass Rec", "@evolved(renamed={'total': 'paid'})\n@dataclass\nclass Rec", source=RENAMED),
         lambda shop: shop.pay.using(key="b")(),
@@ -384,6 +389,23 @@ def test_timer_with_a_new_parameter_waits_for_its_release():
         assert (await shop.get(7), status().timers_set_aside) == (shop.Order(5), 0)
 
     Cluster().run(scenario)
+
+
+@pytest.mark.ci
+def test_timer_waits_until_a_renamed_parameter_is_declared():
+    renamed = edited("order: Order)", "item: Order)", "= order,", "= item,")
+    declared = edited(
+        "@command\n    def save", "@command(renamed={'item': 'order'})\n    def save", source=renamed
+    )
+
+    async def scenario(cluster):
+        await cluster.objects[1][0].plan(1)
+        for source in renamed, declared:
+            await cluster.deploy(source, 2, 3, 1)
+            await cluster.world.sleep(30)
+            assert (await cluster.objects[1][0].get(1) is None) == (source is renamed)
+
+    Cluster().run(scenario, edited("after(5", "after(25"))
 
 
 def test_old_timer_resets_no_field():

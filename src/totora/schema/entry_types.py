@@ -326,7 +326,7 @@ class EntryTypes:
         text, _, path = problem.partition(" - at `$")
         if (position := _POSITION.match(path)) is not None and (number := int(position[1])) > 0:
             # The tag is at position 0.
-            text = f"`{record.fields[number - 1].name}{position[2]}`: {text}"
+            text = f"`{record.fields[number - 1].attribute}{position[2]}`: {text}"
         return f"{tag}: {text}"
 
 

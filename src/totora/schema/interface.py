@@ -81,7 +81,7 @@ class CallMatch:
         caller: Interface,
         node: Interface,
         version: int = PROGRAM_VERSION_MAX,
-        purpose: Purpose = Purpose.COMMAND,
+        purpose: Purpose = Purpose.CALL,
     ) -> None:
         theirs, own = caller.calls.get(name), node.calls.get(name)
         if own is None or (theirs is not None and theirs.is_command != own.is_command):
@@ -105,7 +105,7 @@ class CallMatch:
             self.arguments = Matching(written, own.arguments.at(version), purpose)
             self.lacked = {each for each in self.arguments.lacked if each[0] != self.name}
         else:
-            self.arguments = Matching(written, own.arguments, Purpose.QUERY)
+            self.arguments = Matching(written, own.arguments, Purpose.CALL)
 
     def _match_result(self, written: Schema, read: Schema) -> None:
         self.result = result = Matching(written, read, Purpose.RESULT)

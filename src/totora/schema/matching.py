@@ -26,10 +26,8 @@ class Mismatch(Exception):
 class Purpose(enum.Enum):
     """What the values are. This decides which of the writer's fields the reader may lack."""
 
-    QUERY = enum.auto()
+    CALL = enum.auto()
     """None. Even a default may mean something that the reader's code does not do."""
-    COMMAND = enum.auto()
-    """None. But a parameter may get another name in its place, as in the entries of the log."""
     STORED = enum.auto()
     """A timer, job or value: fields of records while they have their default, but no parameter."""
     RESULT = enum.auto()
@@ -75,12 +73,7 @@ class Matching(Fitting):
     def _sources(self, own: Record, other: Record) -> list[Field | None]:
         """The writer's field for each field of the reader."""
         by_name = {field.name: field for field in own.fields}
-        found = [by_name.get(field.name) for field in other.fields]
-        if own.in_order and self._purpose in (Purpose.COMMAND, Purpose.STORED):
-            for position, (written, read) in enumerate(zip(own.fields, other.fields, strict=False)):
-                if found[position] is None and written not in found and written.since == read.since:
-                    found[position] = written
-        return found
+        return [by_name.get(field.name) for field in other.fields]
 
     # -- types
 

@@ -99,7 +99,9 @@ class CallType:
         # All classes that derive from a generic class share its methods, but have different argument types.
         key = (kind, tag) if scope else tag
         if key not in method.messages:
-            method.messages[key] = evolved(added=method.added)(_message(tag, parameters, hints))
+            method.messages[key] = evolved(added=method.added, renamed=method.renamed)(
+                _message(tag, parameters, hints)
+            )
         self.message: Any = method.messages[key]
         self.schema: Schema | None = None
         if method.changes and not is_ready_made(owner):

@@ -423,7 +423,7 @@ class Method(Generic[P, R]):
     function: the function in the class.
     since: the version of the program that added it.
     version: the version that last changed it.
-    added, removed: see `command`.
+    added, renamed, removed: see `command`.
     messages: the types of its calls, by the name of the object; for generic classes also by class.
     """
 
@@ -437,12 +437,13 @@ class Method(Generic[P, R]):
         since: int = 1,
         changed: int = 1,
         added: Mapping[str, int] = _NOTHING,
+        renamed: Mapping[str, str] = _NOTHING,
         removed: int = 0,
     ) -> None:
         self.function = function
         self.changes = self.takes_key = changes
         self.since = since
-        self.added, self.removed = added, removed
+        self.added, self.renamed, self.removed = added, renamed, removed
         self.version = joined(since, changed, removed, *added.values())
         self.messages: dict[str | tuple[type, str], type] = {}
         update_wrapper(cast(Any, self), function, updated=())
@@ -480,7 +481,12 @@ def command(function: Callable[Concatenate[Any, P], R], /) -> Method[P, R]: ...
 
 @overload
 def command(
-    *, since: int = 1, changed: int = 1, added: Mapping[str, int] = _NOTHING, removed: int = 0
+    *,
+    since: int = 1,
+    changed: int = 1,
+    added: Mapping[str, int] = _NOTHING,
+    renamed: Mapping[str, str] = _NOTHING,
+    removed: int = 0,
 ) -> Callable[[Callable[Concatenate[Any, P], R]], Method[P, R]]: ...
 
 
@@ -491,6 +497,7 @@ def command(
     since: int = 1,
     changed: int = 1,
     added: Mapping[str, int] = _NOTHING,
+    renamed: Mapping[str, str] = _NOTHING,
     removed: int = 0,
 ) -> Any:
     """Mark a method that may change the state. Each call is an entry of the log, and takes effect at most once.
@@ -503,6 +510,7 @@ def command(
         if every node executes the command.
     added: the version that adds each of these parameters. They come last, and have defaults. Calls with other values
         raise VersionTooNew until every member runs that version.
+    renamed: the first name of each renamed parameter, which old callers and pending timers use.
     removed: the version that removes this command. It works until every member runs that version.
     """
     for name, version in added.items():
@@ -511,7 +519,15 @@ def command(
         require_version(removed, "removed=")
 
     def mark(function: Callable[..., Any]) -> Method[..., Any]:
-        return Method(function, changes=True, since=since, changed=changed, added=added, removed=removed)
+        return Method(
+            function,
+            changes=True,
+            since=since,
+            changed=changed,
+            added=added,
+            renamed=renamed,
+            removed=removed,
+        )
 
     return mark if function is None else mark(function)
 
