@@ -488,3 +488,22 @@ def test_dict_keeps_a_field_that_no_member_has():
             await old_cache.put("a", await old_cache.get("a"))
 
     Cluster().run(scenario)
+
+
+@pytest.mark.ci
+def test_dict_keeps_a_field_that_only_the_catalog_has():
+    old = edited("Dict(Order", "Dict(Receipt")
+
+    async def scenario(cluster):
+        await cluster.deploy(edited("Dict(Order", "Dict(Receipt", source=GREETING), 1, 2, 3)
+        await cluster.world.sleep(8)
+        shop, cache, _ = cluster.objects[1]
+        await cache.put("a", await shop.pay())
+        await cluster.world.stop_all()
+        await cluster.deploy(old, 1, 2, 3)
+        await cluster.world.sleep(8)
+        cache = cluster.objects[1][1]
+        with pytest.raises(InvalidRequest, match=r"Receipt\.greeting"):
+            await cache.put("a", await cache.get("a"))
+
+    Cluster().run(scenario, old)

@@ -35,6 +35,14 @@ from totora.objects import Queue
     tags: {tags}[Card]
     #note: str = ""
 
+class Leaf(msgspec.Struct, tag=True):
+    n: int = 0
+    #note: str = ""
+
+class Tree(msgspec.Struct, tag=True):
+    inner: Leaf | None
+    #note: str = ""
+
 def new_row(card, **more):
     cards, named = [card(2), card(1), card(1)], {{1: card(1), 2: card(1)}}
     return Row(main=card(1), way=card(1), cards=cards, named=named, pair=(0, card(1)), tags={tags}([card(1), card(2)]), **more)
@@ -59,6 +67,7 @@ class Shop(Transactional):
     rows: Table[tuple[int, int], Row]
     spare: Table[int, Card]
     latest: dict[int, Card]
+    trees: Table[int, Tree | Leaf]
     sent = Events(Card)
 
     @command
@@ -75,6 +84,14 @@ class Shop(Transactional):
     def renew(self) -> None:
         del self.spare[0]
         self.spare[0] = Card(n=7)
+
+    @command
+    def plant(self, key: int, tree: Tree | Leaf) -> None:
+        self.trees[key] = tree
+
+    @query
+    def all_trees(self) -> list[Tree | Leaf]:
+        return list(self.trees.values())
 
     @query
     def count(self) -> int:
@@ -204,6 +221,7 @@ def run_lacking(style, lacking, count, scenario, edit=str):
         for case in range(count):
             await shop.do(case, FILL)
         await shop.do(0, "emit(spare[0]); job(spare[0])")
+        await shop.do(0, "self.trees.update({0: Tree(Leaf(0, 'c'), 'a'), 1: Leaf(0, 'd')})")
         if lacking == "leader":
             await cluster.deploy(old, 2)
             await world.sleep(3)
@@ -261,6 +279,7 @@ def test_random_commands_are_exact_or_refused(style, rounds, lacking):
     run_lacking(style, lacking, len(ENDS) * rounds, scenario)
 
 
+@pytest.mark.ci
 @both_sides
 def test_deleted_row_passes_nothing_on(lacking):
     async def scenario(shop, _, old):
@@ -270,6 +289,21 @@ def test_deleted_row_passes_nothing_on(lacking):
             await old.do(0, "spare.clear(); spare[1] = given.main", given_by(old.names()))
         await old.renew()
         assert (await shop.state(0))[1] == {"n": 7, "note": ""}
+
+    run_lacking("dataclass", lacking, 1, scenario)
+
+
+@pytest.mark.ci
+@both_sides
+def test_member_of_a_union_takes_values_only_from_its_own_class(lacking):
+    async def scenario(shop, _, old):
+        leaf, tree = old.names()["Leaf"], old.names()["Tree"]
+        await old.plant(0, tree(leaf(1)))
+        await old.plant(1, tree(None))
+        with pytest.raises((InvalidRequest, VersionTooNew), match="could reset"):
+            await old.plant(0, leaf(2))
+        leaf, tree = shop.names()["Leaf"], shop.names()["Tree"]
+        assert await shop.all_trees() == [tree(leaf(1, "c"), "a"), tree(None)]
 
     run_lacking("dataclass", lacking, 1, scenario)
 
