@@ -206,3 +206,26 @@ def test_dropped_records_are_freed_also_in_a_cycle(link):
             kept.append(item)
     assert {*map(id, kept)} <= held.values.keys()
     assert len(held.values) < 2 * UNCHECKED_MAX
+
+
+@pytest.mark.parametrize("raises", [False, True])
+@pytest.mark.parametrize(
+    "change",
+    [
+        lambda item: setattr(item, "count", 0),
+        lambda item: delattr(item, "tags"),
+        lambda item: item.tags.clear(),
+        lambda item: item.tags.update(b=[item]),
+        lambda item: item.tags["a"].__setitem__(slice(None), [1]),
+    ],
+)
+def test_failed_command_leaves_kept_records_unchanged_so_that_its_retry_fails(shop, change, raises):
+    kept = []
+    run(shop.look, lambda self: kept.append(self.stock["pear"]))
+    if raises:
+        with pytest.raises(ZeroDivisionError):
+            run(shop.change, lambda _: (change(kept[0]), 1 / 0))
+    for _ in range(2):
+        with pytest.raises(ConfigurationError, match="was kept"):
+            run(shop.change, lambda _: change(kept[0]))
+    assert kept == [Item()]

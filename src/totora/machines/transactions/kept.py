@@ -2,34 +2,36 @@
 
 Such a record is only a copy, so the change would be lost. Records are ordinary objects that report no change. So all those
 that the program still has are compared before and after a command. Usually there is none.
+
+No command leaves such a copy changed without storing it. Otherwise its retry would change nothing, and pass.
 """
 
 from __future__ import annotations
 
 import warnings
-from collections.abc import Iterable, Sequence
-from typing import Final, TypeAlias
+from collections.abc import Collection, Iterable
+from itertools import repeat
+from operator import is_not
+from typing import Any, Final
 
-from msgspec import Raw, msgpack
+from msgspec import Struct
+from msgspec.structs import force_setattr
 
 from ...errors import ConfigurationError
-from .draft import Codec, Draft
+from ...schema.type_info import fields_of
+from .draft import Draft
 from .held import Held
 
-CHEAP_MAX: Final = 10_000
+CHEAP_MAX: Final = 1_000
 """More kept values of one table give a warning, because comparing them takes milliseconds."""
-
-Watched: TypeAlias = list[tuple[str, Codec, list[object], Sequence[Raw | None]]]
-"""The label and codec of each table, its kept values, and the content of each."""
-
-_split: Final = msgpack.Decoder(list[Raw]).decode
+_DELETED: Final = object()
 
 
 class KeptRecords:
     """The records, and parts of records, that something referred to when their call ended. Any thread may add some."""
 
     def __init__(self) -> None:
-        self._held: Final[dict[tuple[str, frozenset[type]], tuple[Codec, Held]]] = {}
+        self._held: Final[dict[tuple[str, frozenset[type]], Held]] = {}
         """By the label and the classes of a table. Its store would keep all rows in memory after a restore has replaced them."""
 
     def add(self, drafts: Iterable[Draft]) -> None:
@@ -37,15 +39,15 @@ class KeptRecords:
         for draft in drafts:
             if (codec := draft.store.codec).may_change:
                 if (key := (draft.store.label, codec.changing)) not in self._held:
-                    self._held.setdefault(key, (codec, Held(codec.changing)))
-                self._held[key][1].add(list(draft.values.values()))
+                    self._held.setdefault(key, Held(codec.changing))
+                self._held[key].add(list(draft.values.values()))
 
-    def watch(self) -> Watched:
+    def watch(self) -> list[Watched]:
         """A command begins that may use kept values."""
-        watched: Watched = []
-        for (label, _), (codec, held) in self._held.copy().items():
+        watched: list[Watched] = []
+        for (label, changing), held in self._held.copy().items():
             if held.values and (values := held.current()):
-                watched.append((label, codec, values, _contents(codec, values)))
+                watched.append(Watched(label, changing, values))
                 if len(values) > CHEAP_MAX:
                     text = (
                         f"the program keeps more than {CHEAP_MAX} records of {label} between calls, which slows "
@@ -55,29 +57,60 @@ class KeptRecords:
         return watched
 
 
-def require_unchanged(watched: Watched, drafts: Iterable[Draft]) -> None:
+class Watched:
+    """The kept values of one table and those inside them, each with the parts that it had when a command began."""
+
+    def __init__(self, label: str, changing: frozenset[type], values: list[object]) -> None:
+        self.label: Final = label
+        self._before: Final[dict[int, tuple[Any, list[Any]]]] = {}
+        for value in values:
+            if type(value) in changing and id(value) not in self._before:
+                self._before[id(value)] = value, (parts := _parts(value))
+                values += parts
+
+    def changed(self) -> set[int]:
+        """The `id` of each value that has other parts now."""
+        return {
+            key
+            for key, (value, before) in self._before.items()
+            if len(now := _parts(value)) != len(before) or any(map(is_not, now, before))
+        }
+
+    def undo(self) -> None:
+        for value, parts in map(self._before.__getitem__, self.changed()):
+            if isinstance(value, list | bytearray):
+                value[:] = parts
+            elif isinstance(value, dict | set):
+                value.clear()
+                half = len(parts) // 2
+                value.update(
+                    zip(parts[:half], parts[half:], strict=True) if isinstance(value, dict) else parts
+                )
+            else:
+                assign = force_setattr if isinstance(value, Struct) else object.__setattr__
+                for name, part in zip(fields_of(type(value)), parts, strict=True):
+                    if part is not _DELETED:
+                        assign(value, name, part)
+
+
+def require_unchanged(watched: Watched, drafts: Collection[Draft]) -> None:
     """Raises ConfigurationError if the command with these drafts has changed one of the values, and does not store it."""
-    changed = {
-        id(value): label
-        for label, codec, values, before in watched
-        if (after := _contents(codec, values)) != before
-        for value, old, new in zip(values, before, after, strict=True)
-        if old != new
-    }
+    changed = watched.changed()
     for draft in drafts if changed else ():
         codec = draft.store.codec
         for value in filter(codec.content_of, draft.written.values()):
-            for stored in codec.mutable_objects(value):
-                changed.pop(id(stored), None)
-    for label in changed.values():
+            changed.difference_update(map(id, codec.mutable_objects(value)))
+    if changed:
         raise ConfigurationError(
-            f"a value of {label} was kept from an earlier call, so its change would be lost: keep its key "
+            f"a value of {watched.label} was kept from an earlier call, so its change would be lost: keep its key "
             "instead, and read the row again in each command"
         )
 
 
-def _contents(codec: Codec, values: list[object]) -> Sequence[Raw | None]:
-    """The content of each value, or None if it has no encoding. One call encodes them all, if that is possible."""
-    if (whole := codec.content_of(values)) is not None:
-        return _split(whole)
-    return [None if each is None else Raw(each) for each in map(codec.content_of, values)]
+def _parts(value: Any) -> list[Any]:
+    """The objects directly inside a value. The keys of a dictionary come before its values."""
+    if isinstance(value, dict):
+        return [*value, *value.values()]
+    if isinstance(value, (list, tuple, set, frozenset, bytearray)):
+        return list(value)
+    return list(map(getattr, repeat(value), fields_of(type(value)), repeat(_DELETED)))

@@ -98,20 +98,24 @@ class Transaction:
         call = HERE.call
         kept = self.group.kept if call.may_keep and self.group is not None else None
         # Only the leader may refuse this, because replicas differ in what their processes keep.
-        watched = kept.watch() if self.is_recorded and kept is not None else None
+        watched = kept.watch() if self.is_recorded and kept is not None else ()
         outer, token = call.transaction, _INHERITED.set(self)
         call.transaction, self.is_running = self, True
         try:
             result = function(*values)
+            if call.is_expired:
+                raise CallInterrupted
+            for each in watched:
+                require_unchanged(each, self.drafts.values())
+        except BaseException:
+            for each in watched:
+                each.undo()
+            raise
         finally:
             call.transaction, self.is_running = outer, False
             _INHERITED.reset(token)
             if kept is not None:
                 kept.add(self.drafts.values())
-        if call.is_expired:
-            raise CallInterrupted
-        if watched:
-            require_unchanged(watched, self.drafts.values())
         return result
 
     def encoded(self) -> list[tuple[Draft, Encoded]]:
