@@ -6,7 +6,8 @@ import sys
 from collections.abc import Callable, Container
 from contextlib import suppress
 from functools import lru_cache, reduce
-from typing import Any, Final, TypeAlias, TypedDict, cast
+from types import GenericAlias, NoneType, UnionType
+from typing import Any, Final, TypeAlias, TypedDict, Union, cast, get_args, get_origin
 
 import msgspec
 from msgspec import inspect as mi
@@ -14,10 +15,14 @@ from msgspec import inspect as mi
 from .defaults import is_constant
 from .field_types import Scalar, as_text, union_of
 from .model_unions import ModelUnion, with_unions
-from .models import UNSET_KEY, encode, field_values, first_names, is_model, model_hints, restored
+from .models import STATE_KEYS, UNSET_KEY, encode, field_values, first_names, is_model, model_hints, restored
 from .type_info import field_types, model_problem
 
 _Hook: TypeAlias = Callable[[Any, Any], Any]
+_Build: TypeAlias = Callable[[Any], Any]
+
+_ONE_PASS_LEVELS_MAX: Final = 4
+"""Models inside more models than this take the usual way, which also ends a type that contains itself."""
 
 _ENCODE: Final = msgspec.msgpack.Encoder().encode
 _CLASSES_KEY: Final = "__classes__"
@@ -26,6 +31,82 @@ _CLASSES_KEY: Final = "__classes__"
 def decoder_of(hint: Any) -> Callable[[Any], Any]:
     """The function that decodes values of a type. Raises what the decoders of msgspec raise."""
     return msgspec.msgpack.Decoder(with_unions(hint), dec_hook=_custom).decode
+
+
+def reader_of(hint: Any) -> Callable[[Any], Any]:
+    """A faster `decoder_of`, for data that was checked when it was written.
+
+    A hook gets the fields of a model without their types, so it must encode and decode them again. This decodes them once.
+    """
+    decode = decoder_of(hint)
+    try:
+        plain, build = _without_models(with_unions(hint), 0)
+        if build is None:
+            return decode
+        decode_plain = msgspec.msgpack.Decoder(plain, dec_hook=_custom).decode
+    except (TypeError, NameError, NotImplementedError):  # `decode` reports it for each value of such a model.
+        return decode
+
+    def read(data: Any) -> Any:
+        try:
+            return build(decode_plain(data))
+        except (TypeError, ValueError):
+            pass  # The usual way gives the text of the error, which replicas may compare.
+        return decode(data)
+
+    return read
+
+
+def _without_models(hint: Any, level: int) -> tuple[Any, _Build | None]:
+    """A type with typed dictionaries in place of models, and the function that makes models of them; None: it has none."""
+    if is_model(hint) and level < _ONE_PASS_LEVELS_MAX:
+        return _model_as_dict(hint, level)
+    origin, arguments = get_origin(hint), get_args(hint)
+    is_optional = origin in (Union, UnionType) and arguments[1:] == (NoneType,)
+    if not (is_optional or (origin in (list, dict) and arguments)):
+        return hint, None
+    plain, build = _without_models(arguments[0 if is_optional else -1], level)
+    if build is None:
+        return hint, None
+    if is_optional:
+        return union_of(plain, None), lambda found: None if found is None else build(found)
+    if origin is list:  # `map` would end silently if the code of a model raised StopIteration.
+        return GenericAlias(list, plain), lambda found: [build(each) for each in found]
+    return GenericAlias(dict, (arguments[0], plain)), lambda found: {key: build(found[key]) for key in found}
+
+
+@lru_cache(maxsize=1_024)
+def _model_as_dict(model: Any, level: int) -> tuple[Any, _Build]:
+    fields = {
+        name: _without_models(with_unions(hint), level + 1) for name, hint in model_hints(model).items()
+    }
+    inner = [(name, build) for name, (_, build) in fields.items() if build is not None]
+    return _fields_type(model, {name: plain for name, (plain, _) in fields.items()}), _builder(model, inner)
+
+
+def _builder(model: Any, inner: list[tuple[str, _Build]]) -> _Build:
+    """A faster `model_with`, which takes over the dictionary. inner: the fields that have dictionaries in place of models."""
+    base, names, new = sys.modules["pydantic.main"].BaseModel, list(first_names(model)), object.__new__
+    given, is_renamed = set(names), names != list(first_names(model).values())
+    has_usual_state = model.__setstate__ is base.__setstate__ and set(base.__slots__) == set(STATE_KEYS)
+    usual_names = names if has_usual_state and not is_renamed else None
+    setters: list[Any] = [has_usual_state and vars(base)[key].__set__ for key in STATE_KEYS]
+    set_fields, set_given, set_extra, set_private = setters
+
+    def build(found: dict[str, Any]) -> Any:
+        for name, build_inner in inner:
+            if name in found:
+                found[name] = build_inner(found[name])
+        unset = found.pop(UNSET_KEY, ())
+        if [*found] != usual_names:
+            return model_with(model, found, unset)
+        set_fields(value := new(model), found)
+        set_given(value, given.difference(unset) if unset else given.copy())
+        set_extra(value, None)
+        set_private(value, None)
+        return value
+
+    return build
 
 
 def validating_decoder_of(hint: Any) -> Callable[[Any], Any]:
@@ -121,11 +202,12 @@ def _others_decoder(union: ModelUnion, hook: _Hook) -> Callable[[bytes], Any]:
 
 
 def _restore(model: Any, data: Any, hook: _Hook) -> Any:
+    decode, build = _fields_decoder(model, hook)
     try:
-        found = _fields_decoder(model, hook)(_ENCODE(data))  # msgspec has decoded them without their types.
+        found = decode(_ENCODE(data))  # msgspec has decoded them without their types.
     except msgspec.ValidationError as error:  # msgspec adds the outer path only to other errors.
         raise ValueError(str(error).replace(" - at `$", f" in `{model.__name__}")) from None
-    return model_with(model, found, found.pop(UNSET_KEY, ()))
+    return build(found)
 
 
 def model_with(model: Any, found: dict[str, Any], unset: Container[str]) -> Any:
@@ -136,10 +218,13 @@ def model_with(model: Any, found: dict[str, Any], unset: Container[str]) -> Any:
 
 
 @lru_cache(maxsize=1_024)
-def _fields_decoder(model: Any, hook: _Hook) -> Callable[[bytes], dict[str, Any]]:
-    hints = {name: with_unions(hint) for name, hint in model_hints(model).items()}
-    fields = cast(Any, TypedDict)(model.__name__, hints | {UNSET_KEY: list[str]}, total=False)
-    return msgspec.msgpack.Decoder(fields, dec_hook=hook).decode
+def _fields_decoder(model: Any, hook: _Hook) -> tuple[Callable[[bytes], dict[str, Any]], _Build]:
+    fields = _fields_type(model, {name: with_unions(hint) for name, hint in model_hints(model).items()})
+    return msgspec.msgpack.Decoder(fields, dec_hook=hook).decode, _builder(model, [])
+
+
+def _fields_type(model: Any, hints: dict[str, Any]) -> Any:
+    return cast(Any, TypedDict)(model.__name__, hints | {UNSET_KEY: list[str]}, total=False)
 
 
 def _default(model: Any, name: str) -> Any:
@@ -150,5 +235,5 @@ def _default(model: Any, name: str) -> Any:
     default = field.default_factory() if field.default_factory else field.get_default()
     if field.validate_default or model.model_config.get("validate_default"):
         with suppress(TypeError, ValueError):  # Only a validator of the user may be able to convert it.
-            return _fields_decoder(model, _custom)(encode({name: as_text(default)}))[name]
+            return _fields_decoder(model, _custom)[0](encode({name: as_text(default)}))[name]
     return default

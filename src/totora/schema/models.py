@@ -7,6 +7,7 @@ Aliases, serializers and constraints belong to its JSON form and its validation,
 from __future__ import annotations
 
 import sys
+from collections.abc import Callable
 from functools import lru_cache
 from typing import Any, Final
 
@@ -18,6 +19,8 @@ from .frozen_time import real_time
 
 UNSET_KEY: Final = "__unset__"
 
+STATE_KEYS: Final = ("__dict__", "__pydantic_fields_set__", "__pydantic_extra__", "__pydantic_private__")
+
 
 def is_model(kind: Any) -> bool:
     """Whether this is a subclass of the `BaseModel` of pydantic 2."""
@@ -28,14 +31,7 @@ def is_model(kind: Any) -> bool:
 def restored(model: Any, fields: dict[str, Any], fields_set: set[str]) -> Any:
     """A model with these values, made as pickle makes it. `model_construct` would apply aliases, and call `model_post_init`."""
     value = object.__new__(model)
-    value.__setstate__(
-        {
-            "__dict__": fields,
-            "__pydantic_fields_set__": fields_set,
-            "__pydantic_extra__": None,
-            "__pydantic_private__": None,
-        }
-    )
+    value.__setstate__(dict(zip(STATE_KEYS, (fields, fields_set, None, None), strict=True)))
     return value
 
 
@@ -119,7 +115,30 @@ def model_data(value: Any) -> Any:
     return data
 
 
-encode: Final = msgspec.msgpack.Encoder(enc_hook=model_data).encode
+@lru_cache(maxsize=1_024)
+def _plain_names(kind: Any) -> list[str] | None:
+    """The fields of a model whose names and values are stored as they are; None: this is any other class."""
+    if not is_model(kind) or _text_fields(kind) or evolution_of(kind).renamed:
+        return None
+    return list(model_hints(kind))
+
+
+def encoder_with(hook: Callable[[Any], Any]) -> Callable[[Any], bytes]:
+    """An encoder with an `enc_hook` that gives `model_data` for models. The usual model needs neither that call nor a copy."""
+
+    def data_of(value: Any) -> Any:
+        kind: Any = type(value)
+        names = _plain_names(kind)
+        if names is None or [*(data := value.__dict__)] != names or value.__pydantic_extra__:
+            return hook(value)
+        if type(given := value.__pydantic_fields_set__) is set and given.issuperset(names):
+            return data
+        return data | {UNSET_KEY: sorted(unset)} if (unset := data.keys() - given) else data
+
+    return msgspec.msgpack.Encoder(enc_hook=data_of).encode
+
+
+encode: Final = encoder_with(model_data)
 """Encodes a value of the user."""
 
 encode_member: Final = msgspec.msgpack.Encoder(enc_hook=field_values).encode

@@ -23,6 +23,7 @@ from ...schema.annotations import require_safe
 from ...schema.decoding import decoder_of
 from ...schema.depth import DEPTH_MAX, is_too_deep
 from ...schema.evolution import evolved
+from ...schema.exact import exact_test, never
 from ...schema.fitting import Unfit, unreadable_additions
 from ...schema.generics import arguments, filled_in
 from ...schema.interface import CallTypes
@@ -162,6 +163,7 @@ def _checking_result(
     """
     decode = None if returns is Any else _result_decoder(returns, name)
     allows_none = returns in (Any, NoneType)
+    is_exact = exact_test(returns) if decode is not None and may_change(returns) else never
 
     def run(*values: Any) -> Any:
         if (transaction := HERE.call.transaction) is not None and not transaction.is_atomic:
@@ -170,6 +172,8 @@ def _checking_result(
         if result is None and allows_none:
             return None
         try:
+            if is_exact(result) and result is not None and transaction and transaction.is_recorded:
+                return msgspec.Raw(encode(result))  # The log needs only its bytes.
             if is_too_deep(encoded := encode_with_tables(result), RESULT_DEPTH_MAX):
                 raise ValueError(f"it has more than {RESULT_DEPTH_MAX} levels")
             return _untyped_copy(result, encoded) if decode is None else decode(encoded)
@@ -371,13 +375,20 @@ def _copying_result(
     """
     if returns is Any:
         return _converting_result(function, deepcopy, name, changes=changes)
-    decode = _result_decoder(returns, name)
+    decode, is_exact = _result_decoder(returns, name), never if changes else exact_test(returns)
     if changes and has_models(returns):
         function = _returning_models(function)
 
     def run(*values: Any) -> Any:
         result = function(*values)
         try:
+            if (
+                (call := HERE.call).is_for_client
+                and call.transaction
+                and result is not None
+                and is_exact(result)
+            ):
+                return msgspec.Raw(encode(result))
             return decode(encode_with_tables(result))
         except Exception as error:
             running = running_here()

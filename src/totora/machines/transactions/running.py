@@ -50,12 +50,14 @@ class CurrentCall:
     new_command: makes the transaction of a command from the `Metadata` of its object, while the leader records effects.
     migrating_to: the version whose migrations the leader runs on its own state; 0: it runs none.
     may_keep: its code is not known to be short, so it may keep records (`KeptRecords`).
+    is_for_client: the answer of its query is only sent, so it may stay encoded.
     is_expired: its outcome is not needed, so each access to the state raises CallInterrupted. Another thread sets this.
     """
 
     __slots__ = (
         "_outer",
         "is_expired",
+        "is_for_client",
         "may_keep",
         "migrating_to",
         "new_command",
@@ -73,7 +75,7 @@ class CurrentCall:
         self.new_command: Callable[[Any], Any] | None = None
         self.migrating_to = 0
         self.may_keep = may_keep
-        self.is_expired = False
+        self.is_expired = self.is_for_client = False
         self._outer: CurrentCall
 
     def __enter__(self) -> CurrentCall:

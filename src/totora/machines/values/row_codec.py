@@ -9,7 +9,8 @@ from functools import cached_property, partial
 from typing import Any, Final
 
 from ...errors import LocalFailure
-from ...schema.decoding import decoder_of
+from ...schema.decoding import decoder_of, reader_of
+from ...schema.exact import exact_test
 from ...schema.fitting import Unfit
 from ...schema.models import encode
 from ...schema.reading import LEFT_OUT, Reading
@@ -50,10 +51,10 @@ class RowCodec:
         self._layout: Final = comparison.layout
         self.schema = schema = schema_of(hint, allows_custom=True)
         self._to_stored = to_stored = ToStored(schema)
-        from_stored, decode = FromStored(schema), decoder_of(hint)
+        from_stored, decode = FromStored(schema), reader_of(hint)
         self.from_stored: Final = from_stored
         finish = (lambda row, _: to_stored(row)) if to_stored.is_needed else None
-        self._check: Final = Check(decode, comparison.difference, finish)
+        self._check: Final = Check(decoder_of(hint), comparison.difference, finish, is_exact=exact_test(hint))
         read: Callable[[bytes], Any] = (
             (lambda row: decode(from_stored(row))) if from_stored.is_needed else decode
         )

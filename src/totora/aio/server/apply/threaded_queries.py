@@ -120,7 +120,7 @@ class _Group:
 
     def _execute(self, query: Query) -> None:
         threaded = _threaded(query)
-        HERE.call.view = threaded.view
+        HERE.call.view, HERE.call.is_for_client = threaded.view, query.caller is not None
         try:
             answer = self._objects.query(threaded.message)
             threaded.answer = answer if query.caller is None else EncodedAnswer(encode_answer(answer))

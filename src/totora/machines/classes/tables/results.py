@@ -8,10 +8,8 @@ from operator import or_
 from types import GenericAlias, UnionType
 from typing import Annotated, Any, Final, Literal, Union, get_args, get_origin
 
-import msgspec
-
 from ....core.rules import Rule
-from ....schema.models import model_data
+from ....schema.models import encoder_with, model_data
 from ...transactions.running import follows
 from ...transactions.transaction import current
 from .table import Table, TableView
@@ -51,5 +49,5 @@ def _data_of(value: Any) -> Any:
     return model_data(value)
 
 
-encode_with_tables: Final = msgspec.msgpack.Encoder(enc_hook=_data_of).encode
+encode_with_tables: Final = encoder_with(_data_of)
 """Encodes a result. A table at any depth becomes a dictionary."""

@@ -49,7 +49,7 @@ def job_encoder(hint: Any) -> Callable[[Any], bytes]:
 
 def row_check(layout: Layout, check: Check) -> Check:
     """The check for rows, from that of later rules."""
-    return check._replace(difference=_RowComparison(layout).of_row, encode=encode)
+    return Check(check.decode, _RowComparison(layout).of_row, check.finish, encode)
 
 
 class _Record(NamedTuple):

@@ -16,8 +16,9 @@ from ....core.rules import Rule
 from ....errors import LocalFailure
 from ....schema.decoding import decoder_of
 from ....schema.depth import DEPTH_MAX, is_too_deep
+from ....schema.exact import Test, never
 from ....schema.field_types import as_text
-from ....schema.models import is_model, model_data
+from ....schema.models import encoder_with, is_model, model_data
 from ....schema.type_info import fields_of
 from ..hints import inner_values
 from .comparison import Difference
@@ -78,7 +79,7 @@ def _plain(value: Any) -> Any:
         IS_CONVERTING.reset(token)
 
 
-encode_written: Final = msgspec.msgpack.Encoder(enc_hook=_plain).encode
+encode_written: Final = encoder_with(_plain)
 
 
 class Check(NamedTuple):
@@ -86,6 +87,7 @@ class Check(NamedTuple):
 
     difference: compares the written value with the decoded one.
     finish: makes the stored bytes from the encoded and the decoded value. None: they are the encoded value.
+    is_exact: recognizes values that can stand for their decoded copies.
     """
 
     decode: Callable[[bytes], Any]
@@ -93,16 +95,18 @@ class Check(NamedTuple):
     finish: Callable[[bytes, Any], bytes] | None = None
     encode: Callable[[Any], bytes] = encode_written
     depth_max: int = DEPTH_MAX
+    is_exact: Test = never
 
     def stored(self, value: Any) -> bytes:
         """The bytes to store. Raises Unstorable, and RecursionError if the caller has left too little of the stack."""
-        decode, difference, finish, encode, depth_max = self
-        encoded = None
+        encoded, finish = None, self.finish
         try:
-            encoded = encode(value)
-            if len(encoded) > depth_max and is_too_deep(encoded, depth_max):
+            encoded = self.encode(value)
+            if self.is_exact(value):
+                return encoded if finish is None else finish(encoded, value)
+            if len(encoded) > self.depth_max and is_too_deep(encoded, self.depth_max):
                 found = self._without_encoding(value)
-            elif (differs := difference(value, read := decode(encoded))) is not None:
+            elif (differs := self.difference(value, read := self.decode(encoded))) is not None:
                 found = differs
             else:
                 return encoded if finish is None else finish(encoded, read)

@@ -10,10 +10,11 @@ import msgspec
 from ....errors import InvalidRequest
 from ....schema.decoding import decoder_of
 from ....schema.depth import DEPTH_MAX
+from ....schema.exact import exact_test
 from ....schema.schema import Compound, Record, Schema
 from ....schema.translation import Rewriter, ToCompared
 from ....wire.entries import EntryCodec
-from ..unset_fields import may_be_incomplete, set_all_fields
+from ..unset_fields import incomplete_records, may_be_incomplete, set_all_fields
 from .check import Check, Unstorable, encode_written
 from .comparison import Comparison
 
@@ -28,10 +29,16 @@ class MessageCodec:
     def __init__(self, codec: EntryCodec[Any], version: int = 0, depth_max: int = DEPTH_MAX) -> None:
         hint = codec.entry_type
         self._codec: Final = codec
-        self._check: Final = Check(
-            decoder_of(hint), Comparison(hint).difference, self._finish, depth_max=depth_max
-        )
         self._may_be_incomplete: Final = may_be_incomplete(hint)
+        self._is_exact: Final = exact_test(hint)
+        self._check: Final = Check(
+            decoder_of(hint),
+            Comparison(hint).difference,
+            self._finish,
+            encode_written,
+            depth_max,
+            self._is_final,
+        )
         to_stored = ToCompared(codec.schema, version or 1, is_strict=version > 0)
         steps: list[Rewriter] = [_SortedSets(codec.schema, is_stored=False)]
         if to_stored.is_needed:
@@ -56,6 +63,10 @@ class MessageCodec:
             text = codec.types.explain(name, str(cause)) if is_argument else None
             place = (whole + path).lstrip(".") or "an argument"
             raise InvalidRequest(text or f"{name}: {place} cannot be stored: {why}") from cause
+
+    def _is_final(self, value: Any) -> bool:
+        """`_finish` may set fields only in a copy."""
+        return self._is_exact(value) and not (self._may_be_incomplete and incomplete_records(value))
 
     def _finish(self, _: bytes, read: Any) -> bytes:
         """The decoded value has 1.0 for both 1 and 1.0. A field may be unset on one replica, and have its default on another."""

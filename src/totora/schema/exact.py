@@ -1,0 +1,201 @@
+"""`exact_test`: recognizes the usual values that are read back as they are, without decoding them.
+
+It only accepts. Whatever it does not recognize is decoded and compared, which remains the definition.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterable
+from contextlib import suppress
+from datetime import UTC, date, datetime, time, timedelta
+from decimal import Decimal
+from functools import lru_cache
+from inspect import getattr_static
+from types import CodeType, FunctionType, MemberDescriptorType, NoneType
+from typing import Any, Final, TypeAlias
+from uuid import UUID
+
+import msgspec
+from msgspec import inspect as mi
+
+from .type_info import EnumValueType, ModelType, class_of, type_info
+
+LEVELS_MAX: Final = 12
+"""Deeper values are not recognized, so those that are need no check of their depth."""
+
+Test: TypeAlias = Callable[[Any], bool]
+
+_Classes: TypeAlias = dict[type, Test | None]
+"""The exact classes that one place accepts, each with a further test or None. Any other class ends all tests with KeyError."""
+
+
+def _is_exact_datetime(value: Any) -> bool:
+    """The encoding of a time with a zone may pass through a float, which has microseconds only within these years."""
+    return not value.fold and (value.tzinfo is None or (value.tzinfo is UTC and 1800 < value.year < 2200))
+
+
+_JSON: Final = (NoneType, bool, int, float, str)
+_SCALARS: Final[list[tuple[mi.Type, _Classes]]] = [
+    *((mi.type_info(kind), {kind: None}) for kind in (*_JSON, bytes, UUID)),
+    (mi.AnyType(), dict.fromkeys(_JSON)),
+    (mi.DateType(), {date: None}),
+    (mi.DateTimeType(), {datetime: _is_exact_datetime}),
+    (mi.TimeType(), {time: lambda value: not value.fold and value.tzinfo is None}),
+    (mi.TimeDeltaType(), {timedelta: None}),
+    (mi.DecimalType(), {Decimal: Decimal.is_finite}),
+]
+"""A type with a constraint equals none of these."""
+
+_DISTINCT: Final = (mi.NoneType, mi.BoolType, mi.IntType, mi.FloatType, mi.StrType, mi.StructType)
+"""In a union of these, the encoding tells which member a value has."""
+
+_KEYS: Final = (mi.StrType, mi.IntType, mi.UUIDType, mi.DateType, mi.EnumType, mi.LiteralType)
+"""Different values of these stay different."""
+
+_ATTRIBUTES: Final = "True", "value.name{}"
+_ITEMS: Final = "len(value) == count", "value[key{}]"
+_MODEL: Final = "(fields := value.__dict__) is not None", "fields[key{}]"
+"""For `_parts`: the first condition, and the way to a part."""
+
+_HOOKS: Final = frozenset(
+    (
+        "__new__",
+        "__post_init__",
+        "__attrs_attrs__",
+        "__setstate__",
+        "__getattribute__",
+        "__getattr__",
+        "__class__",
+    )
+)
+
+
+def never(value: Any) -> bool:
+    return False
+
+
+def exact_test(hint: Any) -> Test:
+    """True: if the value has an encoding, that decodes to the same classes and data. The test runs no code of a record."""
+    try:
+        classes = _classes(type_info(hint), 0, {})
+    except (TypeError, ValueError, NameError, NotImplementedError, RecursionError):
+        return never
+
+    def is_exact(value: Any) -> bool:
+        try:
+            return (test := classes[type(value)]) is None or test(value)
+        except (KeyError, AttributeError, TypeError, RecursionError):
+            return False
+
+    return is_exact if classes else never
+
+
+def _classes(info: mi.Type, level: int, known: dict[tuple[int, int], _Classes]) -> _Classes:
+    if (place := (id(info), level)) not in known:
+        known[place] = _accepted(
+            info, lambda each: _classes(each, level + 1, known) if level < LEVELS_MAX else {}
+        )
+    return known[place]
+
+
+def _accepted(info: mi.Type, inner: Callable[[mi.Type], _Classes]) -> _Classes:
+    match info:
+        case mi.Metadata():
+            return inner(info.type)
+        case mi.UnionType(types=members) if (len(members) == 2 and info.includes_none) or all(
+            isinstance(each, _DISTINCT) for each in members
+        ):
+            return {kind: test for each in members for kind, test in inner(each).items()}
+        case mi.LiteralType():
+            return _one_of(info.values)
+        case EnumValueType():
+            return _one_of([each.value for each in _members(info.cls).values() if each.value is each._value_])
+        case mi.EnumType():
+            by_id = _members(info.cls)
+            return {info.cls: lambda value: id(value) in by_id}
+        case mi.CollectionType(item_type=item, min_length=None, max_length=None):
+            kinds: dict[type, type] = {mi.ListType: list, mi.VarTupleType: tuple}
+            kinds |= {mi.SetType: set, mi.FrozenSetType: frozenset} if isinstance(item, _KEYS) else {}
+            return {kinds[type(info)]: _each(inner(item))} if type(info) in kinds else {}
+        case mi.DictType(min_length=None, max_length=None) if isinstance(info.key_type, _KEYS):
+            keys, values = _each(inner(info.key_type)), _each(inner(info.value_type))
+            return {dict: lambda value: keys(value) and values(value.values())}
+        case mi.TupleType():
+            return {tuple: _parts(_ITEMS, dict(enumerate(map(inner, info.item_types))))}
+        case mi.TypedDictType():
+            names, items = (
+                _each({str: None}),
+                _parts(_ITEMS, {each.name: inner(each.type) for each in info.fields}),
+            )
+            return {dict: lambda value: names(value) and items(value)}
+        case mi.StructType() | mi.DataclassType() if _is_only_data(info):
+            form = _MODEL if isinstance(info, ModelType) else _ATTRIBUTES
+            return {class_of(info): _parts(form, {each.name: inner(each.type) for each in info.fields})}
+        case _:
+            return next((classes for scalar, classes in _SCALARS if scalar == info), {})
+
+
+def _one_of(values: Collection[Any]) -> _Classes:
+    return {
+        kind: {each for each in values if type(each) is kind}.__contains__ for kind in (NoneType, int, str)
+    }
+
+
+def _members(kind: Any) -> dict[int, Any]:
+    """The members that decode to themselves, by their `id`. An enum can redefine its values, its lookup and its `==`."""
+    with suppress(Exception):
+        read = msgspec.msgpack.decode(msgspec.msgpack.encode(members := list(kind)), type=list[kind])
+        return {
+            id(one): one for one, other in zip(members, read, strict=True) if one is other and one == other
+        }
+    return {}
+
+
+def _each(classes: _Classes) -> Test:
+    def test_each(items: Iterable[Any]) -> bool:
+        for item in items:  # noqa: SIM110 (a generator is slower)
+            if (test := classes[type(item)]) is not None and not test(item):
+                return False
+        return True
+
+    kinds = frozenset(classes)
+    return test_each if any(classes.values()) else lambda items: kinds.issuperset(map(type, items))
+
+
+def _parts(form: tuple[str, str], parts: dict[Any, _Classes]) -> Test:
+    """The test for the fields or items of a value. It is one expression, because a loop is no faster than decoding.
+
+    Its source has only text of this module and positions. The names of attributes are filled in after the compilation.
+    """
+    conditions, scope = [form[0]], dict[str, Any](__name__=__name__, count=len(parts))
+    for at, (key, classes) in enumerate(parts.items()):
+        part, (kind, test) = form[1].format(at), next(iter(classes.items()), (None, None))
+        scope |= {f"key{at}": key, f"classes{at}": classes, f"kind{at}": kind, f"test{at}": test}
+        if len(classes) > 1:
+            conditions.append(f"((test := classes{at}[type({part})]) is None or test({part}))")
+        else:
+            conditions.append(f"type({part}) is kind{at}" + (f" and test{at}({part})" if test else ""))
+    code, names = _compiled(" and ".join(conditions)), {f"name{at}": key for at, key in enumerate(parts)}
+    return FunctionType(code.replace(co_names=tuple(map(names.get, code.co_names, code.co_names))), scope)
+
+
+@lru_cache(maxsize=1_024)
+def _compiled(condition: str) -> CodeType:
+    code: CodeType = compile(f"lambda value: {condition}", __file__, "eval").co_consts[0]
+    return code
+
+
+def _is_only_data(info: mi.StructType | mi.DataclassType) -> bool:
+    """Whether decoding only sets the fields of this record, and reading them only returns them."""
+    kind: Any = class_of(info)
+    for base in set(kind.__mro__).difference(msgspec.Struct.__mro__):
+        if _HOOKS & vars(base).keys() and (base.__module__, base.__name__) != ("pydantic.main", "BaseModel"):
+            return False
+    for field in info.fields:
+        member = getattr_static(kind, field.name, msgspec.NODEFAULT)
+        is_default = member is field.default and not hasattr(member, "__get__")
+        if field.name.startswith("_") or not (
+            member is msgspec.NODEFAULT or is_default or type(member) is MemberDescriptorType
+        ):
+            return False
+    return not (isinstance(info, mi.StructType) and kind.__struct_config__.omit_defaults)
