@@ -165,12 +165,15 @@ class Deploy:
         if not refusals and (program := self.common_release()) and program.version == self.hosts.version():
             self.model.require_reachable(program)
             self.current, self.candidates = program, []
-        self.all_answer = not refusals
+        # A job of a wider type waits for a release that reads it, and `finish` must find one.
+        self.all_answer = not refusals and not any("waiting jobs" in each for each in views.values())
 
     def check_view(self, id, view):
         program, who = self.programs[view["release"]], f"node {id} with release {view['release']}"
         if "error" in view:
             raise Failure("value unreadable", f"{who}: {view['error']}")
+        if "waiting jobs" in view and self.model.fits(program):
+            raise Failure("value unreadable", f"{who}: {view['waiting jobs']}")
         self.model.migrate(view["migrated"])
         for name, version in program.migrations:
             if (name in view["migrated"]) != (version <= view["version"]):

@@ -188,5 +188,5 @@ class Hosts:
                     )
             except DecodeFailed as error:
                 if slot.kind != "Dict":  # A caller may put a value of any release there.
-                    view["error"] = f"{slot.id}: {error!r}"
+                    view["waiting jobs" if slot.kind == "Queue" else "error"] = f"{slot.id}: {error!r}"
         return view
