@@ -3,7 +3,7 @@
 import pytest
 
 from tests import probe
-from tests.upgrades.shop import ADDITIONS, ATTRIBUTE, LINES, OLD, run
+from tests.upgrades.shop import ADDITIONS, ATTRIBUTE, LINES, OLD, Shops, run
 from tests.upgrades.transactional_edits import changed
 from totora import ConfigurationError, Unavailable
 
@@ -117,3 +117,13 @@ def test_difference_from_before_the_catalog_is_reported():
         assert "Shop.total" in cluster.hosts[2].running.status().diverged
 
     run(scenario, execute_on="all")
+
+
+@pytest.mark.parametrize("hold", [False, True])
+def test_new_cluster_has_its_catalog_before_its_first_command_and_its_last_member(hold):
+    async def scenario(world):
+        await cluster.start(OLD, 1, 2, hold=hold)
+        await cluster.shop().sell(1)
+        assert database(cluster, 1).catalog
+
+    (cluster := Shops()).world.run(scenario)

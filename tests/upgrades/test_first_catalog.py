@@ -38,6 +38,22 @@ def test_edit_that_comes_with_the_upgrade_is_checked_against_the_types(first, ed
 
 
 @pytest.mark.ci
+def test_lagging_node_answers_nothing_if_it_would_change_a_first_default():
+    async def scenario(cluster):
+        await cluster.start(changed(OLD, NOTE), 3)
+        await cluster.start(changed(OLD, NOTE), 1)
+        await cluster.lead(1)
+        await cluster.hosts[3].stop()
+        await cluster.start(changed(OLD, NOTE), 2)
+        await cluster.lead(1)
+        await cluster.start(changed(OLD, {LINES: LINES + "    note: int = 0\n"}), 3)
+        await cluster.world.sleep(5)
+        assert "`note` had the default" in cluster.hosts[3].running.status().unusable
+
+    run(scenario)
+
+
+@pytest.mark.ci
 def test_upgrade_completes_an_index_of_a_field_that_decoding_fills(monkeypatch):
     edit = {
         LINES: LINES + "    euros: int = 0\n    def __post_init__(self): self.euros = self.cents // 100\n",

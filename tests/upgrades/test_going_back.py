@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from tests.levels import by_level
 from tests.upgrades.deployment import history
-from tests.upgrades.edits import EDITS, objects_of
+from tests.upgrades.edits import EDITS, POSITIONAL, objects_of
 from tests.upgrades.folders import saved
 from tests.upgrades.going_back import WAYS, Held, with_version
 from tests.upgrades.guide import documented, rows
@@ -31,7 +31,8 @@ def edit_cases():
         for record in edit.records if name in kept else ():
             releases = edit.releases(record)
             yield pytest.param(releases, PLAIN, id=f"{name}-{record}-plain")
-            for way in ONCE, EVERYWHERE:
+            # `tests.deploys` varies the kinds of records where commands run once.
+            for way in (ONCE, EVERYWHERE) if record in (edit.records[0], *POSITIONAL) else [EVERYWHERE]:
                 yield pytest.param(tuple(map(transactional, releases)), way, id=f"{name}-{record}-{way}")
     for name, releases in OWN_EDITS.items():
         for way in (ONCE, EVERYWHERE) if name in kept else ():

@@ -15,6 +15,7 @@ from ...errors import VersionTooNew
 from ...schema.catalog import Catalog
 from ...schema.compatibility import SchemaComparison, Use
 from ..classes.metadata import lifetime_of
+from ..classes.tables.store import Store
 from ..classes.transactional import atomic_transaction
 from ..program.program import Program
 from ..store.changes import (
@@ -29,6 +30,7 @@ from ..store.changes import (
     TypeAgreed,
     ValueStored,
 )
+from ..store.equal_rows import ALL, Extents
 from ..store.parts import EncodedParts, StreamParts, head_of
 from ..transactions.running import HERE
 from .agreement import adopted, schemas_of
@@ -56,6 +58,11 @@ class CatalogChanges:
                 *name, self._for_leader(name, self._adopted(name, is_required=True), may_split=True)
             )
         yield CopyBegun()
+
+    def uncopied(self, extents: Extents) -> dict[Name, Store]:
+        """The attributes that still need row ranges."""
+        stores = self._program.stores.items()
+        return {name: each for name, each in stores if name in self._own and extents.get(name) != ALL}
 
     def end_copy(self, next_number: int) -> Iterator[Change]:
         """The last step, which follows the last row range. next_number: see `Versions`."""

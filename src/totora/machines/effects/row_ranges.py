@@ -7,8 +7,6 @@ from typing import Any, Final
 
 import msgspec
 
-from ...core.version_numbers import includes, program_of
-from ..classes.metadata import lifetime_of
 from ..classes.tables.store import Store
 from ..program.program import Program
 from ..store.changes import Name
@@ -24,21 +22,6 @@ DECODED_COST: Final = 16
 """A row that the leader must decode counts as this many."""
 
 _ENCODE: Final = msgspec.msgpack.Encoder().encode
-
-
-def unequal_tables(program: Program, version: int, extents: Extents) -> dict[Name, Store]:
-    """The attributes that need ranges, of the objects that exist in this version."""
-    present = {
-        name
-        for name, each in program.objects.items()
-        if includes(version, lifetime_of(each).since)
-        and not 0 < lifetime_of(each).removed <= program_of(version)
-    }
-    return {
-        name: store
-        for name, store in program.stores.items()
-        if name[0] in present and extents.get(name) != ALL
-    }
 
 
 def next_ranges(

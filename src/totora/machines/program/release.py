@@ -145,11 +145,7 @@ def _losses(
             SchemaComparison(agreed.required, own, Use.STATE, next_version, in_force=version)
         )
     yield from (each for lost in comparison.lost.values() for each in lost.values() if each.missing)
-    if lost := lost_first_default(own, agreed.schema, agreed.common):
-        change = f"would change the stored values that lack a field, because {lost} when all members had it"
-        yield Difference(
-            "", change, "keep a type and a default that allow this value, or give the field another name"
-        )
+    yield from _lost_default(own, agreed)
     for old, new in sorted(comparison.compared):
         record = own.records[new]
         for field, loss in comparison.dropped.get(agreed.schema.records[old], {}).items():
@@ -163,6 +159,21 @@ def _losses(
                 remedy = f"write @evolved(removed={ {field: next_version} }) above {record.label}"
                 missing = Missing("type", record.label, "removed", field)
                 yield Difference(field, f"is stored in version {version}, which is in force", remedy, missing)
+
+
+def _lost_default(own: Schema, agreed: Agreed) -> Iterator[Difference]:
+    if lost := lost_first_default(own, agreed.schema, agreed.common):
+        change = f"would change the stored values that lack a field, because {lost} when all members had it"
+        yield Difference(
+            "", change, "keep a type and a default that allow this value, or give the field another name"
+        )
+
+
+def default_conflicts(agreed: Mapping[Name, Agreed], release: Release) -> Iterator[Conflict]:
+    """The only conflicts of a running node before the first catalog, because release 0.5.0 has accepted the others."""
+    for name, (_, attribute, _, _) in release.places.items():
+        for each in _lost_default(attribute.schema, agreed[name]) if name in agreed else ():
+            yield each.conflict(attribute.label, "")
 
 
 def _missing(

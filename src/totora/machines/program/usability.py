@@ -39,7 +39,7 @@ from ..values.layout import layout_of
 from ..values.row_codec import RowCodec
 from ..values.stored_fields import is_changed
 from ..values.written.check import Checks
-from .release import Place, Release, conflicts, narrowed
+from .release import Place, Release, conflicts, default_conflicts, narrowed
 
 
 class Findings:
@@ -72,7 +72,8 @@ class Usability:
         database = self._database
         if database.agreed is not self._compared:
             self._compared, catalog = database.agreed, database.catalog
-            self._conflicts = [] if catalog is None else conflicts(catalog, database.agreed, self._release)
+            both = database.agreed, self._release
+            self._conflicts = conflicts(catalog, *both) if catalog else list(default_conflicts(*both))
         return (self._conflicts or list(self._of_values())) if database.observers else self._conflicts
 
     def early_conflicts(self, former: Mapping[str, Mapping[str, Schema]]) -> list[Conflict]:

@@ -7,10 +7,9 @@ from typing import cast
 
 import msgspec
 
-from ...errors import ConfigurationError
 from ...schema.catalog import ObjectTypes
 from ...schema.compatibility import SchemaComparison, Use
-from ...schema.reading import Reading, lost_first_default
+from ...schema.reading import Reading
 from ...schema.schema import Schema
 from ..classes.events import EncodedEvents, event_log_at, event_schema
 from ..classes.replicated import Replicated
@@ -20,17 +19,6 @@ from ..store.changes import Agreed, Name, TypeAgreed
 from ..store.steps import Steps, collect
 from ..transactions.group import Group
 from ..values.attributes import Attribute, state_of
-
-
-def require_first_defaults(objects: Mapping[str, Replicated], agreed: Mapping[Name, Agreed]) -> None:
-    """Raises ConfigurationError if this program would change the values that lack a field."""
-    for (name, stored), each in agreed.items():
-        attribute = state_of(type(objects[name])).stored.get(stored) if name in objects else None
-        if attribute is not None and (lost := lost_first_default(attribute.schema, each.schema, each.common)):
-            raise ConfigurationError(
-                f"{attribute.label}: {lost} when all members had it, and stored values that lack it would change: keep a "
-                "type and a default that allow this value, or give the field another name"
-            )
 
 
 def read_as(replica: Replicated, stored: str, agreed: Agreed) -> Steps[None]:

@@ -18,22 +18,19 @@ class EqualRows:
 
     extents: they may name attributes that only another release has.
     is_untouched: this node has begun with the initial state, and has executed no command on it.
-    change_count: rises with each change of those. end_count: rises with each call of `end`.
+    end_count: rises with each call of `end`.
     """
 
     def __init__(self) -> None:
         self.extents: dict[Name, bytes] = {}
         self.is_untouched = True
-        self.change_count = self.end_count = 0
+        self.end_count = 0
 
     def replace(self, extents: Extents, *, is_untouched: bool = False) -> None:
         self.extents, self.is_untouched = dict(extents), is_untouched
-        self.change_count += 1
 
     def extend(self, name: Name, extent: bytes) -> None:
-        if self.extents.get(name) != extent:
-            self.extents[name] = extent
-            self.change_count += 1
+        self.extents[name] = extent
 
     def add_range(self, name: Name, start: bytes, stop: bytes) -> None:
         """A command that every node has executed may have ended the earlier ranges. This one does not count then."""
@@ -42,8 +39,7 @@ class EqualRows:
 
     def forget(self, name: Name) -> None:
         """This node has other bytes of one attribute than the leader."""
-        if self.extents.pop(name, None) is not None:
-            self.change_count += 1
+        self.extents.pop(name, None)
 
     def end(self) -> None:
         """This node may encode rows itself. That concerns all attributes, because other nodes may write other ones."""

@@ -26,7 +26,6 @@ from ....machines.effects.recorder import may_run_commands
 from ....machines.objects import Objects
 from ....machines.program.declarations import declarations_of
 from ....machines.program.signature import Signature
-from ....machines.snapshots.agreed_values import require_first_defaults
 from ....machines.store.effects import Effects, EffectsReader
 from ....machines.store.steps import Steps
 from ....machines.transactions.group import Group
@@ -169,13 +168,8 @@ class LocalMachine:
         """Returns a test of whether a snapshot is known to restore all data. Call this before any command runs."""
         return lambda: False
 
-    def check_program(
-        self, settings: Settings, fail: _Fail, *, is_current: bool, has_effects: bool = False
-    ) -> None:
-        """Call `fail` if this program must not run on its state. has_effects: the log has effects that are not applied yet.
-
-        is_current: it is the present state. An earlier one may have types that later entries have replaced.
-        """
+    def check_program(self, settings: Settings, fail: _Fail, *, has_effects: bool = False) -> None:
+        """Call `fail` if this program must not run on its state. has_effects: the log has effects that are not applied yet."""
 
 
 class LocalObjects(LocalMachine):
@@ -189,7 +183,6 @@ class LocalObjects(LocalMachine):
         self.running, self.depth_max = RUNNING, CALL_DEPTH_MAX
         self.start_command = getattr(machine, "start_command", machine.apply)
         self.start_query = getattr(machine, "start_query", machine.query)
-        self._checked_types: object = None
         return time, ObjectsState(machine, self.objects, self.codec, time, self.program, self.is_dry_run)
 
     def runs_once(self, settings: Settings) -> bool:
@@ -275,9 +268,7 @@ class LocalObjects(LocalMachine):
             return lambda: True
         return Completeness(self.replicas, self.signature.classes).holds
 
-    def check_program(
-        self, settings: Settings, fail: _Fail, *, is_current: bool, has_effects: bool = False
-    ) -> None:
+    def check_program(self, settings: Settings, fail: _Fail, *, has_effects: bool = False) -> None:
         objects = self.objects
         # The leader alone has executed commands, so they may not be deterministic. Only the user can tell.
         if (
@@ -291,16 +282,6 @@ class LocalObjects(LocalMachine):
                 "execute_on='all'"
             )
             fail(ConfigurationError(why))
-        elif (
-            is_current
-            and objects.database.catalog is None
-            and objects.database.agreed is not self._checked_types
-        ):
-            self._checked_types = objects.database.agreed
-            try:
-                require_first_defaults(objects.objects, objects.database.agreed)
-            except ConfigurationError as error:
-                fail(error)
 
 
 def local_machine_of(

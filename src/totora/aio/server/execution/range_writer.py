@@ -15,7 +15,7 @@ from ....core.version_numbers import library_of, program_of
 from ....machines.effects.agreement import DueTypes
 from ....machines.effects.catalog_changes import CatalogChanges, skip_numbers, unskipped
 from ....machines.effects.leader_state import LeaderState
-from ....machines.effects.row_ranges import next_ranges, unequal_tables
+from ....machines.effects.row_ranges import next_ranges
 from ....machines.objects import Objects
 from ....machines.store.changes import CatalogAgreed, Change
 from ....machines.store.effects import OwnChanges, RangeItem
@@ -65,9 +65,7 @@ class RangeWriter:
         self._local, self._progress = context.local, context.progress
         self._objects, self._appender = objects, appender
         self._confirmation, self._on_confirmed = confirmation, on_confirmed
-        self._has_unequal = self._is_asking = False
-        self._tables_of: tuple[int, int] | None = None
-        """The changes of `EqualRows` and the version for which `_has_unequal` holds."""
+        self._is_asking = False
         self._timer: Timer | None = None
 
     def is_due(self) -> bool:
@@ -167,31 +165,25 @@ class RangeWriter:
 
     def _are_rows_due(self) -> bool:
         """Outside of a copy, members may have checksums with different names, so a confirmation would prove nothing."""
-        equal, version = self._database.equal_rows, self._raft.log.summary.machine_version
         if self._may_copy():
             return self._copy != self._epoch or self._is_new or self._is_confirmed()
         self._copy = None
-        if self._tables_of != (equal.change_count, version):
-            self._tables_of = equal.change_count, version
-            self._has_unequal = equal.is_untouched and bool(
-                unequal_tables(self._objects.program, version, equal.extents)
-            )
-        return self._has_unequal
+        return False
 
     def _next_ranges(self, state: LeaderState) -> Iterator[RangeItem]:
         extents = self._database.equal_rows.extents
-        if self._may_copy() and self._copy != self._epoch:
+        if self._copy != self._epoch:
             self._copy, self._is_asking, extents = self._epoch, False, {}
             yield OwnChanges(list(self._changes().begin_copy()))
             if not self._is_new:
                 return
         else:
             yield from state.take_types()
-        tables = unequal_tables(self._objects.program, self._raft.log.summary.machine_version, extents)
+        tables = self._changes().uncopied(extents)
         with marked(self._raft.log.summary.rules):
             ranges = next_ranges(self._objects.program, extents, tables, state.rows)
         yield from ranges
-        if self._copy is not None and sum(each.stop == ALL for each in ranges) == len(tables):
+        if sum(each.stop == ALL for each in ranges) == len(tables):
             self._copy = None
             yield OwnChanges(list(self._changes().end_copy(self._objects.versions.next_number)))
 

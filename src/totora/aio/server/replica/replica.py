@@ -44,7 +44,7 @@ class Replica:
         self.writer = ChecksumWriter(context, self.checkpoints, self.auditor.comparer, self._write_checksums)
         self._check_program = partial(context.local.check_program, context.settings, context.fail)
         self._timer: Timer | None = None
-        self._is_expedited = self._is_stopped = self._has_caught_up = False
+        self._is_expedited = self._is_stopped = False
 
     def _may_save(self) -> bool:
         return self.auditor.may_save()
@@ -60,7 +60,7 @@ class Replica:
         self.restored()
         later = [batch for batch in recovered.tail if batch.first_index > self._progress.applied_index]
         has_effects = any(batch.kind == Kind.EFFECTS for batch in later)
-        self._check_program(is_current=not has_effects, has_effects=has_effects)
+        self._check_program(has_effects=has_effects)
         context.guard(self.auditor.audit.discard_rejected)
         self.auditor.audit.write()
         self._arm()
@@ -108,7 +108,7 @@ class Replica:
         self.expedite()
 
     def restored(self) -> None:
-        self._check_program(is_current=False)
+        self._check_program()
         for warning in restore_warnings(self._local):
             self.context.log("warning", "not_restorable", cause=warning)
         if (difference := restore_difference(self._local)) is not None:
@@ -124,9 +124,7 @@ class Replica:
 
     def applied(self, index: LogIndex) -> None:
         """More entries are executed."""
-        if not self._has_caught_up and (old_index := self.context.engine.old_index) and index >= old_index:
-            self._has_caught_up = True
-        self._check_program(is_current=self._has_caught_up)
+        self._check_program()
         if self._is_expedited:
             self.auditor.review_check()
         self._write_checksums()
