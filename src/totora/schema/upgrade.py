@@ -143,11 +143,7 @@ class Upgrade:
         elif removed:
             yield self._deleted(what, removed)
         elif is_object:
-            yield Conflict(
-                f"{what} is missing: if you renamed it or its class, pass name={owner!r}; to remove it and "
-                f"discard its data, keep it in objects= as Removed({self.next_version}, ...) for one release",
-                (Missing("objects", owner, "Removed"),),
-            )
+            yield self.missing_object(owner)
         elif self._former.commands[name].is_builtin:
             yield Conflict(
                 f"the object {owner!r} was of another class: keep it, and give the new object another name"
@@ -157,6 +153,13 @@ class Upgrade:
                 f"{what} was removed: keep it with @command(removed={self.next_version}) for one release",
                 (Missing("command", name, "removed"),),
             )
+
+    def missing_object(self, name: str) -> Conflict:
+        return Conflict(
+            f"the object {name!r} is missing: if you renamed it or its class, pass name={name!r}; to remove it and "
+            f"discard its data, keep it in objects= as Removed({self.next_version}, ...) for one release",
+            (Missing("objects", name, "Removed"),),
+        )
 
     def _deleted(self, what: str, version: int) -> Conflict:
         """The conflict for code that is needed until this version is in force."""

@@ -27,6 +27,8 @@ from ..store.changes import (
     Name,
     NameRemoved,
     NumbersSkipped,
+    RowsWritten,
+    TableCleared,
     TypeAgreed,
     ValueStored,
 )
@@ -168,22 +170,48 @@ def _outline(catalog: Catalog) -> object:
     return catalog.version, schemas, {name: each.schema.digest for name, each in catalog.commands.items()}
 
 
-def unskipped(program: Program, next_number: int) -> list[str]:
-    """The objects that have yet to learn of the last restore from a backup."""
+def unskipped(program: Program, next_number: int) -> list[Name]:
+    """The attributes of this release that have yet to learn of the last restore from a backup."""
     database = program.database
-    owners = {name[0] for name in program.stores if name in database.agreed and database.catalog}
-    return sorted(each for each in owners if database.skipped.get(each, 0) < next_number)
+    return [
+        name
+        for name in (program.stores if database.catalog else ())
+        if name in database.agreed
+        and all(database.skipped.get(each, 0) < next_number for each in (name[0], ".".join(name)))
+    ]
 
 
 def skip_numbers(state: LeaderState, next_number: int, on_error: Callable[[Exception], None]) -> None:
-    """Run their hooks like commands. Call it within a new `CurrentCall`. One that needs another release stays due."""
+    """Run their hooks like commands. Call it within a new `CurrentCall`. One that needs another release stays due.
+
+    The attributes that this release lacks stay due too. The hook of a later one then changes only those, because it could set
+    the others back.
+    """
     HERE.call.rows, HERE.call.new_command = state.rows, state.new_transaction
-    for name in unskipped(state.program, next_number):
-        replica = state.program.objects[name]
+    program = state.program
+    due = unskipped(program, next_number)
+    for owner in sorted({name[0] for name in due}):
+        replica, start = program.objects[owner], len(state.changes)
+        stored = {
+            name for name, each in program.database.agreed.items() if name[0] == owner and each.has_rows
+        }
+        done = {
+            name: each.table for name, each in program.stores.items() if name in stored and name not in due
+        }
+        before = {table: state.rows[table].copy() for table in done.values()}
         try:
             atomic_transaction(replica).run(replica.skip_numbers, (next_number,))
         except Exception as error:
             on_error(error)
             if isinstance(error, VersionTooNew):
                 continue
-        state.changes.append(NumbersSkipped(name, next_number))
+        state.rows.update(before)
+        state.changes[start:] = [
+            each
+            for each in state.changes[start:]
+            if not (isinstance(each, RowsWritten | TableCleared) and (each.owner, each.attribute) in done)
+        ]
+        names = (
+            [owner] if stored <= program.stores.keys() else [".".join(name) for name in due if name in stored]
+        )
+        state.changes += (NumbersSkipped(name, next_number) for name in names)

@@ -94,7 +94,11 @@ def conflicts(catalog: Catalog, agreed: Mapping[Name, Agreed], release: Release)
     adds, next_version = release.catalog.version > catalog.version or bool(new), upgrade.next_version
     remedy = f"keep the former type, and fill a new field or attribute in a @migration({next_version})"
     for name, each in agreed.items():
-        if name[1] == VALUES or name[0] not in release.objects:
+        if name[1] == VALUES:
+            continue
+        if name[0] not in release.objects:  # It may have no command that would show this.
+            if release.catalog.baseline <= catalog.version:
+                (found if each.required else lacking).append(upgrade.missing_object(name[0]))
             continue
         if (place := release.places.get(name)) is None:
             if (gone := _missing(name, each, release, new, catalog.version, next_version)) is not None:

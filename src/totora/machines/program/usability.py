@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from ...core.batch import Batch
 from ...errors import InvalidRequest
-from ...schema.catalog import Catalog
+from ...schema.catalog import VALUES, Catalog
 from ...schema.compatibility import SchemaComparison, Use
 from ...schema.conflicts import Conflict
 from ...schema.fitting import Fitting, Unfit, shared_part
@@ -23,16 +23,19 @@ from ...schema.schema import Schema
 from ...schema.translation import ToStored
 from ..snapshots.agreed_values import reading_of, values_of
 from ..store.changes import (
+    CatalogAgreed,
     CatalogChange,
     Change,
     EventEmitted,
+    FieldsRemoved,
     Name,
     NameChange,
     RowsWritten,
     TableCleared,
+    ValueStored,
 )
 from ..store.containers.rows import Rows
-from ..store.database import Database, StoredTable
+from ..store.database import Database, StoredTable, lost_in_conversion
 from ..store.effects import EffectsReader, RowRange
 from ..store.steps import Steps, finish
 from ..values.layout import layout_of
@@ -91,7 +94,7 @@ class Usability:
         agreed = {
             name: replace(each, required=each.schema)
             for name, each in self._database.agreed.items()
-            if name in before
+            if name in before and name[0] in self._release.objects  # Those of removed objects stay agreed.
         }
         if self._database.catalog or all(before[name] == now.get(name) for name in agreed):
             return []
@@ -105,6 +108,24 @@ class Usability:
         if agreed and agreed.required and not agreed.earlier and place.indexes and self.code_of(name):
             return _Reader(self._database, name, place, Findings(), rounds=False).filled
         return None
+
+    def require_held(self) -> None:
+        """The catalog ends, so only what the objects hold remains. Raises ConfigurationError unless that is all.
+
+        The leader has checked the releases that the members had then. A node may apply that entry with a later one.
+        """
+        if self._database.catalog is None:
+            return
+        for name, agreed in self._database.agreed.items():
+            if (place := self._release.places.get(name)) is None:
+                is_lost = name[1] != VALUES and not self._release.removal_of(name)
+            else:
+                dropped = SchemaComparison(agreed.schema, place.attribute.schema, Use.STATE).dropped
+                is_lost = any(any(fields.values()) for fields in dropped.values())
+            if is_lost:
+                raise lost_in_conversion(".".join(name))
+        for conflict in self.conflicts():
+            raise lost_in_conversion(f"values ({conflict.text})")
 
     def _of_values(self) -> Iterator[Conflict]:
         version = self._database.catalog.version if self._database.catalog else 0
@@ -176,8 +197,17 @@ class Usability:
                 database.write(change)
             elif isinstance(change, TableCleared):
                 database.clear(change)
-            elif isinstance(change, EventEmitted) and database.catalog:
+            elif isinstance(change, EventEmitted) and (change.owner, change.stream) in database.streams:
                 database.emit(change)
+            elif isinstance(change, CatalogAgreed) and not change.catalog:
+                self.require_held()
+                database.reset()
+                self.findings = {}
+            elif (
+                isinstance(change, ValueStored | FieldsRemoved)
+                and (change.owner, change.attribute) not in database.agreed
+            ):
+                continue  # `usability_in` has no types from a snapshot without a catalog.
             elif isinstance(change, CatalogChange):
                 finish(database.change(change))
                 finish(self.follow(change))

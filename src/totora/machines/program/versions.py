@@ -14,7 +14,6 @@ from ..classes.replicated import Replicated, prepare
 from ..classes.tables.migration import migrate_rows
 from ..classes.tables.store import stores_of
 from ..classes.transactional import Transactional, atomic_transaction
-from ..snapshots.agreed_values import end_agreement
 from ..snapshots.contents import is_used, used_attributes
 from ..store.changes import Change
 from ..store.steps import Steps
@@ -22,6 +21,7 @@ from ..transactions.draft import Draft, Encoded
 from ..transactions.running import HERE, follows, running_here
 from .previous_release import PreviousRelease
 from .program import Program
+from .views import end_catalog
 
 
 @runtime_checkable
@@ -114,7 +114,7 @@ class Versions:
         for version, migrations in self._program.migrations_between(before, now):
             self.use_version(joined(before, version))
             for replica, name in migrations:
-                yield from end_agreement(self._group)
+                yield from end_catalog(self._program)
                 self.current_migration = f"the migration {object_name(replica)}.{name}"
                 try:
                     yield from run_migration(replica, name, version, is_tentative=is_tentative)

@@ -19,7 +19,7 @@ def apply_change(program: Program, change: CatalogChange) -> Steps[None]:
     if isinstance(change, TypeAgreed) and database.catalog is None:
         yield from agree(program.group, change)
     elif isinstance(change, CatalogAgreed) and not change.catalog:
-        yield from end_agreement(program.group)
+        yield from end_catalog(program)
     else:
         names = list(database.agreed) if database.catalog is None else []
         yield from database.change(change)
@@ -28,6 +28,12 @@ def apply_change(program: Program, change: CatalogChange) -> Steps[None]:
                 program, [(change.owner, change.attribute)] if isinstance(change, NameChange) else names
             )
     yield from program.usability.follow(change)
+
+
+def end_catalog(program: Program) -> Steps[None]:
+    """The objects hold the state from now on (`end_agreement`). Raises ConfigurationError if they lack a part of it."""
+    program.usability.require_held()
+    yield from end_agreement(program.group)
 
 
 def show(program: Program, names: Iterable[Name]) -> Steps[None]:

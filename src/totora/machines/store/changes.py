@@ -266,7 +266,7 @@ class NameRemoved(_Change, tag=35):
 
 
 class NumbersSkipped(_Change, tag=36):
-    """The leader has called `skip_numbers` of this object."""
+    """The leader has called `skip_numbers` of this object, or only for "object.attribute" if it lacks other ones."""
 
     owner: str
     next_number: int

@@ -15,6 +15,7 @@ from zlib import crc32
 
 import msgspec
 
+from ...errors import ConfigurationError
 from ...schema.catalog import VALUES, Catalog
 from ...schema.schema import Compound, Kind, Schema
 from ...schema.translation import WithoutRemovedFields, keys_and_values
@@ -119,13 +120,14 @@ class Database:
         """Until the first catalog: the leader's rows of the names that no view can hold."""
 
     def copy(self) -> Database:
-        """One without views, to which later entries can be applied. It has values only if there is a catalog."""
+        """One without views, to which later entries can be applied. It has only the values that a catalog has or will get."""
         other = Database({})
         other.agreed, other.catalog = self.agreed, self.catalog
         other.streams = {name: each.copy() for name, each in self.streams.items()}
-        for name, table in self.tables.items() if self.catalog else ():
-            other.tables[name] = StoredTable(Rows(table.rows), table.key_class)
-            other.tables[name].rows.derived = None
+        source, target = (self.tables, other.tables) if self.catalog else (self._copied(), other._copies)
+        for name, table in source.items():
+            target[name] = StoredTable(Rows(table.rows), table.key_class)
+            target[name].rows.derived = None
         return other
 
     def version(self) -> Version:
@@ -234,17 +236,23 @@ class Database:
             self.load(name, whole)
             self.changed(name)
 
+    def _copied(self) -> dict[Name, StoredTable]:
+        """The tables that hold the rows of the leader since `CopyBegun`."""
+        names = (name for name, each in self.agreed.items() if each.has_rows and each.required)
+        return {name: self.views[name] for name in names if self._has_view(name)} | self._copies
+
     def _take_copies(self) -> None:
-        """A node that has restarted during the copy may lack one. Its checksums then differ."""
-        copies, self._copies, self.tables = self._copies, {}, {}
+        """Raises ConfigurationError if another release has restored a snapshot from the time of the copy, and lacks a table."""
+        copies = self._copied()
+        for name in (name for name, each in self.agreed.items() if each.has_rows and name not in copies):
+            raise lost_in_conversion(".".join(name))
+        self._copies, self.tables = {}, {}
         self.equal_rows.replace({name: ALL for name, each in self.agreed.items() if each.has_rows})
         for name in self.agreed:
-            if name in copies or (self._has_view(name) and self.agreed[name].has_rows):
-                self.tables[name] = copies.get(name) or self.views[name]
+            if name in copies:
+                self.tables[name] = copies[name]
             else:
                 self.create(name)
-                if name in self.tables:
-                    self.load(name, _ENCODE({}))
             self.changed(name)
 
     def _remove_fields(self, name: Name) -> Steps[None]:
@@ -309,6 +317,14 @@ class Database:
             return False
         self.equal_rows.add_range(name, change.start, change.stop)
         return table is not None and _replace(table, change)
+
+
+def lost_in_conversion(what: str) -> ConfigurationError:
+    """The error for a release that reaches the beginning or the end of a catalog, and cannot hold all of its data."""
+    return ConfigurationError(
+        f"the log changes how the data is stored, and this program would lose {what} there: run the previous release on this "
+        "node until it has caught up, stop it cleanly, and then start this one"
+    )
 
 
 def _replace(table: StoredTable, change: RowRange) -> bool:

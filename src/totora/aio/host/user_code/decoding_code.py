@@ -5,12 +5,21 @@ from __future__ import annotations
 import inspect
 import re
 import zlib
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
+from datetime import date, datetime, time, timedelta
+from decimal import Decimal
 from functools import cached_property, lru_cache
 from tokenize import TokenError
 from traceback import walk_tb
-from types import BuiltinFunctionType, CodeType, FunctionType, ModuleType
+from types import (
+    BuiltinFunctionType,
+    CodeType,
+    FunctionType,
+    MemberDescriptorType,
+    ModuleType,
+    SimpleNamespace,
+)
 from typing import Any, Final
 
 from ....schema.models import is_model
@@ -52,6 +61,15 @@ class DecodingCode:
         modules = fingerprint_of(self._kinds) if None in facts else 0
         return zlib.crc32(ascii((self.checksum, modules, facts)).encode()) | 1
 
+    @cached_property
+    def settings(self) -> list[str | None]:
+        """Also describes amounts, times and the used attributes of objects. The environment can change those without any source.
+
+        `fingerprint` leaves them out, because it must equal that of earlier releases.
+        """
+        names = sorted({name for code in self._owners for name in names_in(code)})
+        return list(_facts_about(self.classes, self._kinds, names))
+
     def rejection_in(self, error: BaseException | None) -> tuple[type, BaseException] | None:
         """The class whose code has caused an error of a decoder, and its own error; None: the type is wrong."""
         for _ in range(10):  # The error is wrapped by msgspec, and by each model around the class.
@@ -80,10 +98,10 @@ def _functions_of(kind: type) -> list[FunctionType]:
     return [each for each in found if each.__name__ not in ("__init__", "__setattr__", "__eq__")]
 
 
-def _facts_about(classes: list[type], kinds: list[type]) -> Iterator[str | None]:
+def _facts_about(classes: list[type], kinds: list[type], names: Sequence[str] = ()) -> Iterator[str | None]:
     """A text for each value that the hooks and validators of the classes use; None: no text describes it.
 
-    kinds: the classes whose methods and constants they can reach through fields.
+    kinds: the classes whose methods and constants they can reach through fields. names: see `DecodingCode.settings`.
     """
     packages, seen = {kind.__module__.partition(".")[0] for kind in kinds}, dict[int, object]()
     waiting: list[Any] = [getattr(kind, name, None) for kind in classes for name in _HOOKS]
@@ -109,6 +127,10 @@ def _facts_about(classes: list[type], kinds: list[type]) -> Iterator[str | None]
             yield describe(frozenset(value)) if all(type(each) in (int, str) for each in value) else None
         elif kind is re.Pattern:
             waiting += value.pattern, value.flags
+        elif names and kind in (Decimal, date, datetime, time, timedelta):
+            yield str(value)
+        elif names and _may_be_settings(value, packages):
+            waiting += (*wrapped_by(value), *(_attribute(value, name) for name in names))
         elif issubclass(kind, type):
             is_neutral = issubclass(value, BaseException) or not is_of_user(value.__module__, packages)
             yield value.__name__ if is_neutral else None
@@ -121,6 +143,19 @@ def _facts_about(classes: list[type], kinds: list[type]) -> Iterator[str | None]
         else:
             yield None
         seen[id(value)] = value
+
+
+def _may_be_settings(value: Any, packages: set[str]) -> bool:
+    kind: type = value if issubclass(type(value), type) else type(value)
+    return kind is SimpleNamespace or is_of_user(kind.__module__, packages)
+
+
+def _attribute(owner: object, name: str) -> object:
+    """Read it without running code of the user; None: there is none."""
+    found = inspect.getattr_static(owner, name, None)
+    with suppress(AttributeError, TypeError):
+        return found.__get__(owner) if type(found) is MemberDescriptorType else found
+    return None
 
 
 def _used_by(function: FunctionType, kinds: list[type], packages: set[str]) -> Iterator[object]:

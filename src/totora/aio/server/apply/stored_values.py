@@ -130,17 +130,18 @@ class ObjectValues(StoredValues):
     def _code_of(self, name: Name) -> int:
         """The indexes count, because the code may fill their fields. So do `__eq__` and `__hash__`, which may merge keys."""
         place = self._objects.program.release.places[name]
-        code = self._sources[f"{'events' if place.log else 'rows'} {'.'.join(name)}"].code.fingerprint
+        code = self._sources[f"{'events' if place.log else 'rows'} {'.'.join(name)}"].code
         hashing = (
             fingerprint_of(list(classes_in(place.hint))) if hashes_records(place.attribute.layout) else 0
         )
         facts = (
-            code,
+            code.fingerprint,
+            code.settings,
             hashing,
             place.attribute.schema.digest,
             sorted(place.indexes.orders if place.indexes else ()),
         )
-        return crc32(ascii(facts).encode()) | 1 if code or hashing else 0
+        return crc32(ascii(facts).encode()) | 1 if code.classes or hashing else 0
 
     @cached_property
     def _digest(self) -> int:

@@ -1,0 +1,149 @@
+"""A release applies entries of the catalog that were written for another one."""
+
+from contextlib import suppress
+
+import pytest
+
+from tests import probe
+from tests.upgrades.shop import ATTRIBUTE, LINES, OLD, run
+from tests.upgrades.transactional_edits import changed
+from totora import ConfigurationError, RaftError
+from totora.sim import Host
+
+AS_DICT = changed(OLD, {"rows: Table": "rows: dict"})
+SOLD = "({1: 100}, 11)"
+EDITS = {
+    "a plain class": {"(Transactional)": "(Replicated)"},
+    "a rename": {ATTRIBUTE: "    sum: int = 10\n"},
+    "another type": {ATTRIBUTE: "    total: str = ''\n"},
+    "a table": {"rows: dict": "rows: Table"},
+    "a removal": {ATTRIBUTE: "", "(Transactional)": "(Transactional, removed={'total': 2})"},
+}
+
+
+async def convert(cluster, execute_on):
+    def is_done(host):
+        return (probe.objects(host.running).database.catalog is None) == (execute_on == "all")
+
+    await cluster.switch(execute_on, AS_DICT, 1, 2, 3)
+    await cluster.world.until(lambda: all(map(is_done, cluster.hosts.values())))
+    await cluster.world.sleep(1)
+
+
+async def join(cluster, source):
+    world = cluster.world
+    world.addresses[4] = "host-4", world.addresses[1][1]
+    host = world.hosts[4] = Host(world, 4)
+    host.fail_next("no operation")  # Otherwise the run would end when this node stops.
+    await cluster.start(source, 4)
+    with suppress(RaftError):
+        await cluster.hosts[1].running.members.add(4, host.address, voter=False)
+    return host
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "edit"),
+    [
+        *((None, "all", each) for each in ("a plain class", "a rename", "another type")),
+        *(("all", None, each) for each in ("a table", "a removal")),
+    ],
+)
+@pytest.mark.ci
+def test_release_that_would_lose_data_in_a_conversion_is_refused(before, after, edit):
+    new = changed(AS_DICT, EDITS[edit])
+
+    async def scenario(cluster):
+        await convert(cluster, after)
+        await cluster.kill()
+        with pytest.raises(ConfigurationError, match="run the previous release"):
+            await cluster.start(new, 1)
+        await cluster.start(AS_DICT, 1, 2)
+        await cluster.world.elected_among(1, 2)
+        assert await cluster.shop().view() == SOLD
+        if edit in ("a plain class", "a table"):
+            await cluster.start(new, 1)
+            await cluster.world.elected_among(1, 2)
+            assert await cluster.shop().view() == SOLD
+
+    run(scenario, AS_DICT, before)
+
+
+def test_new_member_stops_before_it_loses_data_in_a_conversion():
+    async def scenario(cluster):
+        await convert(cluster, "all")
+        host = await join(cluster, changed(AS_DICT, EDITS["a plain class"]))
+        await cluster.world.until(lambda: not host.up)
+        assert "would lose Shop.rows" in str(cluster.world.log)
+
+    run(scenario, AS_DICT)
+
+
+def test_new_member_with_other_jobs_can_be_corrected():
+    async def scenario(cluster):
+        host = await join(cluster, changed(OLD, {"Mail:\n    id: int": "Mail:\n    id: str"}))
+        await cluster.world.until(lambda: host.running.status().unusable)
+        await cluster.start(OLD, 4)
+        assert await cluster.shop(4).view() == SOLD
+
+    run(scenario)
+
+
+def test_object_without_commands_cannot_be_renamed():
+    stats = "class Stats(Transactional):\n    paid: int = 0\ndef objects"
+    first = changed(OLD, {"def objects": stats, "Locks()]": "Locks(), Stats()]"})
+
+    async def scenario(cluster):
+        with pytest.raises(ConfigurationError, match="'Stats' is missing"):
+            await cluster.start(first.replace("Stats", "Sums"), 1)
+
+    run(scenario, first)
+
+
+@pytest.mark.parametrize(
+    "limit",
+    [
+        "from decimal import Decimal\nclass LIMIT: most = Decimal(999)",
+        "@dataclass\nclass Limit: most: int\nLIMIT = Limit(999)",
+        "class Limit(msgspec.Struct): most: int\nLIMIT = Limit(999)",
+    ],
+    ids=["amount", "object", "slots"],
+)
+def test_setting_that_changes_stored_rows_is_refused(limit):
+    """These programs have no source file, so the edit is like one of an environment variable."""
+    hook = "    def __post_init__(self): self.cents = min(self.cents, int(LIMIT.most))\n"
+    first = changed(OLD, {LINES: f"{LINES}{hook}{limit}\n"})
+
+    async def scenario(cluster):
+        with pytest.raises(ConfigurationError, match="decoding changes it"):
+            await cluster.start(first.replace("999", "9"), 1)
+
+    run(scenario, first)
+
+
+@pytest.mark.parametrize("has_migration", [False, True])
+@pytest.mark.ci
+def test_counter_that_the_restoring_release_lacks_is_skipped_later(has_migration):
+    hook = "    def skip_numbers(self, number): self.total = number\n"
+    old = changed(OLD, {ATTRIBUTE: ATTRIBUTE + hook})
+    counter = {ATTRIBUTE: ATTRIBUTE + "    last: int = 0\n", "= number": "= self.last = number"}
+    new = changed(old, counter, {'"USE"': "self.last += 1", '"USED"': "self.last > 1"})
+    migration = {
+        ATTRIBUTE: ATTRIBUTE + "    @migration(2)\n    def fill(self): pass\n",
+        "evolved,": "migration,",
+    }
+
+    async def scenario(cluster):
+        await cluster.start(new, 1, 2, 3)
+        await cluster.lead(1)
+        await cluster.shop().use()
+        disk = await cluster.restored_disk()
+        await cluster.world.stop_all()
+        cluster.hosts[1].disk = disk
+        await cluster.start(old, 1)
+        total = await cluster.shop().sell(2)
+        await cluster.start(changed(new, migration) if has_migration else new, 1)
+        await cluster.world.sleep(5)
+        assert await cluster.shop().sell(3) == total + 1 > 1_000
+        assert await cluster.shop().is_used()
+
+    run(scenario, old)
