@@ -9,8 +9,8 @@ No command leaves such a copy changed without storing it. Otherwise its retry wo
 from __future__ import annotations
 
 import warnings
-from collections.abc import Collection, Iterable
-from itertools import repeat
+from collections.abc import Collection, Iterable, Iterator
+from itertools import accumulate, chain
 from operator import is_not
 from typing import Any, Final
 
@@ -22,7 +22,7 @@ from ...schema.type_info import fields_of
 from .draft import Draft
 from .held import Held
 
-CHEAP_MAX: Final = 1_000
+CHEAP_MAX: Final = 2_000
 """More kept values of one table give a warning, because comparing them takes milliseconds."""
 _DELETED: Final = object()
 
@@ -62,30 +62,33 @@ class Watched:
 
     def __init__(self, label: str, changing: frozenset[type], values: list[object]) -> None:
         self.label: Final = label
-        self._before: Final[dict[int, tuple[Any, list[Any]]]] = {}
-        for value in values:
-            if type(value) in changing and id(value) not in self._before:
-                self._before[id(value)] = value, (parts := _parts(value))
-                values += parts
+        self._before: Final[list[tuple[list[Any], list[int], list[Any]]]] = []
+        seen: set[int] = set()
+        while kinds := changing.intersection(map(type, values)):
+            new = {id(each): each for each in values if type(each) in kinds and id(each) not in seen}
+            seen.update(new)
+            values = []
+            for kind in kinds:
+                if same := [each for each in new.values() if type(each) is kind]:
+                    counts, parts = _parts(same)
+                    self._before.append((same, counts, parts))
+                    values += parts
 
-    def changed(self) -> set[int]:
-        """The `id` of each value that has other parts now."""
-        return {
-            key
-            for key, (value, before) in self._before.items()
-            if len(now := _parts(value)) != len(before) or any(map(is_not, now, before))
-        }
+    def changed(self) -> Iterator[tuple[Any, list[Any]]]:
+        """The values that have other parts now, each with its former ones."""
+        for values, counts, parts in self._before:
+            if _differ(values, counts, parts):
+                for value, count, end in zip(values, counts, accumulate(counts), strict=True):
+                    if _differ([value], [count], own := parts[end - count : end]):
+                        yield value, own
 
     def undo(self) -> None:
-        for value, parts in map(self._before.__getitem__, self.changed()):
+        for value, parts in self.changed():
             if isinstance(value, list | bytearray):
                 value[:] = parts
             elif isinstance(value, dict | set):
                 value.clear()
-                half = len(parts) // 2
-                value.update(
-                    zip(parts[:half], parts[half:], strict=True) if isinstance(value, dict) else parts
-                )
+                value.update(zip(parts[::2], parts[1::2], strict=True) if isinstance(value, dict) else parts)
             else:
                 assign = force_setattr if isinstance(value, Struct) else object.__setattr__
                 for name, part in zip(fields_of(type(value)), parts, strict=True):
@@ -95,7 +98,7 @@ class Watched:
 
 def require_unchanged(watched: Watched, drafts: Collection[Draft]) -> None:
     """Raises ConfigurationError if the command with these drafts has changed one of the values, and does not store it."""
-    changed = watched.changed()
+    changed = {id(value) for value, _ in watched.changed()}
     for draft in drafts if changed else ():
         codec = draft.store.codec
         for value in filter(codec.content_of, draft.written.values()):
@@ -107,10 +110,20 @@ def require_unchanged(watched: Watched, drafts: Collection[Draft]) -> None:
         )
 
 
-def _parts(value: Any) -> list[Any]:
-    """The objects directly inside a value. The keys of a dictionary come before its values."""
-    if isinstance(value, dict):
-        return [*value, *value.values()]
-    if isinstance(value, (list, tuple, set, frozenset, bytearray)):
-        return list(value)
-    return list(map(getattr, repeat(value), fields_of(type(value)), repeat(_DELETED)))
+def _differ(values: list[Any], counts: list[int], parts: list[Any]) -> bool:
+    counts_now, parts_now = _parts(values)
+    return counts_now != counts or any(map(is_not, parts_now, parts))
+
+
+def _parts(values: list[Any]) -> tuple[list[int], list[Any]]:
+    """How many objects are directly inside each value of one class, and all those objects. Keys alternate with values.
+
+    One list for all is several times as fast as a list for each, which would also cause garbage collections.
+    """
+    if isinstance(values[0], dict):
+        items = chain.from_iterable(map(dict.items, values))
+        return [2 * len(each) for each in values], list(chain.from_iterable(items))
+    if isinstance(values[0], (list, tuple, set, frozenset, bytearray)):
+        return list(map(len, values)), list(chain.from_iterable(values))
+    names = fields_of(type(values[0]))
+    return [len(names)] * len(values), [getattr(each, name, _DELETED) for each in values for name in names]
