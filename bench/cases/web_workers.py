@@ -30,7 +30,15 @@ from bench.harness.folders import scratch
 from bench.harness.options import argument_parser, numbers
 from bench.harness.output import emit, reporting_failure
 from bench.harness.usage import family_processor_s
-from bench.systems.web.servers import LEASED, SYSTEMS, Servers, create_certificates, missing, running
+from bench.systems.web.servers import (
+    LEASED,
+    SYSTEMS,
+    Servers,
+    create_certificates,
+    forget_deployment,
+    missing,
+    running,
+)
 
 __all__ = ["main"]
 
@@ -153,8 +161,7 @@ def main() -> None:
     options = parser.parse_args()
     if options.rounds < 1 or options.seconds <= 0:
         parser.error("--rounds and --seconds must be positive")
-    for name in [name for name in os.environ if name.startswith(("TOTORA_", "PG"))]:
-        del os.environ[name]  # The settings of a real deployment must not reach these servers and workers.
+    forget_deployment()
     for system in filter(missing, options.systems):
         print(f"without {system}: {missing(system)}", file=sys.stderr)
     if not (systems := [name for name in SYSTEMS if name in options.systems and not missing(name)]):

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import os
 import shutil
 import signal
 import subprocess
 import sys
 from collections.abc import Callable, Generator, Sequence
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from functools import partial
 from importlib.util import find_spec
 from pathlib import Path
@@ -19,7 +20,18 @@ from support.postgresql import NOT_AS_ROOT, postgresql_folder
 from support.processes import Processes
 from support.waiting import HANG_S, eventually_in_thread
 
-__all__ = ["LEASED", "PROGRAMS", "SYSTEMS", "Servers", "create_certificates", "missing", "running"]
+__all__ = [
+    "LEASED",
+    "PROGRAMS",
+    "SYSTEMS",
+    "Servers",
+    "create_certificates",
+    "forget_deployment",
+    "missing",
+    "running",
+    "start_nodes",
+    "started",
+]
 
 TOTORA: Final = (sys.executable, "-m", "totora.cli")
 POLL_S: Final = 0.1
@@ -81,11 +93,18 @@ def create_certificates(folder: Path) -> Path:
     return folder
 
 
-def _start_totora(system: str, servers: Servers) -> None:
+def forget_deployment() -> None:
+    """The settings of a real deployment must not reach the servers and workers that this process starts."""
+    for name in [name for name in os.environ if name.startswith(("TOTORA_", "PG"))]:
+        del os.environ[name]
+
+
+def start_nodes(module: str, servers: Servers, prefix: Sequence[str] = ()) -> None:
+    """Run the `service` of a module. prefix: the words before the command of each node."""
     for id in (1, 2, 3):
         servers.start(
             id,
-            *(*TOTORA, "run", f"{PROGRAMS[system]}:service", "--json", "--id", id),
+            *(*prefix, *TOTORA, "run", f"{module}:service", "--json", "--id", id),
             *("--nodes", _nodes(servers.ports), "--data", servers.folder / str(id)),
             *servers.tls_options(id, "--tls-cert", "--tls-key", "--tls-ca"),
         )
@@ -95,6 +114,10 @@ def _start_totora(system: str, servers: Servers) -> None:
         return all(events) and any('"became_leader"' in text for text in events)
 
     servers.wait_for("all nodes run and have a leader", have_a_leader)
+
+
+def _start_totora(system: str, servers: Servers) -> None:
+    start_nodes(PROGRAMS[system], servers)
     if system == LEASED:
         tls = servers.tls_options(1, "--tls-cert", "--tls-key", "--tls-ca")
         _run(
@@ -165,16 +188,21 @@ def missing(system: str) -> str:
     return ""
 
 
+def running(system: str, folder: Path, certificates: Path | None) -> AbstractContextManager[Servers]:
+    """Run the servers of one of `SYSTEMS`."""
+    return started(SYSTEMS[system], folder, certificates)
+
+
 @contextmanager
-def running(system: str, folder: Path, certificates: Path | None) -> Generator[Servers]:
-    """Run the servers of a system, with their data and their output in a new folder."""
+def started(start: Callable[[Servers], None], folder: Path, certificates: Path | None) -> Generator[Servers]:
+    """Run the servers that a function starts, with their data and their output in a new folder."""
     folder.mkdir()
     ports = [port for _, port in free_addresses(3).values()]
     with Processes(
         folder, lambda command, **files: subprocess.Popen(command, cwd=ROOT, **files)
     ) as processes:
         try:
-            SYSTEMS[system](servers := Servers(processes, folder, ports, certificates))
+            start(servers := Servers(processes, folder, ports, certificates))
             yield servers
         finally:
             processes.kill_all(
