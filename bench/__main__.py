@@ -34,7 +34,8 @@ class Plan(NamedTuple):
 
 
 CASES: Final = {
-    "web_workers": Plan(330, "--seconds 0.4", "--rounds 1 --seconds 0.1 --workers 1,2"),
+    "shop": Plan(250, "--seconds 0.6", "--rounds 1 --seconds 0.05 --workers 1 --customers 2"),
+    "web_workers": Plan(190, "--seconds 0.2", "--rounds 1 --seconds 0.1 --workers 1,2"),
     "compare": Plan(115, "--seconds 0.6 --without raft-rs", "--rounds 1 --seconds 0.2"),
     "failover": Plan(20, "--trials 3", "--trials 1"),
     "etcd_api": Plan(55, "", "--rounds 1 --seconds 0.3"),
@@ -55,7 +56,7 @@ CASES: Final = {
     "slow_queries": Plan(25, "--rounds 1", "--rows 2000 --queries 50 --rounds 1"),
     "overload": Plan(40, "", "--seconds 0.5 --loads 10 --clients 1 --no-targets"),
     "records": Plan(90, "", "--records 2000"),
-    "transactions": Plan(220, "", "--rows 2000 --transfers 400 --rounds 1"),
+    "transactions": Plan(160, "", "--rows 2000 --transfers 400 --rounds 1"),
 }
 """The benchmarks whose duration varies most come last, where they get the time that the others have left."""
 

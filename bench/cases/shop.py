@@ -23,6 +23,7 @@ from contextlib import ExitStack
 from functools import partial
 from itertools import product
 from pathlib import Path
+from platform import python_version
 from statistics import median
 from typing import Final, NamedTuple
 
@@ -152,7 +153,7 @@ def compare(plan: Plan, parent: Path | None) -> None:
             short = {field: [float(f"{value:.3g}") for value in values] for field, values in columns}
             if name not in RIVALS:
                 short["peak_mib"] = [peak_mib(systems[name].servers.processes.pids)]
-            emit(rows=rows, workers=plan.workers, call=call, system=name, **short)
+            emit(rows=rows, workers=plan.workers, python=python_version(), call=call, system=name, **short)
             medians = "".join(f"  {field} {median(values):<6g}" for field, values in short.items())
             print(f"{rows} rows  {call:<10}{name:<12}{medians}", file=sys.stderr)
 

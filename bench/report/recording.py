@@ -73,7 +73,7 @@ def _hardware() -> str:
 
 def _software() -> list[str]:
     found = [f"Python {platform.python_version()}"]
-    for package in ("msgspec", "uvloop", "PySyncObj", "psycopg", "hiredis"):
+    for package in ("msgspec", "uvloop", "PySyncObj", "psycopg", "hiredis", "Django", "pydantic"):
         with suppress(metadata.PackageNotFoundError):
             found.append(f"{package} {metadata.version(package)}")
     found += [

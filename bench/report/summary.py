@@ -128,7 +128,7 @@ def headline(results: Results) -> str:
     sentences = [
         _sentence(
             figures.latency,
-            "A write through `Service` takes {} ms",
+            "A write of one counter takes {} ms",
             "A call through `Service`",
             compares=False,
         )
@@ -158,4 +158,4 @@ def headline(results: Results) -> str:
         f"Three nodes sync every write to disk, and share {results.hardware}.",
         "`make bench` measures this; [Performance](docs/performance.md) has the methods and comparisons.",
     ]
-    return with_trial_warning(results, f"**Figures.** {' '.join(sentences)}")
+    return with_trial_warning(results, f"**Other figures.** {' '.join(sentences)}")

@@ -8,6 +8,7 @@ from typing import Final, TypeAlias
 
 from bench.report.markdown import NOT_MEASURED, listed, paragraph, table, with_trial_warning
 from bench.report.results import Case, Results, Samples, format_number
+from bench.report.shop import shop, shop_headline
 from bench.report.summary import BUSY, LIBRARIES, headline, opening
 from bench.report.transactions import COSTS, SCANS
 from bench.report.web_workers import web_worker_ratios, web_workers
@@ -320,6 +321,7 @@ def bulk_operations(results: Results) -> str:
 
 
 MEASURED_BY: Final[dict[Block, str]] = {
+    shop: "shop",
     web_workers: "web_workers",
     transactions: "transactions",
     slow_queries: "slow_queries",
@@ -343,6 +345,7 @@ BLOCKS: Final[dict[str, Block]] = {
     **{
         block.__name__: block
         for block in (
+            shop_headline,
             headline,
             opening,
             machine,

@@ -87,7 +87,7 @@ def test_sentences_are_true_whichever_system_wins(factor, time, rate):
     assert sentences[0].endswith(f"takes 2.00 ms: {time}.")
     assert sentences[1].endswith(f"1,000 writes per second: {rate}.")
     readme = " ".join(headline(results).split())
-    assert readme.startswith("**Figures.** A write through `Service` takes 2.00 ms.")
+    assert readme.startswith("**Other figures.** A write of one counter takes 2.00 ms.")
     assert rate in readme
 
 

@@ -1,0 +1,54 @@
+"""Tests of the benchmark of a shop."""
+
+from collections import Counter
+
+import pytest
+
+from bench.report.recording import run_case
+from bench.report.results import Case, Results
+from bench.report.shop import COLUMNS, shop, shop_headline
+from bench.systems.shop.workload import CALLS, PER_CUSTOMER, broken_invariants, check_answer
+from support.waiting import HANG_S
+
+
+def results_of(case):
+    return Results(False, "commit", "date", "hardware", [], {"shop": case})
+
+
+def test_pages_name_each_call_that_either_kind_of_record_loses():
+    systems = "dataclasses", "pydantic", "Django", "psycopg", "procedures"
+    rates = {"order": (6, 5, 1, 4, 9), "mix": (6, 3, 1, 4, 9)}
+    lines = [
+        {"rows": 81, "workers": 12, "python": "3", "call": call, "system": system, "peak_mib": [50]}
+        | {field: [rate] for field in COLUMNS}
+        for call in rates
+        for system, rate in zip(systems, rates[call], strict=True)
+    ]
+    results = results_of(Case(lines=[*lines, lines[5] | {"rows": 810, "per_s": [1], "peak_mib": [200]}]))
+    readme = " ".join(shop_headline(results).split())
+    assert "slower than psycopg for mix; than procedures for every call." in readme
+    assert "With 810 rows of dataclasses, it needs 6.00 µs for a call of the mix, and 200 MiB." in readme
+    assert "| mix | dataclasses | 6.00 | 6.00 | 1.50 | 0.67 |" in shop(results)
+
+
+@pytest.mark.parametrize(
+    ("call", "arguments", "answer"), [("order", (0, 0, {1: 2}), 202), ("transfer", (None, 0, 1, 0, 5), -5)]
+)
+def test_wrong_answer_and_lost_write_are_found(call, arguments, answer):
+    def untouched(table, field):
+        return PER_CUSTOMER if table in ("orders", "by_customer") and not field else 0
+
+    done = Counter()
+    with pytest.raises(RuntimeError, match="returned None"):
+        check_answer(call, arguments, None, Counter())
+    assert not broken_invariants(untouched, 1, done)
+    check_answer(call, arguments, answer, done)
+    assert broken_invariants(untouched, 1, done)
+
+
+@pytest.mark.ci
+def test_small_run_measures_every_call(tmp_path):
+    sizes = ["--rounds=1", "--seconds=0.01", "--workers=1", "--customers=2", "--growth=1"]
+    case = run_case(["-m", "bench.shop", *sizes, "--systems=pydantic", f"--folder={tmp_path}"], 4 * HANG_S)
+    assert (case.errors, case.distinct("call")) == ([], list(CALLS))
+    assert "| totora, pydantic | 282 |" in shop(results_of(case))
