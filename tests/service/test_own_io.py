@@ -23,6 +23,7 @@ from totora import Node, Replicated, Service, Settings, Stale, command, query, t
 from totora.aio.api.portal import Portal
 from totora.aio.remote import client_link, own_io
 from totora.aio.remote.loan import OwnRequest
+from totora.aio.server.apply.query_runner import QueryRunner
 from totora.aio.system.loops import new_event_loop
 from totora.aio.system.shared_socket import SharedSocket
 from totora.errors import (
@@ -145,9 +146,15 @@ def test_calls_do_not_change_threads(app, style, monkeypatch):
     assert journal.caller._link.loan is loan
 
 
-def test_blocking_query_that_is_reported_keeps_the_loan(app):
-    loan = app.lend()
-    assert [app.journal.lengths.wait() for _ in range(10)] == [[]] * 10
+@pytest.mark.parametrize("style", ["blocking", "asyncio", "uvloop"])
+def test_query_that_is_reported_keeps_the_loan(app, style, monkeypatch):
+    """The node begins each query only when its caller has read the report."""
+    loan, reads, receive, ask = app.lend(), threading.Semaphore(0), SharedSocket.receive, QueryRunner.ask
+    monkeypatch.setattr(SharedSocket, "receive", lambda self: (receive(self), reads.release())[0])
+    monkeypatch.setattr(QueryRunner, "ask", lambda *values: reads.acquire(timeout=HANG_S) and ask(*values))
+    for _ in range(10):
+        assert call(style, app.journal.lengths) == []
+        assert reads.acquire(blocking=False), "the caller has read the answer too"
     assert app.journal.caller._link.loan is loan
     assert list(loan.routine._answers.values()) == [10]
 

@@ -12,10 +12,11 @@ import pytest
 from tests.aio.clients import link
 from totora import Client, Replicated, Settings, command, query
 from totora.aio.remote.client_link import LONE_CALLS_MIN
-from totora.aio.remote.loan import OwnRequest
+from totora.aio.remote.loan import REPORTED, OwnRequest
 from totora.machines.objects import Objects
 from totora.session.requests import LINEARIZABLE
 from totora.sim.world import World
+from totora.wire.frames import PREFIX_BYTES
 
 TIMEOUT_S = 60
 
@@ -31,6 +32,11 @@ class Journal(Replicated):
     @query
     def size(self) -> int:
         return len(self.numbers)
+
+    @query
+    def counted(self) -> int:
+        """The node reports it before it begins."""
+        return sum(1 for _ in self.numbers)
 
     @query
     def all(self) -> list[int]:
@@ -96,7 +102,8 @@ class Socket:
 
     def receive(self):
         assert self._is_lent, "one party has the socket"
-        count = self._some_of(self._unread)
+        first_frame = self._unread[: PREFIX_BYTES + int.from_bytes(self._unread[:4], "little")]
+        count = self._some_of(first_frame if self._rng.random() < 0.7 else self._unread)
         data, self._unread = self._unread[:count], self._unread[count:]
         self._meanwhile()
         return data
@@ -127,7 +134,7 @@ class Callers:
 
     def __init__(self, world):
         self.world, self.rng, self.journal = world, world.fork(), Journal()
-        self.count = self.own_answers = 0
+        self.count = self.own_answers = self.reports = 0
         self.expected = []
         ports = world.client_ports(world.fork())
         self._network = ports.network
@@ -161,7 +168,9 @@ class Callers:
         self.count += changes
         kinds, future = self.journal.__totora__.binding.kinds, self.world.loop.create_future()
         payload = self.client._encode_call(
-            kinds["write"](self.count) if changes else kinds["size"](), changes, None
+            kinds["write"](self.count) if changes else kinds[self.rng.choice(["size", "counted"])](),
+            changes,
+            None,
         )
 
         def respond(outcome):
@@ -185,7 +194,13 @@ class Callers:
         if loan.send(request):
             await self.world.sleep(0.03)
             self._meanwhile()
-            if (outcome := loan.receive(request)) is not None:
+            if (outcome := loan.receive(request)) is REPORTED:
+                self.reports += 1
+                await self.world.sleep(0.01)
+                for _ in range(5):  # Few calls get here.
+                    self._meanwhile()
+                outcome = loan.receive(request)
+            if outcome is not None:
                 self.own_answers += 1
                 request.respond(outcome)
 
@@ -219,6 +234,7 @@ def test_each_command_counts_once_and_in_order(seed):
             faults.cancel()
             assert await callers.journal.all() == list(range(1, callers.count + 1))
             assert callers.own_answers > 20
+            assert callers.reports
             assert own._proposals._epoch == 1, "all commands are of one session"
 
     World(seed, size=3, machine=lambda: Objects([Journal()])).run(scenario)

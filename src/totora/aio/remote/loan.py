@@ -3,13 +3,14 @@
     free -> claimed -> sent -> readable -> answered, and free again
       '--------'--------'---------'-----> ended: the `ClientLink` continues from there
 
+If a node first reports that it begins the query, the caller releases the socket (`reported`), and reads a second time.
 A caller only makes the first attempt, and only accepts the usual answer. Everything else ends the loan.
 
 Invariant: only the event loop of the client changes its `ClientLink`, and it never waits for a caller. A caller changes
 nothing but `routine` and the steps of its turn. Each step is one `dict.setdefault`, which the event loop also uses to end the
 loan, so exactly one of them takes it, and no step is ever half done. Wherever a caller is interrupted or stops, the steps say
 which request may have been sent with which numbers, and who has the socket: the caller between `claimed` and `sent` and
-between `readable` and `answered`, and otherwise whoever takes the next step.
+from `readable` until its next step, and otherwise whoever takes the next step.
 
 This module uses no thread, socket or clock of its own, so that the simulator can run it.
 """
@@ -31,7 +32,10 @@ from ...wire.results import only_value
 from .pending import time_for_node
 from .routine import RoutineQueries
 
-_CLAIMED, _SENT, _READABLE, _ANSWERED = range(4)
+_CLAIMED, _SENT, _READABLE, _READ, _READABLE_AGAIN, _READ_AGAIN = range(6)
+
+REPORTED: Final = object()
+"""See `Loan.receive`."""
 
 _ENCODE: Final = msgspec.msgpack.Encoder().encode
 _DECODE_DONE: Final = msgspec.msgpack.Decoder(CommandsDone).decode
@@ -60,7 +64,8 @@ class Lendable(Protocol):
 class Turn(msgspec.Struct, frozen=True):
     """The numbers for one request, and the steps that it has taken. A step with the value None ends the loan.
 
-    The first step has the request as its value until that is answered, and the last one has the next turn.
+    The first step has the request as its value until that is answered, and the last one has the next turn. `_READ` is
+    the last one, unless it has a report.
 
     position: None: the client must open a session before its next command.
     last_outcome: that of the request of the turn before.
@@ -129,6 +134,8 @@ class Loan:
         self._term, self._attempt_ns = term, attempt_ns
         self._give_back: Final = give_back
         self._borrower: OwnRequest | None = None
+        self.unread = b""
+        """After `end`: the report that the last caller has read before it released the socket."""
 
     # -- for callers
 
@@ -159,49 +166,40 @@ class Loan:
         self._give_back(self, request, (unsent, b""))
         return False
 
-    def receive(self, request: OwnRequest, wait_ms: float = 0) -> object:
+    def receive(self, request: OwnRequest) -> object:
         """The encoded result of a request that was sent. None: `request.respond` gets the outcome.
 
-        wait_ms: how long to wait for it, if the node has only reported that it begins the query.
+        REPORTED: the node has only reported that it begins the query. Call this once more when the socket is readable.
         """
         steps = request.turn.steps
-        if not steps.setdefault(_READABLE, True):
+        report: bytes = steps.get(_READ) or b""
+        readable, read = (_READABLE_AGAIN, _READ_AGAIN) if report else (_READABLE, _READ)
+        if not steps.setdefault(readable, True):
             return None
         try:
-            data = self.socket.receive()
+            data = report + self.socket.receive()
         except OSError as error:
-            self._broken(request, error)
-            return None
-        report = (
-            b""
-            if request.level is None or data[PREFIX_BYTES : PREFIX_BYTES + 2] != _REPORT
-            else _begun(request, data)
-        )
-        if wait_ms and report and data == report:
-            data += self._receive_more(wait_ms)
+            if not report or error.errno is None:
+                self._broken(request, error)
+                return None
+            data = report  # The event loop must get it, and then notices the failure itself.
+        if not report and request.level is not None and data.startswith(_REPORT, PREFIX_BYTES):
+            report = _begun(request, data)
+            if data == report and steps.setdefault(read, report):
+                return REPORTED
         try:
             turn = self._after(request, data.removeprefix(report))
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
             turn = None
         if report and turn is not None:
             self.routine.add(request.payload)
-        if turn is None or steps.setdefault(_ANSWERED, turn) is not turn:
+        if turn is None or steps.setdefault(read, turn) is not turn:
             self._give_back(self, request, (b"", data))
             return None
         self.turn = turn
         # The request refers to its turn, so only the garbage collector could free them.
         steps[_CLAIMED] = True
         return turn.last_outcome
-
-    def _receive_more(self, wait_ms: float) -> bytes:
-        """The event loop must get the report even if the connection has failed. It then notices that itself."""
-        try:
-            self.socket.wait(wait_ms)
-            return self.socket.receive()
-        except OSError as error:
-            if error.errno is None:
-                raise
-            return b""
 
     def _broken(self, request: OwnRequest, error: OSError) -> None:
         if error.errno is None:  # It is not from the system: signal handlers often raise TimeoutError.
@@ -229,8 +227,8 @@ class Loan:
     def abandon(self, request: OwnRequest) -> object:
         """The caller was interrupted, at any point, and will not use the socket again. Returns the same as `receive`."""
         self._give_back(self, request, None)
-        turn: Turn | None = request.turn.steps.get(_ANSWERED)
-        return None if turn is None else turn.last_outcome
+        turn = request.turn.steps.get(_READ_AGAIN) or request.turn.steps.get(_READ)
+        return turn.last_outcome if isinstance(turn, Turn) else None
 
     # -- for the event loop
 
@@ -244,11 +242,14 @@ class Loan:
         """Take the next step. Returns the last turn, its request, and whether its caller still has the socket."""
         turn = self.turn
         while (request := turn.steps.setdefault(_CLAIMED, None)) is not None:
-            for step in _SENT, _READABLE, _ANSWERED:
-                if turn.steps.setdefault(step, None) is None:
-                    self._borrower = None if step == _READABLE else request
+            step = _SENT
+            while not isinstance(value := turn.steps.setdefault(step, None), Turn):
+                if value is None:
+                    self._borrower = None if step in (_READABLE, _READABLE_AGAIN) else request
+                    self.unread = turn.steps.get(_READ) or b""
                     return turn, request, self._borrower is not None
-            turn = turn.steps[_ANSWERED]
+                step += 1
+            turn = value
         return turn, None, False
 
     def is_given_back_by(self, request: OwnRequest) -> bool:

@@ -24,7 +24,7 @@ from ..system.native_threads import uses_gevent
 from ..system.running_loop import current_loop
 from ..system.shared_socket import SharedSocket
 from .client_link import ClientLink
-from .loan import Loan, OwnRequest
+from .loan import REPORTED, Loan, OwnRequest
 
 OWN_WAIT_NS: Final = 100_000_000
 """After this time without an answer, the event loop of the client continues the call. It has the timers and the retries."""
@@ -131,7 +131,9 @@ class OwnIo:
                 return NOT_SENT
             if loan.send(request):
                 loan.socket.wait(min(request.timeout_ns, OWN_WAIT_NS) / 1e6)
-                outcome = loan.receive(request, max(0, _due_ns(request) - self._now_ns()) / 1e6)
+                if (outcome := loan.receive(request)) is REPORTED:
+                    loan.socket.wait(max(0, _due_ns(request) - self._now_ns()) / 1e6)
+                    outcome = loan.receive(request)
         except BaseException:
             loan.abandon(request)
             raise
@@ -261,7 +263,9 @@ class _Reader:
             return
         request, finish = expected
         try:
-            if (outcome := self.loan.receive(request)) is not None:
+            if (outcome := self.loan.receive(request)) is REPORTED:
+                self.expected = expected
+            elif outcome is not None:
                 finish(outcome)
         except BaseException:
             if (outcome := self.loan.abandon(request)) is not None:

@@ -92,11 +92,13 @@ class _Lane:
     @property
     def since_ns(self) -> int:
         """Since when there is no progress."""
-        return max(self.sent_ns, self.moved_ns)
+        return max(self.sent_ns, self.moved_ns) if self.owed else FAR_NS
 
     @property
     def due_ns(self) -> int:
-        return self.since_ns + next(iter(self.owed.values()))[1] if self.owed else FAR_NS
+        for sent_ns, allowed_ns in self.owed.values():
+            return max(sent_ns, self.moved_ns) + allowed_ns
+        return FAR_NS
 
 
 class Progress:
@@ -235,7 +237,8 @@ class Progress:
         """When to call `check` next. leader_ns: if it is not 0, the node is the leader, and must answer within this time."""
         if self.is_idle:
             return FAR_NS
-        return min(self._ask_ns(leader_ns), self._silent_ns(leader_ns), self._stuck_ns())
+        due_ns = self._due_ns
+        return min(self._ask_ns(leader_ns, due_ns), self._silent_ns(leader_ns), self._stuck_ns(due_ns))
 
     def check(self, now: int, leader_ns: int) -> Literal["ask", "silent", "stuck"] | None:
         """ask: send a request for the status. silent, stuck: leave this node."""
@@ -243,9 +246,9 @@ class Progress:
             return None
         if now >= self._silent_ns(leader_ns):
             return "silent"
-        if now >= self._stuck_ns():
+        if now >= self._stuck_ns(self._due_ns):
             return "stuck"
-        if now < self._ask_ns(leader_ns):
+        if now < self._ask_ns(leader_ns, self._due_ns):
             return None
         self._asked_ns = now
         return "ask"
@@ -258,15 +261,15 @@ class Progress:
     def _due_ns(self) -> int:
         return min(self._commands.due_ns, self._reads.due_ns, self._waits.due_ns)
 
-    def _ask_ns(self, leader_ns: int) -> int:
+    def _ask_ns(self, leader_ns: int, due_ns: int) -> int:
         """The answer shows whether the node lives, why it is slow, and which queries it is executing."""
-        if self.heard_ns < self._asked_ns or self._asked_ns >= self._due_ns:
+        if self.heard_ns < self._asked_ns or self._asked_ns >= due_ns:
             return FAR_NS
         pause_ns = min(ATTEMPT_NS // 2, leader_ns or FAR_NS)
         quiet_ns = max(self._waits.since_ns, self.heard_ns) + ATTEMPT_NS
         if self._must_answer:
             quiet_ns = self.heard_ns + ATTEMPT_NS // 2
-        when_ns = min(self._urgent_since_ns + pause_ns, quiet_ns, self._due_ns)
+        when_ns = min(self._urgent_since_ns + pause_ns, quiet_ns, due_ns)
         return max(when_ns, self._asked_ns + pause_ns)
 
     def _silent_ns(self, leader_ns: int) -> int:
@@ -277,8 +280,8 @@ class Progress:
         # A limit that has grown beyond the time that the node may take would help no request.
         return max(self._in_transit_ns, min(silent_ns, max(self._due_ns, self._asked_ns + first_ns)))
 
-    def _stuck_ns(self) -> int:
+    def _stuck_ns(self, due_ns: int) -> int:
         """The node is always asked first, because this process may have been suspended, with the answer in its socket."""
-        if self._asked_ns < self._due_ns:
+        if self._asked_ns < due_ns:
             return FAR_NS
         return max(self._asked_ns + ATTEMPT_NS // 2, self._in_transit_ns)

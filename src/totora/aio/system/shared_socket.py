@@ -167,7 +167,7 @@ class SharedSocket(asyncio.Transport):
         if unread and not self._is_closed:
             self._protocol.get_buffer(-1)[: len(unread)] = unread  # type: ignore[index]
             self._protocol.buffer_updated(len(unread))
-        elif not self._is_closed:
+        if not self._is_closed:
             self._read()  # If the other side has left meanwhile, the next request must not count as sent.
 
     # -- for the borrowers
