@@ -159,7 +159,8 @@ class TimerRunner:
         )
         if executor is None or not executor.is_active:
             return False
-        found = [id for id, _ in due if types.mismatch(id, self.timers.calls[id], own)]
+        changed = [id for id, name in due if not types.is_unchanged(id, name, own)]
+        found = [id for id in changed if types.mismatch(id, self.timers.calls[id], own)]
         for id in found:
             self.timers.set_aside(id)
             self._examples[types.written(id, name_of_call(self.timers.calls[id]))] = id

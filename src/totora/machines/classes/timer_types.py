@@ -76,6 +76,13 @@ class TimerTypes(Replicated):
             match = _match(name, b"", reader)
         return call if match.arguments is None else match.arguments(call), match
 
+    def is_unchanged(self, id: int, command: str, reader: Interface) -> bool:
+        """Whether a release has the type that wrote a timer. It then understands the call, whatever its arguments are."""
+        try:
+            return _match(command, self.written(id, command), reader).arguments is None
+        except Mismatch:
+            return False
+
     def mismatch(self, id: int, call: bytes, reader: Interface) -> Mismatch | None:
         try:
             self.read(id, call, reader)

@@ -205,12 +205,13 @@ class Timers(Replicated):
             at_commit(TimerCancelled(_as_int(id)), self._remove, id)
         return was_pending
 
-    def _remove(self, id: int) -> None:
+    def _remove(self, id: int) -> bytes:
         self._deadlines.drop(id)
         if id >= REPEATING_IDS:
             self._schedules.periods.pop(id, None)
         self._chains.pop(id)
-        self._size_bytes -= len(self.calls.pop(id, b""))
+        self._size_bytes -= len(call := self.calls.pop(id, b""))
+        return call
 
     def cancel_calls(self, commands: Container[str]) -> Steps[None]:
         """Remove the timers of the commands with these names, also those that have failed."""
@@ -284,9 +285,10 @@ class Timers(Replicated):
 
     def begin_firing(self, id: int) -> bytes:
         """Remove a timer, and return its call. The timers that are set until `end_firing` continue its chain."""
-        call, self._chains.firing = self.calls[id], self._chains.pop(id)
-        self.cancel(id)
-        return call
+        if id not in self.calls:
+            raise KeyError(id)
+        self._chains.firing = self._chains.pop(id)
+        return self._remove(id)
 
     def end_firing(self) -> None:
         behind, self._chains.firing, self._chains.behind = self._chains.behind, None, None

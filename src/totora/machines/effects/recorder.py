@@ -130,6 +130,8 @@ class Recorder:
         self._may_fire: Callable[[], bool]
         self._is_late: Callable[[str], bool]
         self._moment: Moment
+        self._now_ns: int | None = None
+        """The time of that moment, once the effects of a timer have it."""
 
     def enter(
         self,
@@ -150,7 +152,7 @@ class Recorder:
             an error that follows the commit, or that is no `Exception`.
         """
         self._gets_signals, self._is_late = gets_signals, is_late
-        self._moment, self._on_begin, self._may_fire = moment, begin, may_fire
+        self._moment, self._on_begin, self._may_fire, self._now_ns = moment, begin, may_fire, None
         HERE.call.rows = self.state.rows
         HERE.call.new_command = self.state.new_transaction
 
@@ -315,11 +317,14 @@ class Recorder:
         state, timers = self.state, self._program.timers
         if self.interrupted or not self._may_fire() or (found := state.timer(id)) is None:
             return Effects(state.changes)
-        reading = state.new_transaction(as_owner(timers))
-        if found[0] > (now_ns := reading.run(timers.read_time, (self._moment,))):
+        if (now_ns := self._now_ns) is None:
+            reading = state.new_transaction(as_owner(timers))
+            now_ns = self._now_ns = reading.run(timers.read_time, (self._moment,))
+        if found[0] > now_ns:
             return Effects(state.changes)
-        id = state.earliest_timer(id, found[0])
-        due_ns, call = state.timer(id) or found
+        if (earliest := state.earliest_timer(id, found[0])) != id:
+            id, found = earliest, state.timer(earliest) or found
+        due_ns, call = found
         try:
             converted, state.caller = state.read_timer(id, call)
         except Mismatch:  # A former leader has sent this entry. `TimerRunner` sets the timer aside.

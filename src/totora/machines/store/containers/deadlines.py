@@ -38,8 +38,7 @@ class Deadlines(Generic[K]):
 
     def drop(self, key: K) -> None:
         """Remove the deadline of a key, if it has one."""
-        if (end_ns := self._ends.get(key)) is not None:
-            del self._ends[key]
+        if (end_ns := self._ends.pop(key, None)) is not None:
             self._unlist(key, end_ns)
 
     def _unlist(self, key: K, end_ns: int) -> None:
