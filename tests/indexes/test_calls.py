@@ -27,10 +27,11 @@ from totora import (
 )
 from totora.aio.host.user_code.short_code import is_short
 from totora.machines import Objects
-from totora.machines.classes.state_version import StateVersion, reading
+from totora.machines.classes.state_version import StateVersion
 from totora.machines.classes.tables.store import stores_of
 from totora.machines.store.containers.rows import Rows
 from totora.machines.transactions.indexes import entries, own_changes, sorting
+from totora.machines.transactions.running import CurrentCall
 
 
 @dataclass
@@ -106,8 +107,10 @@ def test_loop_in_a_command_reads_only_the_entries_that_it_reaches(monkeypatch, o
 def test_query_reads_the_index_of_its_version():
     machine = Machine(users := filled())
     version = StateVersion.of(machine.objects.group)
+    version.keep()
     machine.call(users.promote)
-    with reading(version):
+    with CurrentCall() as call:
+        version.show_to(call)
         assert machine.call(users.ranked, 3) == THREE[3]
     with pytest.raises(KeyError, match=r"Users\.by_rank"):
         machine.call(users.ranked, 3)

@@ -29,8 +29,11 @@ from totora import (
     query,
     wake,
 )
+from totora.aio.host.supervisor import SupervisedCall
+from totora.aio.server.apply import threaded_queries
 from totora.aio.server.apply.threaded_queries import THREADS_PER_METHOD_MAX
 from totora.core.version_numbers import library_of
+from totora.machines.classes.tables.store import stores_of
 from totora.machines.classes.waiters import Topic, Waiters, Wakes
 from totora.machines.transactions.running import RUNNING
 
@@ -87,7 +90,8 @@ class Shop(Transactional):
         return list(self.sales)
 
     def _state(self):
-        return len(self.sales), self.sold.position, self.log_age_ns, self.program_version
+        # A query keeps the length and the rows that it has read, but a scan finds new keys.
+        return list(self.sales), self.sold.position, self.log_age_ns, self.program_version
 
     @query
     def report(self, is_slow: bool = True) -> int:
@@ -162,6 +166,44 @@ def test_usually_fast_query_runs_once_on_its_state_while_other_calls_continue(is
             assert sys.getswitchinterval() < 0.001
             gate.is_open = True
             assert (await report, len(gate.runs)) == (1, 1)
+
+    run(scenario())
+
+
+@pytest.fixture
+def jobs(monkeypatch):
+    """The jobs that threads get. None of them counts as slow, however busy the machine is."""
+    jobs, original, wait_ns = [], SupervisedCall.run, int(HANG_S * 1e9)
+    monkeypatch.setattr(
+        SupervisedCall, "run", lambda call, job: jobs.append(job) or original(call, job, wait_ns)
+    )
+    monkeypatch.setattr(threaded_queries, "WAIT_NS", wait_ns)
+    return jobs
+
+
+def test_quick_query_in_a_thread_makes_no_later_write_copy_its_table(jobs):
+    async def scenario():
+        async with shop_node() as (_, shop, _, _):
+            store = stores_of(shop)["sales"]
+            for _ in range(20):  # The first entries of a leader, and a checkpoint, take copies.
+                await shop.sell()
+                chunks = store.rows._chunks
+                await shop.scan()
+                await shop.sell()
+                if store.rows._chunks is chunks:
+                    return
+            pytest.fail("each write after a scan has copied the list of chunks")
+
+    run(scenario())
+
+
+def test_lookups_between_queries_do_not_divide_their_group(jobs):
+    async def scenario():
+        async with shop_node() as (_, shop, _, _):
+            await shop.sell()
+            jobs.clear()
+            answers = await asyncio.gather(*(call() for call in [shop.scan, shop.count] * 10))
+            assert (answers, len(jobs)) == ([[0], 1] * 10, 1)
 
     run(scenario())
 

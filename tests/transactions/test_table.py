@@ -152,3 +152,7 @@ def test_copy_of_the_rows_stays_as_it_is():
     for copy, items in copies:
         assert [item for span in copy.spans() for item in zip(*span, strict=True)] == items
         assert copy.count == len(items)
+        start, limit, reverse = rng.randrange(20), rng.randint(1, 12), rng.random() < 0.5
+        keys = sorted((key for key, _ in items if start <= key < start + 20), reverse=reverse)
+        spans = copy.spans(start, start + 20, reverse=reverse, limit=limit)
+        assert [key for found, _ in spans for key in found] == keys[:limit]

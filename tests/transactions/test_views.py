@@ -16,9 +16,10 @@ from tests.transactions.bank import STEPS, started, state_of
 from tests.transactions.machines import Machine, Running, holder, with_table
 from totora import ConfigurationError, Events, Table, TableView, Transactional, command, query
 from totora.core.rules import Rule
-from totora.machines.classes.state_version import StateVersion, reading
+from totora.machines.classes.state_version import StateVersion
 from totora.machines.store.containers import rows
 from totora.machines.transactions import draft
+from totora.machines.transactions.running import CurrentCall
 from totora.machines.transactions.transaction import Transaction
 
 EARLIER = Rule.OWN_VIEWS - 1
@@ -82,6 +83,7 @@ def test_query_on_a_version_runs_beside_commands(monkeypatch):
     machine = Running(holder(members={"changes": Events(int)}, rows=Table[int, Item], total=int))
     machine.change(lambda self: self.rows.update({key: Item(key) for key in range(20)}))
     version, has_begun, has_changed = StateVersion.of(machine.objects.group), Event(), Event()
+    version.keep()
     replica = machine.replica
 
     def scan():
@@ -93,7 +95,8 @@ def test_query_on_a_version_runs_beside_commands(monkeypatch):
         return found, len(replica.rows), replica.total, replica.changes.position
 
     def ask():
-        with reading(version):
+        with CurrentCall() as call:
+            version.show_to(call)
             return Transaction(replica.__totora__, writes=False).run(scan)
 
     def change(self):

@@ -2,20 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Generator, Mapping
-from contextlib import contextmanager
+from collections.abc import Mapping
 from typing import Final
 
 from ..store.database import Version
 from ..transactions.group import Group
-from ..transactions.running import HERE
+from ..transactions.running import CurrentCall
 from .conversion import is_converting
 from .events import event_logs_of
 from .tables.store import stores_of
 
 
 class StateVersion:
-    """Nothing changes it. It shares its memory with the stored rows, apart from the chunks that commands change later.
+    """It has the stored rows themselves, so it is valid only until the next change, unless `keep` is called before that.
+
+    Most queries have ended by then. A copy would make the next write to each table copy the list of all its chunks.
 
     positions: that of the latest event of each history, by the `id` of its object and the name of its events.
     """
@@ -36,18 +37,17 @@ class StateVersion:
                 for store in stores_of(replica).values():
                     if is_converting(store):
                         return None
-                    store.end_set_up()
+                    if store.first_rows is None:
+                        store.end_set_up()
                 for log in event_logs_of(replica):
                     positions[id(replica), log.name] = log.history(replica).last
-        return cls(group.database.version(), positions)
+        return cls({table: table.rows for table in group.database.views.values()}, positions)
 
+    def keep(self) -> None:
+        """Let the state continue with copies, which share all chunks until a command changes them. A query may be running."""
+        for table, rows in self.rows.items():
+            table.rows = rows.copy()
 
-@contextmanager
-def reading(version: StateVersion) -> Generator[None]:
-    """During this block, the queries of transactional objects that this thread runs read this version."""
-    call = HERE.call
-    before, call.rows, call.positions = (call.rows, call.positions), version.rows, version.positions
-    try:
-        yield
-    finally:
-        call.rows, call.positions = before
+    def show_to(self, call: CurrentCall) -> None:
+        """The queries of transactional objects within this call read this version."""
+        call.rows, call.positions = self.rows, self.positions

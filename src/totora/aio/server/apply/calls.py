@@ -189,11 +189,11 @@ class Calls:
             self._wake_missed(unwoken.waiters.name)
         query.respond(answer)
 
-    def ask_first(self, query: Query) -> None:
-        """Put a query back at the front of `ready`."""
+    def ask_first(self, query: Query, after: int = 0) -> None:
+        """Put a query back at the front of `ready`, or after so many others."""
         self._next(query.deadline_ns)
         self.count += 1
-        self.ready.appendleft(query)
+        self.ready.insert(after, query)
 
     def ask_again(self, query: Query) -> None:
         """Let a query that has left this object wait for its index again."""

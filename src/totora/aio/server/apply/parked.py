@@ -117,7 +117,7 @@ class Parked:
             self._woken(self._queries.pop(number))
 
     def deadline_ns(self) -> int:
-        earliest_ns = self._deadlines.earliest()
+        earliest_ns = self._deadlines.earliest() if self._queries else None
         return FAR_NS if earliest_ns is None else earliest_ns
 
     def take_due(self, now: int) -> Iterator[Query]:

@@ -83,10 +83,11 @@ class QueryScheduler:
     ) -> None:
         """Ask at once, unless a command is unfinished (`is_busy`), or queries have used the time of a slice.
 
-        Queries that need a thread wait for the next slice too, where they share one handover.
+        Queries that need a thread wait for the next slice too, where they share one handover. Others need not wait for them.
         """
         calls, ask = self._calls, self.prepare(query)
-        if calls.ready or is_busy or self._asked_ns >= self._slice_ns or type(ask) is ThreadedQuery:
+        is_behind = calls.ready and type(calls.ready[0].ask) is not ThreadedQuery
+        if is_behind or is_busy or self._asked_ns >= self._slice_ns or type(ask) is ThreadedQuery:
             calls.await_index(index, deadline_ns, ask, respond, caller)
             calls.reached(index)
         else:

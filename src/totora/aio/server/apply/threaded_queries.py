@@ -10,14 +10,14 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable
-from contextlib import nullcontext, suppress
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import TYPE_CHECKING, Final, cast
 
 from ....errors import NodeStopped, NotYet, RaftError, Unavailable
 from ....machines.classes.metadata import numbers_of, waiters_of
-from ....machines.classes.state_version import StateVersion, reading
+from ....machines.classes.state_version import StateVersion
 from ....machines.classes.waiters import Wakes, topic_of
 from ....machines.transactions.query_view import QueryView
 from ....machines.transactions.running import HERE
@@ -97,16 +97,18 @@ class _Group:
 
     def __init__(self, objects: Objects, queries: list[Query], host: Host) -> None:
         self._objects, self._clock, self._read_time = objects, host.clock, host.read_time
-        self._version: Final = StateVersion.of(objects.group)
+        self.version: Final = StateVersion.of(objects.group)
         for query in queries:
             threaded = _threaded(query)
-            threaded.view = QueryView(is_pinned=threaded.method.is_pinned or self._version is None)
+            threaded.view = QueryView(is_pinned=threaded.method.is_pinned or self.version is None)
         self._first: Final = queries[0]
         self.rest: Final = deque(queries[1:])
 
     def __call__(self) -> None:
         until_ns, query = self._clock.awake_ns() + WAIT_NS // 2, self._first
-        with Execution() as execution, nullcontext() if self._version is None else reading(self._version):
+        if self.version is not None:
+            self.version.show_to(HERE.call)
+        with Execution() as execution:
             execution.group, execution.read_time = self._objects.group, self._read_time
             while True:
                 execution.query_ns = None
@@ -226,8 +228,8 @@ class ThreadedQueries:
     # -- running
 
     def ask_next(self) -> bool:
-        """Run the queries at the front of `Calls.ready`. Returns False if the event loop has waited its whole time."""
-        queries = self._take()
+        """Run the first ready queries that need a thread. Returns False if the event loop has waited its whole time."""
+        queries, passed = self._take()
         if not queries:
             return True
         callers = [query.caller for query in queries if query.caller is not None]
@@ -238,10 +240,13 @@ class ThreadedQueries:
         call = SupervisedCall(self._supervisor)
         group, began_ns = _Group(self._objects, queries, self._host), self._clock.now_ns()
         has_ended = call.run(group)
+        if not has_ended and group.version is not None:
+            group.version.keep()
         with suppress(IndexError):
             while group.rest:
-                self._calls.ask_first(group.rest.pop())
-                if (unserved := queries.pop().caller) is not None:
+                self._calls.ask_first(group.rest.pop(), after=passed)
+                # Unless they were behind a slow one, they begin within a slice. Two more reports would only delay them.
+                if (unserved := queries.pop().caller) is not None and not has_ended:
                     unserved.queued()
         if not has_ended:
             self._detach(queries.pop(), call, began_ns)
@@ -251,12 +256,16 @@ class ThreadedQueries:
             caller.flush()
         return has_ended
 
-    def _take(self) -> list[Query]:
-        calls, queries = self._calls, list[Query]()
+    def _take(self) -> tuple[list[Query], int]:
+        """The next group, and the number of other queries between them. Those stay ready, and must run before the next group."""
+        calls, queries, passed = self._calls, list[Query](), 0
         for _ in range(GROUP_MAX):
-            if not calls.ready or type(calls.ready[0].ask) is not ThreadedQuery:
+            if passed >= len(calls.ready):
                 break
-            query = calls.ready.popleft()
+            if type((query := calls.ready[passed]).ask) is not ThreadedQuery:
+                passed += 1
+                continue
+            del calls.ready[passed]
             threaded, method = _threaded(query), _threaded(query).method
             if threaded.waits_until_ns is None:
                 threaded.waits_until_ns, query.deadline_ns = query.deadline_ns, query.ends_ns
@@ -270,7 +279,7 @@ class ThreadedQueries:
                 calls.deferred.append(query)
                 if query.caller is not None:
                     query.caller.queued()
-        return queries
+        return queries, passed
 
     def _drop(self, query: Query) -> None:
         """If the connection was only reset, the client sends the query again, and that is a new one here."""

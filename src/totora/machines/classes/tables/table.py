@@ -151,7 +151,9 @@ class TableView(Mapping[K, V]):
         last = None if after is None else self._keys.checked(after)
         keys = reversed(self._within(None, last)) if reverse else iter(self._within(last, None))
         following = (key for key in keys if key != last)
-        return {key: self._store.get(key) for key in islice(following, min(limit, self._store.draft().count))}
+        draft = self._store.draft()
+        get = self._store.get if current() is None else draft.get  # The keys need no check.
+        return {key: get(key) for key in islice(following, min(limit, draft.count))}
 
 
 class Table(TableView[K, V], MutableMapping[K, V]):

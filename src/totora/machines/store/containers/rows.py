@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from gc import is_tracked
 from itertools import islice
 from operator import lt
+from sys import maxsize
 from typing import Any, Final, Protocol, TypeAlias, cast
 
 from .untracking import untrack, untrack_key
@@ -179,10 +180,14 @@ class Rows:
                 self._chunks = [chunk]
             self.count += len(chunk.keys)
 
-    def spans(self, start: Any = None, stop: Any = None, *, reverse: bool = False) -> Iterator[Span]:
+    def spans(
+        self, start: Any = None, stop: Any = None, *, reverse: bool = False, limit: int = maxsize
+    ) -> Iterator[Span]:
         """The rows from `start` on whose keys are less than `stop`, in spans that are not empty. None: there is no limit.
 
         Each span is a copy, and the next one is looked up by its key. So rows may be changed during the iteration.
+
+        limit: the number of rows after which it ends. A page then copies only its own part of a chunk.
         """
         while start is None or stop is None or start < stop:
             bounds = self._bounds
@@ -196,10 +201,14 @@ class Rows:
             first = 0 if start is None else bisect_left(chunk.keys, start)
             last = len(chunk.keys) if stop is None else bisect_left(chunk.keys, stop)
             if first < last:
+                first, last = (
+                    (max(first, last - limit), last) if reverse else (first, min(last, first + limit))
+                )
+                limit -= last - first
                 keys, rows = chunk.keys[first:last], chunk.rows[first:last]
                 if chunk.owner is None:
                     keys, rows = list(keys), list(rows)
                 yield (keys[::-1], rows[::-1]) if reverse else (keys, rows)
-            if bound is None:
+            if bound is None or not limit:
                 return
             start, stop = (start, bound) if reverse else (bound, stop)

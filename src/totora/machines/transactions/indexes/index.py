@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Collection, Iterable, Iterator
 from dataclasses import dataclass
 from datetime import datetime
-from itertools import chain, islice
+from itertools import chain
 from operator import itemgetter
 from typing import Any, ClassVar, Final, Generic, Protocol, TypeVar, TypeVarTuple, cast, overload
 
@@ -16,7 +15,7 @@ from ..draft import Draft
 from ..running import HERE
 from .cursors import cursor_of, entry_of
 from .definitions import Definition
-from .entries import each_entry, entries_of, index_in
+from .entries import entries_of, index_in
 from .ordering import END, NONE, SOME, TEXT_END
 from .own_changes import index_for_command
 from .unique import not_unique, unreadable_rows
@@ -219,9 +218,15 @@ class Index(Generic[K, V, *Fields]):
             last = entry_of(index, after)
             start, stop = (start, min(stop, last)) if reverse else (max(start, last + b"\0"), stop)
         draft, entries = self._read()
-        found = list(islice(each_entry(entries, start, stop, reverse=reverse), min(limit + 1, sys.maxsize)))
+        found: list[bytes] = []
+        keys: list[Any] = []
+        for span in entries.spans(start, stop, reverse=reverse, limit=limit + 1):
+            found += span[0]
+            keys += span[1]
+        del keys[limit:]
+        is_scan = keys and self._store.is_only_read
         return Page(
-            [draft.get(key) for _, key in found[:limit]],
-            cursor_of(index, found[limit - 1][0]) if len(found) > limit else None,
-            cursor_of(index, found[0][0]) if after and found else None,
+            list(map(itemgetter(1), draft.scan_keys(keys)) if is_scan else map(draft.get, keys)),
+            cursor_of(index, found[limit - 1]) if len(found) > limit else None,
+            cursor_of(index, found[0]) if after and found else None,
         )
