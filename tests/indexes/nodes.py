@@ -43,4 +43,4 @@ class Nodes:
 
     async def import_rows(self, id, rows, version=1):
         changes = tuple(RecordChange(0, encode(key), encode(row), 0, None) for key, row in rows.items())
-        assert await self.objects[id].records.write(version, (("it", "rows"),), changes, True) == []
+        assert await self.objects[id].program.records.write(version, (("it", "rows"),), changes, True) == []
