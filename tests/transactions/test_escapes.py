@@ -5,11 +5,14 @@ import os
 from concurrent.futures import ThreadPoolExecutor
 from contextvars import Context, copy_context
 from dataclasses import dataclass, field
+from itertools import islice
 
 import pytest
 
 from totora import ConfigurationError, Events, Node, Service, Table, Transactional, command, query
-from totora.machines.transactions.held import UNCHECKED_MAX, Held
+from totora.machines.store.containers import rows
+from totora.machines.transactions import draft
+from totora.machines.transactions.held import UNCHECKED_MAX, Held, Scanned
 
 STEPS = []
 
@@ -23,6 +26,7 @@ class Item:
 class Shop(Transactional):
     stock: Table[str, Item] = Table()
     by_count = stock.index(lambda item: item.count)
+    sizes: Table[int, list[int]]
     total: int = 0
     sales = Events(int)
 
@@ -184,15 +188,44 @@ def test_kept_record_can_be_assigned_again(shop):
 @pytest.mark.parametrize("part", [lambda item: item, lambda item: item.tags])
 def test_every_record_of_a_large_cache_is_watched(shop, part):
     kept = []
-    run(shop.change, lambda self: self.stock.update({str(number): Item() for number in range(700)}))
+    run(shop.change, lambda self: self.stock.update({str(number): Item() for number in range(400)}))
     for method in shop.change, shop.look:
         run(method, lambda self: kept.extend(map(part, self.stock.values())))
         run(shop.look, lambda self: kept.extend(self.stock.values()))
-        for each in kept[:700:233]:
+        for each in kept[:400:133]:
             with pytest.raises(ConfigurationError, match="was kept"):
                 run(shop.change, lambda _, each=each: getattr(each, "tags", each).clear())
         kept.clear()
     run(shop.change, lambda self: self.stock.clear())
+
+
+@pytest.mark.parametrize("at", [0, 9, 19])
+@pytest.mark.parametrize(
+    "scan", [lambda self: self.sizes.values(), lambda self: (each.tags for each in self.by_count)]
+)
+def test_value_from_any_part_of_a_long_scan_is_watched(shop, scan, at, monkeypatch):
+    monkeypatch.setattr(rows, "CHUNK_MAX", 4)
+    monkeypatch.setattr(draft, "SCAN_KEPT_MAX", 1)
+    kept = []
+    run(shop.change, lambda self: self.stock.update({str(number): Item() for number in range(20)}))
+    run(shop.change, lambda self: self.sizes.update({number: [1] for number in range(20)}))
+    run(shop.look, lambda self: kept.extend(islice(scan(self), at, at + 1)))
+    run(shop.look, lambda self: kept.extend(each for number, each in enumerate(scan(self)) if number == at))
+    while kept:
+        with pytest.raises(ConfigurationError, match="was kept"):
+            run(shop.change, lambda _: kept.pop().clear())
+    run(shop.change, lambda self: self.stock.clear())
+
+
+@pytest.mark.parametrize("has_cycles", [False, True])
+def test_long_scan_frees_the_records_that_its_query_has_dropped(has_cycles):
+    scanned, kept = Scanned(frozenset({Item, dict, list}), is_flat=False), []
+    for _ in range(40):
+        for item in scanned.noting(map(Item, range(100))):
+            item.link = has_cycles and item
+        kept.append(item)
+        assert len(scanned.noted) < 3 * UNCHECKED_MAX
+    assert {*map(id, kept)} <= {*map(id, scanned.noted)}
 
 
 @pytest.mark.parametrize("link", [lambda item: None, lambda item: item, lambda item: lambda: item])

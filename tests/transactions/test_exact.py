@@ -196,6 +196,7 @@ RECORDS = [
 def test_each_record_has_the_same_outcome(kind):
     values = [*RECORDS, Private(), None, {}, {"n": 1, "more": 2}]
     verdicts(kind, values)
+    verdicts(list[kind], [[value] for value in values])
     verdicts(dict[str, list[kind | None]], [{"a": [None, value]} for value in values])
 
 

@@ -177,6 +177,22 @@ def test_large_scan_of_a_query_keeps_only_its_first_values(limit, size, monkeypa
     assert all(found)
 
 
+@pytest.mark.parametrize("kept_max", [0, 100])
+def test_stop_iteration_of_a_record_does_not_shorten_a_scan(kept_max, monkeypatch):
+    @dataclass
+    class Fragile:
+        def __post_init__(self):
+            next(allowed)
+
+    allowed = iter(range(100))
+    machine = with_table(int, Fragile, {key: Fragile() for key in range(3)})
+    monkeypatch.setattr(draft, "SCAN_KEPT_MAX", kept_max)
+    for call in machine.ask, machine.change:
+        allowed = iter(range(1))
+        with pytest.raises((ValueError, RuntimeError), match=r"shorter|StopIteration"):
+            call(lambda self: list(self.rows.values()))
+
+
 def test_earlier_rules_decode_an_immutable_value_at_each_read():
     machine, found = Running(holder(prices=tuple[int, ...]), rules=EARLIER), []
     machine.change(lambda self: setattr(self, "prices", (1, 2)))

@@ -6,8 +6,8 @@ import sys
 from collections.abc import Callable, Container
 from contextlib import suppress
 from functools import lru_cache, reduce
-from types import GenericAlias, NoneType, UnionType
-from typing import Any, Final, TypeAlias, TypedDict, Union, cast, get_args, get_origin
+from types import GenericAlias
+from typing import Any, Final, TypeAlias, TypedDict, cast, get_args, get_origin
 
 import msgspec
 from msgspec import inspect as mi
@@ -21,11 +21,9 @@ from .type_info import field_types, model_problem
 _Hook: TypeAlias = Callable[[Any, Any], Any]
 _Build: TypeAlias = Callable[[Any], Any]
 
-_ONE_PASS_LEVELS_MAX: Final = 4
-"""Models inside more models than this take the usual way, which also ends a type that contains itself."""
-
 _ENCODE: Final = msgspec.msgpack.Encoder().encode
 _CLASSES_KEY: Final = "__classes__"
+_is_model: Final = lru_cache(maxsize=1_024)(is_model)
 
 
 def decoder_of(hint: Any) -> Callable[[Any], Any]:
@@ -36,20 +34,20 @@ def decoder_of(hint: Any) -> Callable[[Any], Any]:
 def reader_of(hint: Any) -> Callable[[Any], Any]:
     """A faster `decoder_of`, for data that was checked when it was written.
 
-    A hook gets the fields of a model without their types, so it must encode and decode them again. This decodes them once.
+    A hook gets the fields of a model without their types, so it must encode and decode them again. A model or a list of
+    models is decoded only once here.
     """
     decode = decoder_of(hint)
-    try:
-        plain, build = _without_models(with_unions(hint), 0)
-        if build is None:
-            return decode
-        decode_plain = msgspec.msgpack.Decoder(plain, dec_hook=_custom).decode
-    except (TypeError, NameError, NotImplementedError):  # `decode` reports it for each value of such a model.
+    model = get_args(hint)[0] if get_origin(hint) is list and get_args(hint) else hint
+    if not is_model(model) or model_problem(model):
         return decode
+    decoder, build = _fields_decoder(model, _custom)
+    fields = decoder.type if model is hint else GenericAlias(list, decoder.type)
+    find = msgspec.msgpack.Decoder(fields, dec_hook=_custom).decode
 
     def read(data: Any) -> Any:
-        try:
-            return build(decode_plain(data))
+        try:  # `map` would end silently if the code of a model raised StopIteration.
+            return build(find(data)) if model is hint else [build(each) for each in find(data)]
         except (TypeError, ValueError):
             pass  # The usual way gives the text of the error, which replicas may compare.
         return decode(data)
@@ -57,35 +55,8 @@ def reader_of(hint: Any) -> Callable[[Any], Any]:
     return read
 
 
-def _without_models(hint: Any, level: int) -> tuple[Any, _Build | None]:
-    """A type with typed dictionaries in place of models, and the function that makes models of them; None: it has none."""
-    if is_model(hint) and level < _ONE_PASS_LEVELS_MAX:
-        return _model_as_dict(hint, level)
-    origin, arguments = get_origin(hint), get_args(hint)
-    is_optional = origin in (Union, UnionType) and arguments[1:] == (NoneType,)
-    if not (is_optional or (origin in (list, dict) and arguments)):
-        return hint, None
-    plain, build = _without_models(arguments[0 if is_optional else -1], level)
-    if build is None:
-        return hint, None
-    if is_optional:
-        return union_of(plain, None), lambda found: None if found is None else build(found)
-    if origin is list:  # `map` would end silently if the code of a model raised StopIteration.
-        return GenericAlias(list, plain), lambda found: [build(each) for each in found]
-    return GenericAlias(dict, (arguments[0], plain)), lambda found: {key: build(found[key]) for key in found}
-
-
-@lru_cache(maxsize=1_024)
-def _model_as_dict(model: Any, level: int) -> tuple[Any, _Build]:
-    fields = {
-        name: _without_models(with_unions(hint), level + 1) for name, hint in model_hints(model).items()
-    }
-    inner = [(name, build) for name, (_, build) in fields.items() if build is not None]
-    return _fields_type(model, {name: plain for name, (plain, _) in fields.items()}), _builder(model, inner)
-
-
-def _builder(model: Any, inner: list[tuple[str, _Build]]) -> _Build:
-    """A faster `model_with`, which takes over the dictionary. inner: the fields that have dictionaries in place of models."""
+def _builder(model: Any) -> _Build:
+    """A faster `model_with`, which takes over the dictionary."""
     base, names, new = sys.modules["pydantic.main"].BaseModel, list(first_names(model)), object.__new__
     given, is_renamed = set(names), names != list(first_names(model).values())
     has_usual_state = model.__setstate__ is base.__setstate__ and set(base.__slots__) == set(STATE_KEYS)
@@ -94,9 +65,6 @@ def _builder(model: Any, inner: list[tuple[str, _Build]]) -> _Build:
     set_fields, set_given, set_extra, set_private = setters
 
     def build(found: dict[str, Any]) -> Any:
-        for name, build_inner in inner:
-            if name in found:
-                found[name] = build_inner(found[name])
         unset = found.pop(UNSET_KEY, ())
         if [*found] != usual_names:
             return model_with(model, found, unset)
@@ -184,7 +152,7 @@ def _custom(kind: Any, data: Any, hook: _Hook | None = None) -> Any:
         kind = _member(kind, data)
         if hook is not None:
             return hook(kind, data)
-    if is_model(kind):
+    if _is_model(kind):
         return _restore(kind, data, hook or _custom)
     return kind.parse(data) if isinstance(kind, Scalar) else data
 
@@ -202,9 +170,9 @@ def _others_decoder(union: ModelUnion, hook: _Hook) -> Callable[[bytes], Any]:
 
 
 def _restore(model: Any, data: Any, hook: _Hook) -> Any:
-    decode, build = _fields_decoder(model, hook)
+    decoder, build = _fields_decoder(model, hook)
     try:
-        found = decode(_ENCODE(data))  # msgspec has decoded them without their types.
+        found = decoder.decode(_ENCODE(data))  # msgspec has decoded them without their types.
     except msgspec.ValidationError as error:  # msgspec adds the outer path only to other errors.
         raise ValueError(str(error).replace(" - at `$", f" in `{model.__name__}")) from None
     return build(found)
@@ -218,13 +186,10 @@ def model_with(model: Any, found: dict[str, Any], unset: Container[str]) -> Any:
 
 
 @lru_cache(maxsize=1_024)
-def _fields_decoder(model: Any, hook: _Hook) -> tuple[Callable[[bytes], dict[str, Any]], _Build]:
-    fields = _fields_type(model, {name: with_unions(hint) for name, hint in model_hints(model).items()})
-    return msgspec.msgpack.Decoder(fields, dec_hook=hook).decode, _builder(model, [])
-
-
-def _fields_type(model: Any, hints: dict[str, Any]) -> Any:
-    return cast(Any, TypedDict)(model.__name__, hints | {UNSET_KEY: list[str]}, total=False)
+def _fields_decoder(model: Any, hook: _Hook) -> tuple[msgspec.msgpack.Decoder[Any], _Build]:
+    hints = {name: with_unions(hint) for name, hint in model_hints(model).items()}
+    fields = cast(Any, TypedDict)(model.__name__, hints | {UNSET_KEY: list[str]}, total=False)
+    return msgspec.msgpack.Decoder(fields, dec_hook=hook), _builder(model)
 
 
 def _default(model: Any, name: str) -> Any:
@@ -235,5 +200,5 @@ def _default(model: Any, name: str) -> Any:
     default = field.default_factory() if field.default_factory else field.get_default()
     if field.validate_default or model.model_config.get("validate_default"):
         with suppress(TypeError, ValueError):  # Only a validator of the user may be able to convert it.
-            return _fields_decoder(model, _custom)[0](encode({name: as_text(default)}))[name]
+            return _fields_decoder(model, _custom)[0].decode(encode({name: as_text(default)}))[name]
     return default

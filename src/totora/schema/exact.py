@@ -5,13 +5,14 @@ It only accepts. Whatever it does not recognize is decoded and compared, which r
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable
+import re
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal
-from functools import lru_cache
+from functools import lru_cache, partial
 from inspect import getattr_static
-from types import CodeType, FunctionType, MemberDescriptorType, NoneType
+from types import FunctionType, MemberDescriptorType, NoneType
 from typing import Any, Final, TypeAlias
 from uuid import UUID
 
@@ -34,9 +35,9 @@ def _is_exact_datetime(value: Any) -> bool:
     return not value.fold and (value.tzinfo is None or (value.tzinfo is UTC and 1800 < value.year < 2200))
 
 
-_JSON: Final = (NoneType, bool, int, float, str)
+_JSON: Final[tuple[type, ...]] = (NoneType, bool, int, float, str)
 _SCALARS: Final[list[tuple[mi.Type, _Classes]]] = [
-    *((mi.type_info(kind), {kind: None}) for kind in (*_JSON, bytes, UUID)),
+    *((mi.type_info(kind), dict.fromkeys([kind])) for kind in (*_JSON, bytes, UUID)),
     (mi.AnyType(), dict.fromkeys(_JSON)),
     (mi.DateType(), {date: None}),
     (mi.DateTimeType(), {datetime: _is_exact_datetime}),
@@ -57,17 +58,8 @@ _ITEMS: Final = "len(value) == count", "value[key{}]"
 _MODEL: Final = "(fields := value.__dict__) is not None", "fields[key{}]"
 """For `_parts`: the first condition, and the way to a part."""
 
-_HOOKS: Final = frozenset(
-    (
-        "__new__",
-        "__post_init__",
-        "__attrs_attrs__",
-        "__setstate__",
-        "__getattribute__",
-        "__getattr__",
-        "__class__",
-    )
-)
+_HOOKS: Final = re.compile("__(new|post_init|attrs_attrs|setstate|getattribute|getattr|class)__")
+_compile: Final = lru_cache(maxsize=1_024)(compile)
 
 
 def never(value: Any) -> bool:
@@ -77,7 +69,7 @@ def never(value: Any) -> bool:
 def exact_test(hint: Any) -> Test:
     """True: if the value has an encoding, that decodes to the same classes and data. The test runs no code of a record."""
     try:
-        classes = _classes(type_info(hint), 0, {})
+        classes = _classes({}, 0, type_info(hint))
     except (TypeError, ValueError, NameError, NotImplementedError, RecursionError):
         return never
 
@@ -90,11 +82,9 @@ def exact_test(hint: Any) -> Test:
     return is_exact if classes else never
 
 
-def _classes(info: mi.Type, level: int, known: dict[tuple[int, int], _Classes]) -> _Classes:
+def _classes(known: dict[tuple[int, int], _Classes], level: int, info: mi.Type) -> _Classes:
     if (place := (id(info), level)) not in known:
-        known[place] = _accepted(
-            info, lambda each: _classes(each, level + 1, known) if level < LEVELS_MAX else {}
-        )
+        known[place] = _accepted(info, partial(_classes, known, level + 1)) if level <= LEVELS_MAX else {}
     return known[place]
 
 
@@ -106,10 +96,11 @@ def _accepted(info: mi.Type, inner: Callable[[mi.Type], _Classes]) -> _Classes:
             isinstance(each, _DISTINCT) for each in members
         ):
             return {kind: test for each in members for kind, test in inner(each).items()}
-        case mi.LiteralType():
-            return _one_of(info.values)
+        case mi.LiteralType(values=allowed):
+            return {kind: {each for each in allowed if type(each) is kind}.__contains__ for kind in _JSON}
         case EnumValueType():
-            return _one_of([each.value for each in _members(info.cls).values() if each.value is each._value_])
+            found = [each.value for each in _members(info.cls).values() if each.value is each._value_]
+            return _accepted(mi.LiteralType(tuple(found)), inner)
         case mi.EnumType():
             by_id = _members(info.cls)
             return {info.cls: lambda value: id(value) in by_id}
@@ -122,12 +113,6 @@ def _accepted(info: mi.Type, inner: Callable[[mi.Type], _Classes]) -> _Classes:
             return {dict: lambda value: keys(value) and values(value.values())}
         case mi.TupleType():
             return {tuple: _parts(_ITEMS, dict(enumerate(map(inner, info.item_types))))}
-        case mi.TypedDictType():
-            names, items = (
-                _each({str: None}),
-                _parts(_ITEMS, {each.name: inner(each.type) for each in info.fields}),
-            )
-            return {dict: lambda value: names(value) and items(value)}
         case mi.StructType() | mi.DataclassType() if _is_only_data(info):
             form = _MODEL if isinstance(info, ModelType) else _ATTRIBUTES
             return {class_of(info): _parts(form, {each.name: inner(each.type) for each in info.fields})}
@@ -135,19 +120,11 @@ def _accepted(info: mi.Type, inner: Callable[[mi.Type], _Classes]) -> _Classes:
             return next((classes for scalar, classes in _SCALARS if scalar == info), {})
 
 
-def _one_of(values: Collection[Any]) -> _Classes:
-    return {
-        kind: {each for each in values if type(each) is kind}.__contains__ for kind in (NoneType, int, str)
-    }
-
-
 def _members(kind: Any) -> dict[int, Any]:
     """The members that decode to themselves, by their `id`. An enum can redefine its values, its lookup and its `==`."""
     with suppress(Exception):
         read = msgspec.msgpack.decode(msgspec.msgpack.encode(members := list(kind)), type=list[kind])
-        return {
-            id(one): one for one, other in zip(members, read, strict=True) if one is other and one == other
-        }
+        return {id(one): one for one, back in zip(members, read, strict=True) if one is back and one == back}
     return {}
 
 
@@ -175,27 +152,22 @@ def _parts(form: tuple[str, str], parts: dict[Any, _Classes]) -> Test:
             conditions.append(f"((test := classes{at}[type({part})]) is None or test({part}))")
         else:
             conditions.append(f"type({part}) is kind{at}" + (f" and test{at}({part})" if test else ""))
-    code, names = _compiled(" and ".join(conditions)), {f"name{at}": key for at, key in enumerate(parts)}
+    code = _compile(f"lambda value: {' and '.join(conditions)}", __file__, "eval").co_consts[0]
+    names = {f"name{at}": key for at, key in enumerate(parts)}
     return FunctionType(code.replace(co_names=tuple(map(names.get, code.co_names, code.co_names))), scope)
-
-
-@lru_cache(maxsize=1_024)
-def _compiled(condition: str) -> CodeType:
-    code: CodeType = compile(f"lambda value: {condition}", __file__, "eval").co_consts[0]
-    return code
 
 
 def _is_only_data(info: mi.StructType | mi.DataclassType) -> bool:
     """Whether decoding only sets the fields of this record, and reading them only returns them."""
     kind: Any = class_of(info)
     for base in set(kind.__mro__).difference(msgspec.Struct.__mro__):
-        if _HOOKS & vars(base).keys() and (base.__module__, base.__name__) != ("pydantic.main", "BaseModel"):
+        is_base_model = (base.__module__, base.__name__) == ("pydantic.main", "BaseModel")
+        if not is_base_model and any(map(_HOOKS.fullmatch, vars(base))):
             return False
     for field in info.fields:
         member = getattr_static(kind, field.name, msgspec.NODEFAULT)
         is_default = member is field.default and not hasattr(member, "__get__")
-        if field.name.startswith("_") or not (
-            member is msgspec.NODEFAULT or is_default or type(member) is MemberDescriptorType
-        ):
+        is_plain = member is msgspec.NODEFAULT or is_default or type(member) is MemberDescriptorType
+        if not is_plain or field.name.startswith("_"):
             return False
     return not (isinstance(info, mi.StructType) and kind.__struct_config__.omit_defaults)

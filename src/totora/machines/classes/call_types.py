@@ -382,12 +382,7 @@ def _copying_result(
     def run(*values: Any) -> Any:
         result = function(*values)
         try:
-            if (
-                (call := HERE.call).is_for_client
-                and call.transaction
-                and result is not None
-                and is_exact(result)
-            ):
+            if HERE.call.is_for_client and HERE.call.transaction and result is not None and is_exact(result):
                 return msgspec.Raw(encode(result))
             return decode(encode_with_tables(result))
         except Exception as error:

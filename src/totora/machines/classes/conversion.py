@@ -182,13 +182,13 @@ class _OrderedDraft(Draft):
     A copy of that for each command would cost too much. So this draft changes it at once, and `drop` undoes that.
     """
 
-    __slots__ = ("_former", "_order")
+    __slots__ = ("_order", "_positions")
 
     def __init__(self, store: RowStore, rows: Rows, keeps_all: bool, lent: Lent | None) -> None:
         super().__init__(store, rows, keeps_all, lent)
         assert isinstance(rows, _OrderedRows), "the rows and the drafts of a table are replaced together"
         self._order: Final = rows.order
-        self._former: dict[Any, int | None] = {}
+        self._positions: dict[Any, int | None] = {}
         """The position of each key that was added or removed; None: it had none."""
 
     def checked(self, key: Any) -> Any:
@@ -207,28 +207,28 @@ class _OrderedDraft(Draft):
 
     def add(self, key: Any, value: Any) -> None:
         super().add(key, value)
-        self._former.setdefault(key, None)
+        self._positions.setdefault(key, None)
         self._order[key] = next(_POSITIONS)
 
     def remove(self, key: Any) -> None:
         super().remove(key)
-        self._former.setdefault(key, self._order.pop(key))
+        self._positions.setdefault(key, self._order.pop(key))
 
     def clear(self) -> None:
         super().clear()
-        self._former = {**self._order, **self._former}
+        self._positions = {**self._order, **self._positions}
         self._order.clear()
 
     def commit(self, encoded: list[tuple[Any, bytes]]) -> None:
         super().commit(encoded)
-        self._former.clear()
+        self._positions.clear()
 
     def drop(self) -> None:
         order = self._order
-        for key in self._former:
+        for key in self._positions:
             order.pop(key, None)
-        if removed := [(key, position) for key, position in self._former.items() if position is not None]:
+        if removed := [(key, position) for key, position in self._positions.items() if position is not None]:
             items = sorted([*order.items(), *removed], key=itemgetter(1))
             order.clear()
             order.update(items)
-        self._former.clear()
+        self._positions.clear()

@@ -204,16 +204,16 @@ class LeaderState:
                 (draft, agreement.rows(self._names[draft.store], draft, rows)) for draft, rows in encoded
             ]
             agreement.check(changes)
-        encoded = [(draft, self._changed(draft, rows)) for draft, rows in encoded]
-        for draft, rows in encoded:
-            if (before := self.rows[draft.store.table]).derived is not None:
-                require_unique(
-                    before,
-                    draft,
-                    rows,
-                    agreement.waiting_fields(self._names[draft.store]) if agreement else (),
-                )
+        changed: list[tuple[Draft, Encoded]] = []
+        for draft, all_rows in encoded:
+            rows = draft.changed(all_rows, before := self.rows[draft.store.table])
+            if not (rows or draft.removed) and draft.rows is before and before.derived is None:
+                continue
+            if before.derived is not None:
+                waiting = agreement.waiting_fields(self._names[draft.store]) if agreement else ()
+                require_unique(before, draft, rows, waiting)
             size_bytes += self._describe(draft, rows, written)
+            changed.append((draft, rows))
         if size_bytes > self.room_bytes:
             raise EntryTooLarge(size_bytes, max(0, self.room_bytes), "what the command changes")
         self.is_changing = True
@@ -222,7 +222,7 @@ class LeaderState:
             self.changes += agreement.pending
             agreement.pending.clear()
         self.changes += written
-        self.keep(changes, encoded, staged)
+        self.keep(changes, changed, staged)
         self.is_changing = False
 
     def keep(
@@ -249,26 +249,14 @@ class LeaderState:
             self.counters.update((key, value) for key, value in staged.items() if key in self.counters)
         self.changes += changes
 
-    def _changed(self, draft: Draft, encoded: Encoded) -> Encoded:
-        """The rows without those that were only read. A key that was removed and added again must be written."""
-        if draft.is_cleared:
-            return encoded
-        former, removed = self.rows[draft.store.table].get, set(draft.removed)
-        return [each for each in encoded if former(each[0]) != each[1] or each[0] in removed]
-
-    def _describe(self, draft: Draft, encoded: Encoded, changes: list[Change]) -> int:
+    def _describe(self, draft: Draft, encoded: Sequence[tuple[Any, Any]], changes: list[Change]) -> int:
         """Add the changes of a draft. Returns their size."""
         name = self._names[draft.store]
-        keys: list[Any] = []
-        rows: list[bytes | None] = []
         if draft.is_cleared:
             changes.append(TableCleared(*name))
         elif draft.removed:
-            keys += (key for key in dict.fromkeys(draft.removed) if key not in draft.written)
-            rows += [None] * len(keys)
-        for key, row in encoded:
-            keys.append(key)
-            rows.append(row)
+            encoded = [*{key: None for key in draft.removed if key not in draft.written}.items(), *encoded]
+        keys, rows = zip(*encoded, strict=True) if encoded else ((), ())
         size_bytes = 0
         for start in range(0, len(keys), CHUNK_MAX):  # A node applies each part in one step.
             part = _ENCODE(keys[start : start + CHUNK_MAX]), _ENCODE(rows[start : start + CHUNK_MAX])

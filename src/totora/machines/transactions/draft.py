@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator
-from itertools import chain
+from itertools import chain, starmap
 from typing import Any, Final, Protocol, TypeAlias, cast
 
 from ...errors import ConfigurationError
@@ -11,6 +11,7 @@ from ...schema.schema import Schema
 from ..store.containers.rows import Rows
 from ..store.database import StoredTable
 from ..values.written.check import Checks
+from .held import Scanned
 
 SCAN_KEPT_MAX: Final = 10_000
 SCAN_KEPT_BYTES_MAX: Final = 16 << 20
@@ -42,6 +43,9 @@ class Codec(Protocol):
 
     @property
     def may_change(self) -> bool: ...
+
+    @property
+    def is_flat(self) -> bool: ...
 
     def mutable_objects(self, value: Any) -> Iterator[object]: ...
 
@@ -122,6 +126,7 @@ class Draft:
     __slots__ = (
         "_added",
         "_exists",
+        "_former",
         "_is_own",
         "_keeps",
         "_keeps_scans",
@@ -132,6 +137,7 @@ class Draft:
         "observer",
         "removed",
         "rows",
+        "scanned",
         "store",
         "values",
         "written",
@@ -144,6 +150,9 @@ class Draft:
         self.written: dict[Any, Any] = self.values if store.codec.may_change else {}
         self._exists: dict[Any, bool] = {}
         """The keys that were added or removed, and that `rows` does not know of yet."""
+        self._former: dict[Any, bytes | None] = {}
+        """The row of each key that was read, and None for each that was added. This saves a second search."""
+        self.scanned: Scanned | None = None
         self.removed: list[Any] = []
         self._is_own = self.is_cleared = False
         self._added = self._scanned_bytes = 0
@@ -172,7 +181,7 @@ class Draft:
                 raise KeyError(key)
             value = self.store.codec.decode(row)
             if self._keeps:
-                self.values[key] = value
+                self.values[key], self._former[key] = value, row
                 if self.observer is not None:
                     self.observer.touched.append(key)
         if self.lent is not None:
@@ -223,9 +232,7 @@ class Draft:
 
     def scan(self, start: Any, stop: Any, *, reverse: bool) -> Iterator[tuple[Any, Any]]:
         """The items in a range, for a draft that is only read."""
-        return chain.from_iterable(
-            self._span(*span) for span in self.rows.spans(start, stop, reverse=reverse)
-        )
+        return chain.from_iterable(starmap(self._span, self.rows.spans(start, stop, reverse=reverse)))
 
     def scan_keys(self, keys: list[Any]) -> Iterator[tuple[Any, Any]]:
         """Like `scan`, for one or more keys that exist."""
@@ -234,13 +241,17 @@ class Draft:
     def _span(self, keys: list[Any], rows: list[bytes]) -> Iterator[tuple[Any, Any]]:
         """The items of a span. A large scan keeps no values, because they would need several times the memory of the table."""
         values = self.values
-        decoded = map(self.store.codec.decode, rows)
+        decoded: Iterator[Any] = map(self.store.codec.decode, rows)
         if self._keeps_scans and len(values) < SCAN_KEPT_MAX and self._scanned_bytes < SCAN_KEPT_BYTES_MAX:
             if keys[0] not in values or keys[-1] not in values:
                 self._scanned_bytes += sum(map(len, rows))
             decoded = map(values.setdefault, keys, decoded)
-        elif values:
+        else:
+            if (codec := self.store.codec).may_change:
+                self.scanned = self.scanned or Scanned(codec.changing, codec.is_flat)
+                decoded = self.scanned.noting(decoded)
             decoded = map(values.get, keys, decoded)
+        # Without `strict`, a StopIteration from the code of a record would silently shorten the scan.
         return zip(keys, decoded, strict=True)
 
     # -- changing
@@ -255,6 +266,7 @@ class Draft:
         """Assign a row that does not exist."""
         self.values[key] = self.written[key] = value
         self._exists[key] = True
+        self._former[key] = None
         self._added += 1
         self.count += 1
         if self.observer is not None:
@@ -286,10 +298,14 @@ class Draft:
 
     def encoded(self, checks: Checks) -> Encoded:
         """The rows to be stored. Raises InvalidRequest."""
-        encoded: Encoded = []
-        for key, value in self.written.items():
-            encoded.append((key, self.store.encode(key, value, checks)))
-        return encoded
+        return [(key, self.store.encode(key, value, checks)) for key, value in self.written.items()]
+
+    def changed(self, encoded: Encoded, before: Rows) -> Encoded:
+        """The rows without those that were only read. A key that was removed and added again must be written."""
+        if self.is_cleared:
+            return encoded
+        known, find = self._former if self.rows is before else dict.fromkeys(self.removed), before.get
+        return [(key, row) for key, row in encoded if row != (known[key] if key in known else find(key))]
 
     def write(self, encoded: Encoded) -> None:
         """Move the changes so far into the draft's own rows, and free their values. The stored rows stay as they are."""
@@ -297,6 +313,7 @@ class Draft:
             self._take_copy()
             self._write_to(self.rows, encoded)
         self.values.clear()
+        self._former.clear()
         self.written.clear()
         self.observer = None
 
@@ -310,6 +327,7 @@ class Draft:
         return rows
 
     def _write_to(self, rows: Rows, encoded: Encoded) -> None:
+        self._former.clear()
         if self._exists:
             for key, exists in self._exists.items():
                 if not exists and rows.get(key) is not None:

@@ -6,8 +6,10 @@ Weak references cannot do this, because lists, dictionaries and classes with slo
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Iterator
 from gc import get_referents, is_tracked
-from itertools import compress
+from itertools import compress, filterfalse
+from operator import not_
 from sys import getrefcount
 from types import ModuleType
 from typing import Final
@@ -26,42 +28,45 @@ class Held:
     """Several threads may use this at once. Their references can only make it keep a value longer.
 
     changing: the classes of the values that can be changed in place, or may contain one that can.
+    is_flat: nothing inside a value can be changed, so the search need not look there.
     values: records and parts of records, by their `id`.
     """
 
-    def __init__(self, changing: frozenset[type]) -> None:
-        self._may_change = changing.__contains__
+    def __init__(self, changing: frozenset[type], is_flat: bool = False) -> None:
+        self._may_change, self._is_flat = changing.__contains__, is_flat
         self.values: Final[dict[int, object]] = {}
         self._limit = UNCHECKED_MAX
 
     def add(self, values: list[object]) -> None:
         """Keep what the program refers to. The caller has each of the values in one container besides this list."""
+        if not values or (self._is_flat and max(map(getrefcount, values)) <= _IN_ONE_PLACE):
+            return
         if len(self.values) > self._limit:
             if len(self.current()) > self._limit // 2:
                 self._forget_cycles()
             self._limit = 2 * len(self.values) + UNCHECKED_MAX
         values[:] = compress(values, map(self._may_change, map(type, values)))
-        self.values.update(self._referenced(values))
+        self.values.update(_by_id(self._referenced(values)))
 
     def current(self) -> list[object]:
         """Forget the values that the program has dropped, and return the others."""
         before = list(self.values.values())
-        self.values.update(found := self._referenced(before))
+        self.values.update(found := _by_id(self._referenced(before)))
         for key in set(map(id, before)).difference(found):
             self.values.pop(key, None)
         return list(found.values())
 
-    def _referenced(self, values: list[object]) -> dict[int, object]:
+    def _referenced(self, values: list[object]) -> list[object]:
         """The values, and those inside them, that have a further reference. A cycle has one, so the search ends there."""
         found: list[object] = []
         while values:
             counts = list(map(getrefcount, values))
             if max(counts) > _IN_ONE_PLACE:
-                found += compress(values, map(_IN_ONE_PLACE.__lt__, counts))
-                values = list(compress(values, map(_IN_ONE_PLACE.__ge__, counts)))
-            values = get_referents(*values)
+                found += compress(values, is_held := [count > _IN_ONE_PLACE for count in counts])
+                values = [] if self._is_flat else list(compress(values, map(not_, is_held)))
+            values = [] if self._is_flat else get_referents(*values)
             values = list(compress(values, map(self._may_change, map(type, values))))
-        return dict(zip(map(id, found), found, strict=True))
+        return found
 
     def _forget_cycles(self) -> None:
         """Forget the values that only refer to each other, as after a query that has linked its records.
@@ -84,3 +89,32 @@ class Held:
             reached = group.keys() & map(id, get_referents(*level))
         for key in own.intersection(group):
             self.values.pop(key, None)
+
+
+class Scanned(Held):
+    """noted: the values that long scans have decoded, as far as their query may still have them."""
+
+    def __init__(self, changing: frozenset[type], is_flat: bool) -> None:
+        super().__init__(changing, is_flat)
+        self.noted: Final[list[object]] = []
+
+    def noting(self, values: Iterator[object]) -> Iterator[object]:
+        """The values of the next span. A search for cycles is slow, so it continues only if the latest values have some."""
+        if len(noted := self.noted) > self._limit:
+            noted[:] = self._referenced(noted.copy())
+            if len(noted) > UNCHECKED_MAX and self._drop_cycles(UNCHECKED_MAX):
+                self._drop_cycles(len(noted))
+            self._limit = 4 * len(noted) + UNCHECKED_MAX
+        return filterfalse(noted.append, values)
+
+    def _drop_cycles(self, latest: int) -> bool:
+        self.values.update(_by_id(self.noted[-latest:]))
+        del self.noted[-latest:]
+        self._forget_cycles()
+        self.noted.extend(left := list(self.values.values()))
+        self.values.clear()
+        return len(left) < latest
+
+
+def _by_id(values: list[object]) -> dict[int, object]:
+    return dict(zip(map(id, values), values, strict=True))

@@ -39,8 +39,8 @@ class KeptRecords:
         for draft in drafts:
             if (codec := draft.store.codec).may_change:
                 if (key := (draft.store.label, codec.changing)) not in self._held:
-                    self._held.setdefault(key, Held(codec.changing))
-                self._held[key].add(list(draft.values.values()))
+                    self._held.setdefault(key, Held(codec.changing, codec.is_flat))
+                self._held[key].add([*draft.values.values(), *(draft.scanned.noted if draft.scanned else ())])
 
     def watch(self) -> list[Watched]:
         """A command begins that may use kept values."""

@@ -18,6 +18,14 @@ def require_unshared(encoded: Sequence[tuple[Draft, Encoded]], *, looks_inside: 
 
     looks_inside: False under earlier rules, which compare only whole rows.
     """
+    ids: list[int] = []
+    for draft, _ in encoded:
+        if draft.store.records_in:
+            break
+        ids += map(id, draft.written.values()) if draft.store.codec.mutable else ()
+    else:  # Usually no row has records inside, and all are different objects.
+        if len(set(ids)) == len(ids):
+            return
     places: dict[int, tuple[Draft, Any]] = {}
     for draft, _ in encoded:
         store = draft.store

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping
 from contextvars import ContextVar
 from functools import partial
+from itertools import chain
 from operator import itemgetter
 from types import SimpleNamespace
 from typing import Any, ClassVar, Final, TypeVar, cast
@@ -126,12 +127,9 @@ class Transaction:
                 f"{name}.direct raised {type(error).__name__}, and its caller continued. A part of a command cannot be undone, "
                 "so all of it fails: check before the call instead of catching the error"
             ) from error
-        encoded: list[tuple[Draft, Encoded]] = []
-        count = 0
-        for draft in self.drafts.values():
-            encoded.append((draft, rows := draft.encoded(self.checks)))
-            count += len(rows)
-        if count > 1:
+        checks = self.checks
+        encoded = [(draft, draft.encoded(checks)) for draft in self.drafts.values()]
+        if len(encoded) > 1 or (encoded and len(encoded[0][1]) > 1):
             # A constructor also runs before old entries are replayed, so it gets no new refusal.
             require_unshared(encoded, looks_inside=self.rules >= Rule.OWN_VIEWS and self.own is not None)
         if self.keeps_to_version and not self.is_recorded and self.group and self.group.restrict:
@@ -258,8 +256,15 @@ def within_call(items: Iterator[T]) -> Iterator[T]:
             raise CallInterrupted
         return True
 
+    def while_running() -> Iterator[T]:
+        """This is faster than a call of `check` for each item."""
+        for item in items if transaction.is_running and not call.is_expired else ():
+            yield item
+            if call.is_expired or not transaction.is_running:
+                return
+
     # A generator would raise the error once, and look empty afterwards.
-    return map(itemgetter(1), zip(iter(check, False), items, strict=False))
+    return chain(while_running(), map(itemgetter(1), zip(iter(check, False), items, strict=False)))
 
 
 def writing(what: str) -> Transaction | None:

@@ -43,6 +43,7 @@ class KeyType:
     label: the name of the table, for messages.
     hint: the annotation without its constraints.
     plain: keys of exactly this class need no check for a read; None: all do.
+    is_checked_enough: the result of `checked` can be stored without `new`.
     """
 
     def __init__(self, label: str, hint: Any) -> None:
@@ -55,6 +56,7 @@ class KeyType:
             ) from None
         self.plain: Final[type | None] = self.hint if self.hint in _CLASSES.values() else None
         self._unconstrained: Final = hint if hint is self.plain else None
+        self.is_checked_enough: Final = self.plain is None and hint == self.hint
         self.decode_list: Final = msgspec.msgpack.Decoder(GenericAlias(list, (self.hint,))).decode
         self._decode_new: Final = msgspec.msgpack.Decoder(hint).decode
         self.decode: Final = msgspec.msgpack.Decoder(self.hint).decode

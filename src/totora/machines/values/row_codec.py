@@ -43,6 +43,7 @@ class RowCodec:
     mutable: the classes of values that can be changed in place.
     may_change: whether a value, or anything inside it, can be.
     changing: the classes at any depth of which that is true.
+    is_flat: nothing inside a value can be changed in place.
     may_be_deep: whether the type allows any depth.
     """
 
@@ -64,12 +65,8 @@ class RowCodec:
             (dict, list, *(each.kind for each in self._layout.within() if each.may_change))
         )
         self._mutable_within: Final = {each.kind for each in self._layout.within() if each.is_mutable}
-        self._is_flat: Final = not any(
-            inner.may_change
-            for each in self._layout.values()
-            for branch in each.branches
-            for inner in branch.layout.values()
-        )
+        inner = [branch.layout for each in self._layout.values() for branch in each.branches]
+        self.is_flat: Final = not any(each.may_change for layout in inner for each in layout.values())
         self._has_sets: Final = any(each.kind in (set, frozenset) for each in self._layout.within())
         self.may_be_deep: Final = self._layout.is_recursive
         shared = {id(each) for default in _defaults(self._layout) for each in self._walk(default)}
@@ -127,7 +124,7 @@ class RowCodec:
 
     def mutable_objects(self, value: Any) -> Iterator[object]:
         """The value and those inside it, if they can be changed in place. It must have passed `encode`."""
-        if self._is_flat:
+        if self.is_flat:
             return iter((value,) if type(value) in self.mutable else ())
         return self._walk(value)
 

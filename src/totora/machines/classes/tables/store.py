@@ -189,17 +189,12 @@ class Store:
             self.settled()
             if running_here() is not None:
                 self.end_set_up()
-        version = HERE.call.rows
-        rows = (
-            self.table.rows if version is None else version.get(self.table, self.table.rows)
-        )  # A copy is in none.
+        version, rows = HERE.call.rows, self.table.rows
+        rows = rows if version is None else version.get(self.table, rows)  # A copy is in none.
         # At the leader, a migration has converted rows before the stored ones are.
-        draft = transaction.drafts[self] = (transaction.new_draft if type(rows) is Rows else self.new_draft)(
-            self,
-            rows,
-            transaction.rules >= Rule.OWN_VIEWS,
-            transaction.lent,
-        )
+        new = transaction.new_draft if type(rows) is Rows else self.new_draft
+        keeps_all = transaction.rules >= Rule.OWN_VIEWS
+        draft = transaction.drafts[self] = new(self, rows, keeps_all, transaction.lent)
         return draft
 
     def _outside(self) -> Draft:
@@ -256,12 +251,11 @@ class Store:
     def put(self, key: Any, value: Any) -> None:
         """Assign a row. Raises TypeError for a key of another type."""
         draft = self._for_change()
-        if type(key) is not self.plain:
-            key = self.checked(key)
+        key = key if type(key) is self.plain else self.checked(key)
         if self.keys is None or draft.has(key):
             draft.put(key, value)
         else:
-            draft.add(_accepted(self.keys.new, key), value)
+            draft.add(key if self.keys.is_checked_enough else _accepted(self.keys.new, key), value)
         self._changed(draft)
         if self._attached is not None:
             self._attached.assigned(key, value)

@@ -12,11 +12,13 @@ from typing import Final
 from uuid import UUID
 
 
-def untrack_key(key: object) -> None:
+def untrack_key(key: object, is_inner: bool = False) -> None:
     """Only a `UUID`, or a tuple whose items are all untracked, is known to lead back to nothing."""
     if type(key) is tuple:
+        if not is_inner and {int, str}.issuperset(map(type, key)):
+            return  # The first collection that meets it untracks it, which is faster than `ctypes`.
         for item in filter(is_tracked, key):
-            untrack_key(item)
+            untrack_key(item, is_inner=True)
         if not any(map(is_tracked, key)):
             untrack(key)
     elif type(key) is UUID:

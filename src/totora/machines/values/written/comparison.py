@@ -49,7 +49,6 @@ class _Place:
     is_simple: `==` is enough. is_shallow: `==` and the outermost class are. is_plain: `==` and all classes are.
     is_json: it is `Any`, or a list or dictionary of it.
     unsure: for each class, the branches in which `==` is not enough.
-    flat: for the records whose fields are all shallow, a function whose results `==` can compare.
     """
 
     def __init__(self, layout: Layout) -> None:
@@ -57,7 +56,6 @@ class _Place:
         self.interfaces: tuple[type, ...] = ()
         self.inner: Final[dict[type, dict[Any, _Place]]] = {}
         self.records: Final[dict[type, _Record]] = {}
-        self.flat: Final[dict[type, Callable[[Any], object]]] = {}
         self.unsure: Final[dict[type, list[tuple[Branch, _Place]]]] = {}
         self.is_simple: Final = _is_simple(layout)
         self.is_plain: Final = not any(_is_record(each) or each.kind in _ZONED for each in layout.within())
@@ -114,9 +112,7 @@ class Comparison:
             pairs = zip(variant.branches, inner.values(), strict=True)
             place.unsure[kind] = [(branch, each) for branch, each in pairs if not each.is_simple]
             if _is_record(variant):
-                record = place.records[kind] = _record_of(inner)
-                if not record.deep:
-                    place.flat[kind] = record.shallow
+                place.records[kind] = _record_of(inner)
         return place
 
     def difference(self, written: Any, read: Any, place: _Place | None = None) -> Difference | None:
@@ -171,10 +167,7 @@ class Comparison:
                     if found := self.difference(one, other, keys):
                         return found.within(".keys()")
         if variant is not None and variant.is_collection:
-            item = places[len(places) - 1]
-            if _are_flat_and_equal(ones, others, item):
-                return None
-            inner: Iterable[_Place] = repeat(item)
+            inner: Iterable[_Place] = repeat(places[len(places) - 1])
         else:
             inner = map(places.get, names, repeat(self._untyped))
         for name, one, other, each in zip(names, ones, others, inner, strict=False):
@@ -277,14 +270,6 @@ def _are_json(values: list[Any]) -> bool:
             return False
         values.extend(value)
     return True
-
-
-def _are_flat_and_equal(written: Iterable[Any], read: Iterable[Any], place: _Place) -> bool:
-    """A fast way to compare many records. False: they must be compared one by one."""
-    try:
-        return any(list(map(fields, written)) == list(map(fields, read)) for fields in place.flat.values())
-    except AttributeError:
-        return False
 
 
 def _may_become(written: Any, kind: type, place: _Place) -> bool:

@@ -31,14 +31,8 @@ class MessageCodec:
         self._codec: Final = codec
         self._may_be_incomplete: Final = may_be_incomplete(hint)
         self._is_exact: Final = exact_test(hint)
-        self._check: Final = Check(
-            decoder_of(hint),
-            Comparison(hint).difference,
-            self._finish,
-            encode_written,
-            depth_max,
-            self._is_final,
-        )
+        decode, difference = decoder_of(hint), Comparison(hint).difference
+        self._check = Check(decode, difference, self._finish, encode_written, depth_max, self._is_final)
         to_stored = ToCompared(codec.schema, version or 1, is_strict=version > 0)
         steps: list[Rewriter] = [_SortedSets(codec.schema, is_stored=False)]
         if to_stored.is_needed:
