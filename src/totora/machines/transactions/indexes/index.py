@@ -226,7 +226,7 @@ class Index(Generic[K, V, *Fields]):
         del keys[limit:]
         is_scan = keys and self._store.is_only_read
         return Page(
-            list(map(itemgetter(1), draft.scan_keys(keys)) if is_scan else map(draft.get, keys)),
+            list(map(itemgetter(1), draft.scan_keys(keys))) if is_scan else [draft.get(key) for key in keys],
             cursor_of(index, found[limit - 1]) if len(found) > limit else None,
             cursor_of(index, found[0]) if after and found else None,
         )
