@@ -118,7 +118,7 @@ def test_blocking_call_is_not_affected_while_it_connects_or_waits(is_ready_made)
     service = Service(*program.all, settings=SETTINGS)
     with service.testing():
         service.close()
-        own = (program.lists.machine if is_ready_made else program.echo).__totora__
+        own = (program.lists.machine if is_ready_made else program.echo).__totora__.binding
         connect = own.portal
         own.portal = lambda: items.clear() or connect()  # As another thread may do meanwhile.
         if is_ready_made:
