@@ -10,10 +10,11 @@ import sys
 import time
 from collections import Counter, defaultdict
 from dataclasses import replace
+from functools import partial
 
 from tests.deploys.deploy import run
-from tests.deploys.edits import KINDS
-from tests.deploys.plans import generate
+from tests.deploys.edits import ADDITIONS, KINDS
+from tests.deploys.plans import generate, generate_additive
 from tests.deploys.shrink import shrink
 
 
@@ -22,10 +23,10 @@ def seed_range(text):
     return range(int(first), int(end))
 
 
-def run_many(seeds, kinds):
+def run_many(seeds, plan_of):
     counts, failures, began_s = Counter(), defaultdict(list), time.process_time()
     for seed in seeds:
-        report = run(generate(seed, kinds))
+        report = run(plan_of(seed))
         counts += report.counts
         if report.failure:
             failures[report.failure.kind].append(seed)
@@ -69,12 +70,22 @@ def main(arguments=None):
     parser.add_argument(
         "--edits", nargs="+", default=[""], metavar="PREFIX", help=f"use only some of: {', '.join(KINDS)}"
     )
+    parser.add_argument(
+        "--additive", action="store_true", help="only additions without marks; no call may fail"
+    )
     options = parser.parse_args(arguments)
-    if not (kinds := [each for each in KINDS if each.startswith(tuple(options.edits))]):
+    if not (
+        kinds := [
+            each
+            for each in (ADDITIONS if options.additive else KINDS)
+            if each.startswith(tuple(options.edits))
+        ]
+    ):
         parser.error("no kind of edit has such a prefix")
+    plan_of = partial(generate_additive if options.additive else generate, kinds=kinds)
     if options.seed is None:
-        return int(run_many(options.seeds, kinds))
-    return int(run_one(generate(options.seed, kinds), shrinks=options.shrink, logs=options.logs))
+        return int(run_many(options.seeds, plan_of))
+    return int(run_one(plan_of(options.seed), shrinks=options.shrink, logs=options.logs))
 
 
 if __name__ == "__main__":

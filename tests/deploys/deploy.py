@@ -102,6 +102,8 @@ class Deploy:
     # -- what must be accepted
 
     def must_accept(self, program):
+        if self.plan.is_additive:
+            return True
         if not (self.follows_manual and self.model.fits(program)):
             return False
         if not all(
@@ -121,6 +123,8 @@ class Deploy:
     def must_succeed(self, caller, outcome):
         if outcome.is_excused or not self.must_accept(caller):
             return False
+        if self.plan.is_additive:
+            return any(self.hosts.program(id).number >= caller.number for id in self.hosts.members)
         if not self.candidates:
             return caller is self.current
         return (
@@ -186,7 +190,8 @@ class Deploy:
     async def finish(self):
         """Some release must be able to serve on all nodes, with all values and all timers."""
         self.note("the deploy ends")
-        for program in self.common_release() or self.current, *reversed(self.accepted.values()):
+        first = self.programs[-1] if self.plan.is_additive else self.common_release() or self.current
+        for program in first, *reversed(self.accepted.values()):
             for host, id in enumerate(self.hosts.members):
                 if self.hosts.program(id) is not program:
                     await self.restart(Step("restart", host, program.number))

@@ -135,6 +135,18 @@ def add_object(program, edit):
     return _add(_with_record(program, "Job"), edit, "Service", kind, ("Job",))
 
 
+def add_queue(program, edit):
+    return _add(_with_record(program, "Job"), edit, "Service", "Queue", ("Job",))
+
+
+def add_class(program, edit):
+    return _add(program, edit, "Service", "Notes", ("Row",))
+
+
+def add_table_with_command(program, edit):
+    return _add(program, edit, "Shop", "notes", ("Row",))
+
+
 def add_command(program, edit):
     """Each version has a command with `since=`."""
     return replace(program, version=program.parent.version + 1 if program.parent else 2), None
@@ -304,6 +316,18 @@ KINDS = {
 }
 """The edits of later releases. Each names an edit of the first release that gives it a subject."""
 
+ADDITIONS = {
+    f"add {each}": KINDS[f"add {each}"]
+    for each in ("field", "parameter", "result", "attribute", "dictionary", "table", "events", "index")
+} | {
+    "add field of job": (partial(add_field, ("Job",)), "add queue"),
+    "add field of timer": (partial(add_field, ("Job",)), "use timers"),
+    "add queue": (add_queue, None),
+    "add class": (add_class, None),
+    "add table with command": (add_table_with_command, None),
+}
+"""The edits that need no mark. A parameter is added to a command and to a query."""
+
 PARTS = {
     "use enum": use_enum,
     "use union": use_union,
@@ -312,4 +336,4 @@ PARTS = {
     "use calls": use_calls,
     "use saving": use_saving,
 }
-EDITS = PARTS | {kind: function for kind, (function, _) in KINDS.items()}
+EDITS = PARTS | {kind: function for kind, (function, _) in (KINDS | ADDITIONS).items()}

@@ -179,6 +179,10 @@ class Hosts:
                 if slot.kind == "events":
                     events = await _events(getattr(process.shop, slot.name), view["events"][slot.id])
                     values[slot.id] = process.plain(dict(enumerate(events)))
+                elif slot.kind == "Notes":
+                    values[slot.id] = process.plain(
+                        await getattr(process.objects[slot.id], f"all_{slot.id}")()
+                    )
                 elif slot.owner == "Service" and slot.added <= view["version"]:
                     items = [each async for each in process.objects[slot.id].items()]
                     if slot.kind == "Queue":

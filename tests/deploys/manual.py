@@ -18,8 +18,12 @@ def _allows_change(program, change):
             return True
         case ["remove", "index"] | ["set", "baseline"] | ["loosen", _] | ["change", "initial", _]:
             return True
+        case ["add", "field" | "parameter" | "result"]:
+            # A parameter without a mark cannot follow one that has a mark.
+            marks = [each.added for each in program.of("Parameters")]
+            return marks == sorted(marks)
         case ["add", *_]:
-            return is_marked
+            return is_marked or slot.kind == "Queue"
         case ["rename", *_]:
             return slot.owner in ("Parameters", "Color") or (
                 change.mark != "missing" and slot.owner != "Service"
@@ -46,8 +50,17 @@ def allows(program):
     return not needs_migration and all(_allows_change(program, each) for each in program.changes)
 
 
+def _follows(program, other):
+    return program is other or (program.parent is not None and _follows(program.parent, other))
+
+
 def allows_after(program, other):
     """Whether an allowed release must be accepted after another one has run, such as the one that it corrects."""
+    if other.parent and other.version == other.parent.version and not _follows(program, other):
+        # The log may have its additions, so only a release that adds nothing else may lack them.
+        is_additive = {each.id for each in other.slots} - {each.id for each in other.parent.slots}
+        if is_additive and not _follows(other, program):
+            return False
     added = [each for each in program.slots if each.added and _is_in_calls(program, each)]
     return all((other.slot(each.id) or each).default == each.default for each in added)
 

@@ -10,7 +10,7 @@ import random
 from dataclasses import dataclass, replace
 from difflib import unified_diff
 
-from tests.deploys.edits import KINDS, PARTS, Edit, edited
+from tests.deploys.edits import ADDITIONS, KINDS, PARTS, Edit, edited
 from tests.deploys.programs import smallest
 from tests.deploys.source import outline
 from totora.core.rules import RULES
@@ -52,6 +52,7 @@ class Plan:
     holds: bool = False
     size: int = 3
     first_rules: int | None = None
+    is_additive: bool = False
 
     def programs(self):
         programs = []
@@ -80,6 +81,11 @@ class Plan:
 def generate(seed, kinds=tuple(KINDS)):
     """kinds: the edits from which the seed chooses."""
     return _Generator(seed, kinds).plan()
+
+
+def generate_additive(seed, kinds=tuple(ADDITIONS)):
+    """Each release adds to the one before it, without marks."""
+    return replace(_AdditiveGenerator(seed, kinds).plan(), is_additive=True, holds=False)
 
 
 class _Generator:
@@ -113,7 +119,7 @@ class _Generator:
         first += self.some(("use saving",), 0.6 * self.has_workers) + ["add command"] * (
             "stale" in self.marks
         )
-        first += [KINDS[each][1] for each in self.kinds if KINDS[each][1]]
+        first += filter(None, ((KINDS | ADDITIONS)[each][1] for each in self.kinds))
         self.releases.append(
             Release(None, tuple(Edit(each, next(self.edit_seeds)) for each in dict.fromkeys(first)))
         )
@@ -191,3 +197,19 @@ class _Generator:
         for _ in range(count):
             worker = rng.choice(recent) if self.has_workers and rng.random() < 0.5 else None
             self.steps.append(Step("call", rng.randrange(3), worker, rng.randrange(1, 10**6), clears))
+
+
+class _AdditiveGenerator(_Generator):
+    def __init__(self, seed, kinds):
+        super().__init__(seed, kinds)
+        self.kinds += self.rng.choices(kinds, k=2)
+        self.has_workers, self.running = True, [0] * self.size
+
+    def deploy(self, old):
+        rng = self.rng
+        kinds = rng.choices(self.kinds, k=rng.randint(1, 4))
+        new = self.release(old, tuple(Edit(each, next(self.edit_seeds), "missing") for each in kinds))
+        self.roll(self.running, new, rng.choice((1, 2, 3, 3)))
+        self.roll(self.running, rng.choice((old, old, 0)), rng.choice((0, 1, 3, 3)))
+        self.roll(self.running, new, rng.choice((0, 3, 3)))
+        return new

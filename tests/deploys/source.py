@@ -121,7 +121,20 @@ CALL = """
 @command{marks}
 def call(self, text: str, number: int, {parameters}) -> Receipt:
     self.{id}[number] = json.dumps({{"": "Parameters", {values}}})
-    return built(self.begin(text))"""
+    return built(self.begin(text))
+
+@query
+def echo(self, {parameters}) -> str:
+    return json.dumps({{"": "Parameters", {values}}})"""
+
+NOTES = """
+@command
+def put_{id}(self, key: int, row: Row) -> None:
+    self.{id}[key] = row
+
+@query
+def all_{id}(self) -> dict[int, Row]:
+    return dict(self.{id}.items())"""
 
 MIGRATION = """
 @migration({version}, table="rows")
@@ -197,6 +210,7 @@ def _shop(program):
         "dictionary": "{0}: dict[int, {1}]",
         "table": "{0}: Table[int, {1}] = Table()",
         "timers": "{0}: Table[int, {1}]",
+        "notes": "{0}: Table[int, {1}]",
         "calls": "{0}: Table[int, str]",
         "events": "{0} = Events({1})",
     }
@@ -217,6 +231,8 @@ def _shop(program):
     for slot in program.of("Shop"):
         if slot.kind == "timers":
             lines.append(TIMER.format(id=slot.id))
+        elif slot.kind == "notes":
+            lines.append(NOTES.format(id=slot.id))
         elif slot.kind == "calls":
             slots, marks = program.of("Parameters"), _marks(program, "Parameters")
             parameters = ", ".join(f"{each.name}: {_type(each)} = {_default(each)}" for each in slots)
@@ -232,7 +248,8 @@ def _service(program):
     made, listed = ["'shop': Shop()"], ["objects['shop']"]
     for slot in program.slots:
         if slot.owner == "Service":
-            made.append(f"{slot.id!r}: {slot.kind}({_type(slot)}, {slot.name!r})")
+            call = f"{slot.id}()" if slot.kind == "Notes" else f"{slot.kind}({_type(slot)}, {slot.name!r})"
+            made.append(f"{slot.id!r}: {call}")
             text = f"Since({slot.added}, objects[{slot.id!r}])" if slot.added else f"objects[{slot.id!r}]"
             listed.append(f"Removed({slot.removed}, {text})" if slot.removed else text)
     listed += [f"Baseline({program.baseline})"] * (program.baseline > 1)
@@ -244,7 +261,13 @@ def _classes(program):
 
 
 def _declarations(program):
-    return "\n\n".join([*(_class(program, name) for name in _classes(program)), _shop(program)])
+    others = (
+        f"class {each.id}(Transactional):\n    {each.id}: Table[int, Row]\n"
+        + indent(NOTES.format(id=each.id), "    ")
+        for each in program.slots
+        if each.kind == "Notes"
+    )
+    return "\n\n".join([*(_class(program, name) for name in _classes(program)), *others, _shop(program)])
 
 
 def outline(program):

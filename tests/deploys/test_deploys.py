@@ -3,7 +3,7 @@
 import pytest
 
 from tests.deploys.deploy import run
-from tests.deploys.plans import generate
+from tests.deploys.plans import generate, generate_additive
 from tests.levels import level
 
 SEEDS = {"quick": 4, "ci": 20, "all": 500}
@@ -18,3 +18,12 @@ def test_generated_deploys_keep_acknowledged_data(seed):
     plan = generate(seed)
     report = run(plan)
     assert report.failure is None, f"python -m tests.deploys --seed {seed} --shrink\n{plan}\n{report.text()}"
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("seed", range(SEEDS[level()] // 2))
+def test_additions_without_marks_fail_no_call(seed):
+    report = run(plan := generate_additive(seed))
+    assert report.failure is None, (
+        f"python -m tests.deploys --additive --seed {seed} --shrink\n{plan}\n{report.text()}"
+    )

@@ -15,6 +15,7 @@ from totora import InvalidRequest, NotAppended, NotUnique, RaftError
 
 KEYS = range(4)
 DELAYS_S = (0.5, 2, 8)
+PUT_BY_CALLERS = "Dict", "Set", "Notes", "notes"
 RECEIPT = Slot("receipt", "receipt", "Shop", "result", ("Receipt",))
 
 
@@ -43,7 +44,7 @@ class Traffic:
         if caller.program.saves and self.model.keys("rows"):
             options["save"] = options["save again"] = lambda: self._save(caller, seed)
         for slot in caller.program.of("Shop", "Service"):
-            if slot.kind in ("Dict", "Set"):
+            if slot.kind in PUT_BY_CALLERS:
                 options[slot.id] = lambda slot=slot: self._put(caller, slot, seed)
             elif slot.kind == "calls":
                 options[slot.id] = lambda slot=slot: self._call_with_key(caller, slot, seed)
@@ -89,7 +90,9 @@ class Traffic:
 
     def _choose_write(self, program, seed):
         """The action, the path, the value, and the delay of a timer."""
-        places = [each for each in program.of("Shop", "Service") if each.kind not in ("calls", "Dict", "Set")]
+        places = [
+            each for each in program.of("Shop", "Service") if each.kind not in ("calls", *PUT_BY_CALLERS)
+        ]
         slot = self._choose_slot(places, seed)
         action, path = slot.kind, (slot.id,)
         way = choose(("put", "put again", "plain", "change", "change again", "delete"), seed)
@@ -183,13 +186,16 @@ class Traffic:
         return Outcome(f"reads row {key}, and saves it with number={number}", error, is_excused=is_excused)
 
     async def _put(self, caller, slot, seed):
-        target, path = caller.objects[slot.id], (slot.id, self.number)
+        target, path = caller.objects.get(slot.id, caller.shop), (slot.id, self.number)
         value = self.number if slot.kind == "Set" else caller.program.value(slot, seed)
         outcome = Outcome(f"puts {path} = {value}")
         try:
-            await (
-                target.add(value) if slot.kind == "Set" else target.put(str(self.number), caller.built(value))
-            )
+            if slot.kind == "Set":
+                await target.add(value)
+            elif slot.kind == "Dict":
+                await target.put(str(self.number), caller.built(value))
+            else:
+                await getattr(target, f"put_{slot.id}")(self.number, caller.built(value))
         except RaftError as error:
             outcome.error = error
             if isinstance(error, NotAppended | InvalidRequest):
@@ -213,7 +219,21 @@ class Traffic:
             self.receipts.append((request, writer, results[writer.number]))
             if error is None:
                 self._compare_result(caller, result, writer, results[writer.number])
+        error = await self._echo(caller, arguments) or error
         return Outcome(f"calls with the key {self.number} and {arguments}", error)
+
+    @staticmethod
+    async def _echo(caller, arguments):
+        """A query gets all its arguments, or fails. Returns the error."""
+        try:
+            answer = await caller.shop.echo(
+                **{caller.program.slot(id).name: each for id, each in arguments.items() if id}
+            )
+        except RaftError as error:
+            return error
+        if not arguments.items() <= json.loads(answer).items():
+            raise Failure("argument lost", f"a query has got {answer} instead of {arguments}")
+        return None
 
     async def _retry(self, caller, seed):
         request, writer, expected = self.receipts[choose(range(len(self.receipts)), seed)]

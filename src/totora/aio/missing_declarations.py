@@ -18,6 +18,7 @@ from ..machines.objects import Objects
 from ..machines.saving.logged import usability_in
 from ..machines.snapshots.stored_types import conflicts_in
 from ..machines.values.hints import format_type
+from ..schema.additions import shared_parts
 from ..schema.catalog import Catalog
 from ..schema.conflicts import Conflict, Missing
 from ..schema.evolution import own_evolution
@@ -72,7 +73,19 @@ def find_conflicts(
     whole = local.machine if local is not None and isinstance(local.machine, Objects) else None
     if whole is not None:
         with suppress(ConfigurationError):  # The start has reported why this state is of no use.
-            conflicts += _of_state(found, whole, own, former, upgrade.next_version)
+            states = found.states() or {0: lambda: iter(())}
+            read, later = states[max(states)], found.batches(max(states) + 1, found.recovered.last_index)
+            logged = usability_in(whole.program.release, parts_of_machine(read()), later)
+            if logged.catalog is None:
+                conflicts += conflicts_in(
+                    parts_of_machine(read()), whole.objects, own, former, upgrade.next_version
+                )
+            else:
+                if not whole.program.plain_classes:
+                    conflicts = list(
+                        Upgrade(*shared_parts(former, own, program_of(version) or 1), version).conflicts()
+                    )
+                conflicts += logged.conflicts()
     # A node starts with an unmarked conversion.
     if all([each.keyword for each in conflict.missing] == ["converted"] for conflict in conflicts):
         return None
@@ -89,16 +102,6 @@ def find_conflicts(
             "start the newer program, unless this is a later release",
         )
     return Conflicts(source, texts, upgrade.next_version, list(code.lines()))
-
-
-def _of_state(
-    found: Frozen, whole: Objects, own: Catalog, former: Catalog, next_version: int
-) -> list[Conflict]:
-    states = found.states() or {0: lambda: iter(())}
-    read, later = states[max(states)], found.batches(max(states) + 1, found.recovered.last_index)
-    if (logged := usability_in(whole.program.release, parts_of_machine(read()), later)).catalog:
-        return logged.conflicts()
-    return conflicts_in(parts_of_machine(read()), whole.objects, own, former, next_version)
 
 
 def _without_implied(conflicts: Sequence[Conflict], *catalogs: Catalog) -> list[Conflict]:

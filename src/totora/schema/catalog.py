@@ -141,6 +141,9 @@ class Catalog(msgspec.Struct, frozen=True, omit_defaults=True):
     needs_marks: other members may run the previous program, so additions must wait for a version. Not so in `totora run --dev`.
     releases: by version, the last program that has run on the data, from the version in force on. They too
         are only in data directories and backups.
+    withdrawn: the additions that it removes by their names, each with the version.
+    required: only in the log: the catalog with which its version came into force, if that was another one. No release may
+        lack a part of it.
     """
 
     commands: dict[str, Command] = msgspec.field(default_factory=dict)
@@ -150,6 +153,8 @@ class Catalog(msgspec.Struct, frozen=True, omit_defaults=True):
     decoding: dict[str, tuple[int, ...]] = msgspec.field(default_factory=dict)
     needs_marks: bool = True
     releases: dict[int, Release] = msgspec.field(default_factory=dict)
+    withdrawn: dict[str, int] = msgspec.field(default_factory=dict)
+    required: Catalog | None = None
 
     def objects_in(self, version: int) -> dict[str, ObjectTypes]:
         """The objects, without those that a later version adds."""

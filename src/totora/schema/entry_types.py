@@ -19,6 +19,7 @@ import msgspec
 from ..core.version_numbers import includes, is_undecided, library_of, program_of
 from ..errors import ConfigurationError
 from ..types import Number
+from .additions import addable_objects, shared_parts
 from .catalog import Catalog, Command, ObjectTypes
 from .interface import Interface
 from .schema import Schema
@@ -116,6 +117,17 @@ class EntryTypes:
         """A bit for the name of each transactional object. A client that shares none with a node has another program."""
         names = (name for name, types in self.objects.items() if types.is_transactional)
         return sum({1 << zlib.crc32(name.encode()) % 61 for name in names})
+
+    def fixed_digest(self, version: int) -> int:
+        """Of the commands of this version that no release can add without a mark. It is never 0."""
+        addable = addable_objects(self.catalog)
+        names = (name for name, each in self.commands.items() if each.exists_in(version))
+        return (
+            zlib.crc32(
+                ascii(sorted(each for each in names if each.rpartition(".")[0] not in addable)).encode()
+            )
+            | 1
+        )
 
     @cached_property
     def catalog(self) -> Catalog:
@@ -215,18 +227,26 @@ class EntryTypes:
         """Whether the first release could compute this fingerprint for these types, with any version of Python and msgspec."""
         return fingerprint == self.fingerprint or _PLAIN.isdisjoint((fingerprint, self.fingerprint))
 
-    def require_compatible(self, source: str, former: Catalog | None, version: int) -> None:
+    def require_compatible(
+        self, source: str, former: Catalog | None, version: int, *, may_add: bool = False
+    ) -> None:
         """Raises ConfigurationError, with the remedy, if this program would change the meaning of stored data.
 
         source: the data directory or backup.
         former: its catalog; None: it has none.
         version: the version in force in its log; 0: the log is empty, or has not been read yet.
+        may_add: the catalog in the log decides about what only one of both programs has.
         """
         version = 0 if is_undecided(version) else version
         if known := version or (former and former.version):
             self.require_executable(source, known)
         if former is not None:
-            for found in Upgrade(former, self.catalog, version).conflicts():
+            both = (
+                shared_parts(former, self.catalog, program_of(version) or 1)
+                if may_add
+                else (former, self.catalog)
+            )
+            for found in Upgrade(*both, version).conflicts():
                 raise ConfigurationError(f"{source} holds entries of another type: {found.text}")
 
     def require_executable(self, source: str, version: int) -> None:

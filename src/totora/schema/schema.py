@@ -8,7 +8,7 @@ supported versions reproduce.
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import cached_property
 from typing import Final, TypeAlias
 
@@ -184,6 +184,15 @@ class Schema(msgspec.Struct, frozen=True, omit_defaults=True, dict=True):
             known = [each for each in of if not isinstance(each, int) or self.records[each].since <= version]
             return known[0] if len(known) == 1 < len(of) else replace(kind, of=tuple(known))
         return replace(kind, of=tuple(of))
+
+    def with_fields(self, fields: Mapping[int, Sequence[Field]], source: Schema) -> Schema:
+        """This type, in which the records with these indexes also have fields of another one."""
+        records, shift = list(self.records), len(self.records).__add__
+        for index, further in fields.items():
+            shifted = _renumbered(Record(tuple(further)), shift)
+            records[index] = replace(records[index], fields=records[index].fields + shifted.fields)
+        records += (_renumbered(each, shift) for each in source.records)
+        return _reachable(self.kind, records, range(len(records)))
 
     def parameter(self, position: int) -> Schema:
         """One parameter of a collection. Any other type stands for anything."""

@@ -186,7 +186,9 @@ def _check_declarations(record: Record, evolution: Evolution) -> None:
         if not field.optional or field.default == COMPUTED:
             raise ConfigurationError(f"{added}, so stored values lack it: give it a constant default")
         if record.in_order and any(later.since < field.since for later in fields[position:]):
-            raise ConfigurationError(f"{added}, and is stored by position: move it to the end")
+            raise ConfigurationError(
+                f"{added}, and is stored by position: move it to the end, or give the later ones that version"
+            )
 
 
 def _require_known(label: str, evolution: Evolution, names: Sequence[str]) -> None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Container, Iterator
 from typing import Final
 
 from msgspec.structs import replace
@@ -62,6 +62,15 @@ class Upgrade:
             if name in self._now.objects:
                 yield from self._migrations(name, types, self._now.objects[name])
                 yield from self._values(name, types.values, self._now.objects[name].values)
+
+    def removal_conflicts(self, names: Container[str]) -> Iterator[Conflict]:
+        """`conflicts` for catalogs without the commands of ready-made objects. names: the objects that must not be missing."""
+        yield from self.conflicts()
+        for name, types in self._former.objects.items():
+            if name in self._now.objects:
+                yield from self._values(name, types.values[-1:], self._now.objects[name].values)
+            elif name in names:
+                yield self._missing_object(name)
 
     def snapshot_conflicts(self) -> Iterator[Conflict]:
         """The changes that a snapshot does not allow, apart from those of attributes.
@@ -143,7 +152,7 @@ class Upgrade:
         elif removed:
             yield self._deleted(what, removed)
         elif is_object:
-            yield self.missing_object(owner)
+            yield self._missing_object(owner)
         elif self._former.commands[name].is_builtin:
             yield Conflict(
                 f"the object {owner!r} was of another class: keep it, and give the new object another name"
@@ -154,7 +163,7 @@ class Upgrade:
                 (Missing("command", name, "removed"),),
             )
 
-    def missing_object(self, name: str) -> Conflict:
+    def _missing_object(self, name: str) -> Conflict:
         return Conflict(
             f"the object {name!r} is missing: if you renamed it or its class, pass name={name!r}; to remove it and "
             f"discard its data, keep it in objects= as Removed({self.next_version}, ...) for one release",

@@ -64,6 +64,8 @@ class _Envelope(msgspec.Struct, frozen=True):
     stored_types: Number = 0
     interface: Number = 0
     storage: Number = 0
+    fixed: Number = 0
+    has_catalog: bool = False
 
 
 class _Refusal(msgspec.Struct, frozen=True):
@@ -147,6 +149,8 @@ class Datagram:
             stored_types=envelope.stored_types,
             interface=envelope.interface,
             storage=envelope.storage,
+            fixed=envelope.fixed,
+            has_catalog=envelope.has_catalog,
         )
 
     def message(self) -> Message | None:
@@ -221,6 +225,8 @@ def encode_datagram(hello: Hello, hears: bool, content: Message | Refusal | None
             hello.stored_types,
             hello.interface,
             hello.storage,
+            hello.fixed,
+            hello.has_catalog,
         )
     )
     rest = memoryview(text)[1:]

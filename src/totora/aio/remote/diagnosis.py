@@ -114,6 +114,18 @@ def diagnose(found: Statuses, nodes: Mapping[NodeId, Address] | None = None) -> 
     return list({_PREFIX.sub(r"\1", line): line for line in reversed(lines)}.values())[::-1]
 
 
+def describe_additions(found: Statuses) -> Iterator[str]:
+    """The release of each node, if they differ or lack something. That is no problem, because every deploy has it."""
+    answered = [each for each in _answered(found) if each.release is not None]
+    groups = dict.fromkeys((each.release, each.lacks) for each in answered)
+    for release, lacks in groups:
+        if lacks or len(groups) > 1:
+            ids = [each.id for each in answered if (each.release, each.lacks) == (release, lacks)]
+            yield _about(
+                ids, f"release {release}" + f", which lacks and keeps {', '.join(lacks)}" * bool(lacks)
+            )
+
+
 def _problems_of(status: NodeStatus) -> Iterator[str]:
     if status.why is not None:
         yield _about([status.id], status.why)

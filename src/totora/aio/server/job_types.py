@@ -25,7 +25,9 @@ class JobTypes:
     def __init__(self, context: Context, program: Program, stored: Catalog) -> None:
         self._context, self._own = context, program.interface.values
         self._queues: Final = {
-            object_name(each.queue): each for each in program.listed.values() if isinstance(each, SetAside)
+            object_name(each.queue): each
+            for each in program.release.objects.values()
+            if isinstance(each, SetAside)
         }
         self._pending: Final[dict[tuple[str, bytes], bool]] = {}
         """Each with whether it is being sent."""

@@ -101,6 +101,7 @@ def _with_delays(status: NodeStatus, delays: Delays) -> NodeStatus:
 def _with_state(status: NodeStatus, replica: Replica) -> NodeStatus:
     auditor, saver = replica.auditor, replica.context.saver
     timers, jobs = (0, 0) if replica.context.progress.is_restoring else replica.context.local.set_aside()
+    release, lacks = replica.context.local.release()
     return msgspec.structs.replace(
         status,
         applied_index=replica.context.progress.applied_index,
@@ -120,6 +121,8 @@ def _with_state(status: NodeStatus, replica: Replica) -> NodeStatus:
         code_disagrees=auditor.code_disagrees,
         timers_set_aside=timers,
         jobs_set_aside=jobs,
+        release=release,
+        lacks=lacks,
         failed_timers=None
         if replica.context.progress.is_restoring
         else replica.context.local.failed_timers(),

@@ -23,7 +23,7 @@ from ...machines.store.steps import finish
 from ..records.cluster import connected
 from ..records.line_format import Formats
 from ..records.line_memory import LINE_MEMORY_MIB, excess_mib
-from ..records.omissions import omitted, omitted_state
+from ..records.omissions import lacked_note, omitted, omitted_state
 from ..records.sqlite_file import require_no_journal, sqlite_file
 from ..support.cluster_options import ClusterOptions, cluster_options
 from ..support.exits import Failed
@@ -99,6 +99,7 @@ def export(
                 cluster.require_readable(each)
             if not labels and (others := omitted(whole, cluster, sources)):
                 notes.append(f"not exported: {escape(', '.join(others))}; use totora backup or totora state")
+            notes.extend(lacked_note(cluster.lacked))
             async with cluster.export(sources) as (total, pages):
                 return await write(output, Formats(sources, cluster.id, cluster.version), total, pages)
 
@@ -108,6 +109,7 @@ def export(
         notes.append(f"this is the state after {point}")
         if not labels and (others := omitted_state(whole, sources)):
             notes.append(f"not exported: {escape(', '.join(others))}; totora restore --at brings that back")
+        notes.extend(lacked_note(whole.program.usability.lacked))
         formats = Formats(sources, point.cluster_id, version, point)
         return await write(output, formats, sum(each.count() for each in sources), _pages(sources))
 

@@ -13,6 +13,7 @@ import msgspec
 
 from ...aio.remote.diagnosis import (
     Statuses,
+    describe_additions,
     describe_calls,
     describe_margins,
     describe_release,
@@ -66,7 +67,7 @@ def status(options: ClusterOptions, explain: bool, check: bool) -> None:
 
     --json: an object for each node, with id, address and either error or role, term, leader, last_index, commit_index,
     applied_index, durable_index, cluster_id, store_id, incarnation, volatile, peers, why, slow, member, upgrade, diverged,
-    stuck, waiting_calls, abandoned_threads,
+    stuck, waiting_calls, abandoned_threads, release, lacks,
     unacknowledged, first_index (the first entry that is kept) and snapshot_index (the last entry in the newest snapshot; 0: there
     is none), history_index, history_time_s, and spare_voters (the failures that the cluster survives). With --explain
     one object with sentences.
@@ -77,6 +78,7 @@ def status(options: ClusterOptions, explain: bool, check: bool) -> None:
         problems = [
             *describe_margins(found),
             *describe_release(found),
+            *describe_additions(found),
             *diagnose(found, nodes),
             *describe_calls(found),
         ]
@@ -123,7 +125,13 @@ def report(
         right=COLUMNS[3:],
         colorful=colorful,
     )
-    problems = [*describe_margins(found), *release, *diagnose(found, nodes), *describe_calls(found)]
+    problems = [
+        *describe_margins(found),
+        *release,
+        *describe_additions(found),
+        *diagnose(found, nodes),
+        *describe_calls(found),
+    ]
     if problems:
         lines.append("")
     for problem in map(escape, problems):

@@ -99,6 +99,7 @@ class Cluster:
         self._fittings: dict[Source, Fitting] = {}
         self.id: Final = str(Counter(each.cluster_id for each in statuses).most_common(1)[0][0])
         self.version: Final = description.version
+        self.lacked: Final = description.lacked
         self.names: Final = list(self._described)
         self.sources: Final = list(sources_of(whole.listed.values()))
         self.own_objects: Final = [

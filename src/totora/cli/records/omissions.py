@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 
 from ...machines.builtin.leases import Leases
 from ...machines.classes.events import event_logs_of
@@ -10,6 +10,7 @@ from ...machines.objects import Objects
 from ...machines.program.records.sources import Source
 from ...machines.snapshots.contents import is_used
 from ...machines.values.attributes import state_of
+from ..support.text import escape
 from .cluster import Cluster
 
 
@@ -22,6 +23,11 @@ def omitted(whole: Objects, cluster: Cluster, exported: Sequence[Source]) -> lis
     others = (name for name in cluster.names if name not in names)
     found += [f"{owner}.{attribute}" if owner in owners else owner for owner, attribute in others]
     return list(dict.fromkeys(found))
+
+
+def lacked_note(names: Sequence[str]) -> Iterator[str]:
+    if names:
+        yield f"not exported, because this release lacks them: {escape(', '.join(names))}; totora backup includes them"
 
 
 def omitted_state(whole: Objects, exported: Sequence[Source]) -> list[str]:

@@ -12,14 +12,12 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from ...schema.additions import LEASES
 from ..classes.replicated import Replicated, command
 from ..store.containers.backlog import Backlog
 from ..store.containers.deadlines import Deadlines
 from ..store.steps import Steps, in_steps
 from ..transactions.running import count_renewal
-
-LEASES = "leases"
-"""The name of the object that contains all leases of a state machine."""
 
 RENEWAL = f"{LEASES}.keep"
 """The name of the command that renews leases."""

@@ -40,11 +40,15 @@ class Removed:
 
     They work until every member runs that version. Then their state is discarded, after the migrations of that version,
     and their calls fail. A later release with `Baseline` can leave them out.
+
+    An addition that you have taken back needs no code. Give its name as `totora status` shows it: `Removed(3, "Coupons")`.
     """
 
-    def __init__(self, version: int, *objects: Replicated | Handle) -> None:
+    def __init__(self, version: int, *objects: Replicated | Handle | str) -> None:
         require_version(version, "Removed")
-        self.replicated: Final = tuple(_flat(objects))
+        self.version: Final = version
+        self.names: Final = [each for each in objects if isinstance(each, str)]
+        self.replicated: Final = tuple(_flat(each for each in objects if not isinstance(each, str)))
         for replica in self.replicated:
             replica.__totora__.lifetime.removed = version
 

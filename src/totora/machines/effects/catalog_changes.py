@@ -10,14 +10,17 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from ...core.version_numbers import includes, program_of
+from ...core.version_numbers import program_of
 from ...errors import VersionTooNew
+from ...schema.additions import Surplus, with_further_fields
 from ...schema.catalog import Catalog
 from ...schema.compatibility import SchemaComparison, Use
-from ..classes.metadata import lifetime_of
+from ...schema.reading import with_first_defaults
+from ...schema.schema import Schema
 from ..classes.tables.store import Store
 from ..classes.transactional import atomic_transaction
 from ..program.program import Program
+from ..program.release import lacked_names
 from ..store.changes import (
     Agreed,
     CatalogAgreed,
@@ -45,11 +48,8 @@ class CatalogChanges:
     def __init__(self, program: Program, version: int) -> None:
         self._program, self._database, self._places = program, program.database, program.release.places
         self._version: Final = program_of(version) or 1
-        self._present: Final = {
-            name
-            for name, each in program.objects.items()
-            if includes(version, lifetime_of(each).since) and not lifetime_of(each).is_removed(version)
-        }
+        self._release: Final = program.release.catalog_at(self._version)
+        self._present: Final = self._release.objects
         self._own: Final = {name: schema for name, schema in schemas_of(program) if name[0] in self._present}
 
     def begin_copy(self) -> Iterator[Change]:
@@ -67,7 +67,7 @@ class CatalogChanges:
         return {name: each for name, each in stores if name in self._own and extents.get(name) != ALL}
 
     def end_copy(self, next_number: int) -> Iterator[Change]:
-        """The last step, which follows the last row range. next_number: see `Versions`."""
+        """The last step, which follows the last row range. next_number: see `Group`."""
         yield CatalogAgreed(self._catalog().encode())
         for name, place in self._places.items():
             if name in self._own and place.log is not None:
@@ -81,6 +81,9 @@ class CatalogChanges:
         catalog, agreed = self._database.catalog, self._database.agreed
         assert catalog is not None, "the copy has ended"
         is_new_version = have_types and catalog.version < self._version
+        # What a node may lack does not wait for the members. It is declared all at once, so the releases form a chain.
+        may_add = catalog.version == self._version >= self._release.version and self.knows_all
+        adds = may_add and bool(Surplus(self._release, catalog, self._version).names)
         if is_new_version:
             yield from (
                 NameRemoved(*name)
@@ -89,8 +92,10 @@ class CatalogChanges:
             )
         for name, schema in self._own.items():
             now = before = agreed.get(name)
-            if is_new_version or (have_types and before is None):
-                now = self._adopted(name, is_required=is_new_version)
+            if is_new_version or (may_add and before is None):
+                now, adds = self._adopted(name, is_required=is_new_version), True
+            elif may_add and before is not None and (now := _with_additions(before, schema)) != before:
+                adds = True
             if now is None or (now := self._for_leader(name, now, may_split=have_tables)) == before:
                 continue
             yield TypeAgreed(*name, now)
@@ -100,21 +105,30 @@ class CatalogChanges:
                 former = before.schema, *before.earlier
                 if any(SchemaComparison(each, schema, Use.STATE).dropped for each in former):
                     yield FieldsRemoved(*name)
-        if have_types and _outline(own := self._catalog()) != _outline(catalog):
-            yield CatalogAgreed(own.encode())
+        if (
+            is_new_version
+            or adds
+            or (may_add and have_types and _outline(self._catalog()) != _outline(catalog))
+        ):
+            keeps_required = self._release.needs_marks and not is_new_version
+            required = (catalog.required or catalog) if keeps_required else None
+            yield CatalogAgreed(replace(self._catalog(), required=required).encode())
 
     @property
     def knows_all(self) -> bool:
         """Whether this release has all stored names and fields, so that its objects could hold the state."""
-        return all(
-            name in self._own and not SchemaComparison(each.schema, self._own[name], Use.STATE).dropped
-            for name, each in self._database.agreed.items()
+        return not lacked_names(
+            self._database.catalog or Catalog(), self._database.agreed, self._program.release
         )
 
     def _is_removed(self, name: Name, catalog: Catalog) -> bool:
-        if name[0] in self._program.objects:
-            return name[0] not in self._present or 0 < self._program.release.removal_of(name) <= self._version
-        return catalog.version < self._program.signature.baseline
+        if 0 < (release := self._program.release).removal_of(name) <= self._version:
+            return True
+        return (
+            name[0] not in self._present
+            if name[0] in release.objects
+            else catalog.version < release.catalog.baseline
+        )
 
     def _adopted(self, name: Name, *, is_required: bool) -> Agreed:
         place, before = self._places.get(name), self._database.agreed.get(name)
@@ -149,13 +163,20 @@ class CatalogChanges:
         return ValueStored(*name, [part[start:] for part, _ in encoded.parts()])
 
     def _catalog(self) -> Catalog:
-        own, former = self._program.release.catalog, (self._database.catalog or Catalog()).objects
+        own, former = self._release, (self._database.catalog or Catalog()).objects
         objects = {
             name: replace(each, values=each.after(former.get(name, each)).values)
             for name, each in own.objects.items()
-            if name in self._present
         }
         return replace(own, objects=objects, version=self._version)
+
+
+def _with_additions(agreed: Agreed, own: Schema) -> Agreed:
+    if own == agreed.schema:
+        return agreed
+    own = with_first_defaults(own, agreed.schema, agreed.common)
+    common = agreed.common and with_further_fields(agreed.common, own)
+    return replace(agreed, schema=with_further_fields(agreed.schema, own), common=common)
 
 
 def _outline(catalog: Catalog) -> object:

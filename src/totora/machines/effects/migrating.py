@@ -56,7 +56,7 @@ class _MigratedState(LeaderState):
 class MigrationRecorder:
     """Create it when all commands of the log are applied. Another thread may then call `record`, once.
 
-    before, now: the version in force, and the new one. next_number: see `Versions`.
+    before, now: the version in force, and the new one. next_number: see `Group`.
     name: that of the migration that is running, for other threads.
     """
 

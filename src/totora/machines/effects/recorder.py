@@ -59,7 +59,10 @@ class Role(enum.Enum):
 
 def roles_of(program: Program) -> dict[str, Role]:
     """The role of each command, by its name."""
-    return {kind.message.__name__: _role_of(kind) for kind in program.commands.values()}
+    return {
+        kind.message.__name__: _role_of(kind)
+        for kind in (*program.commands.values(), *program.stored.commands.values())
+    }
 
 
 def may_run_commands(program: Program, batch: Batch) -> bool:
@@ -121,6 +124,8 @@ class Recorder:
         self.state: Final = state
         self._program: Final = state.program
         self._roles, self._read = roles, read
+        undeclared = state.program.kept.undeclared
+        self._undeclared: Final = {name for name in roles if name.rpartition(".")[0] in undeclared}
         self._name = ""
         self._matches: dict[str, CallMatch] | None = None
         self._result_ids: Final[dict[str, bytes]] = {}
@@ -184,6 +189,10 @@ class Recorder:
         self.state.command = name
         if not timer and self._is_late(name):
             raise _Late
+        if name in self._undeclared:
+            raise VersionTooNew(
+                0, f"{name} is new, and cannot be used until the version of this release is in force"
+            )
         if self.interrupted >= INTERRUPTED_MAX:
             raise CommandInterrupted(
                 f"{name} was not executed, because {INTERRUPTED_MAX} calls that were sent together with it were "
@@ -218,7 +227,7 @@ class Recorder:
             raise InvalidRequest(
                 "this call follows an import in the same request, and had no effect: send it when the import has ended"
             )
-        if role is Role.USER:
+        if role is Role.USER or self._name in self._undeclared:
             return self._execute(call)
         if role is Role.KEYED:
             return self._once(self._decoded(call))
@@ -332,7 +341,7 @@ class Recorder:
         self._name = name_of_call(call)
         # The command of a retried timer may be gone. It then fails again.
         role = self._roles.get(self._name, Role.USER)
-        is_user = role is Role.USER
+        is_user = role is Role.USER or self._name in self._undeclared
         self._count_job(role)
         state.timers[id] = None
         state.changes.append(TimerFired(id, is_executed=is_user))

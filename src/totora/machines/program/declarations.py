@@ -15,6 +15,7 @@ from .release import Release
 
 def declarations_of(release: Release) -> Declarations:
     facts = [fact for name, each in release.objects.items() for fact in _facts_of(name, each)]
+    facts += (Fact(version, (name, "withdrawn")) for name, version in release.catalog.withdrawn.items())
     return Declarations.of((*facts, *_added_defaults(release)))
 
 

@@ -20,7 +20,7 @@ from ..builtin.queues import Queue
 from ..classes.call_types import CallType
 from ..classes.events import EventReader
 from ..classes.idempotency import KEYS, Keys
-from ..classes.listing import Baseline, Handle, Since, replicas_of
+from ..classes.listing import Baseline, Handle, Removed, Since, replicas_of
 from ..classes.metadata import as_owner, is_ready_made, lifetime_of, object_name
 from ..classes.migrations import migrations_of
 from ..classes.replicated import Replicated, is_plain, methods_of
@@ -37,6 +37,7 @@ from ..transactions.group import Group
 from ..transactions.indexes.declaration import declarations_in
 from ..values.attributes import state_of
 from ..values.checksums import fingerprint
+from .kept_queues import KeptQueues
 from .records.records import Records
 from .release import Release
 from .signature import Signature
@@ -47,6 +48,7 @@ class Program:
     """Raises ConfigurationError if two objects have the same name. needs_marks: see `Catalog`.
 
     objects: all objects by name. listed: those without the timers, keys, events and records that every program has.
+        Both include the `kept` queues of other releases.
     plain: the user's objects that are not transactional. plain_classes: the names of their classes, unless they are `Removed`.
     stores: the typed views of the tables in `database`.
     commands, queries: by the types of their messages. run: the function for each of those types.
@@ -100,11 +102,16 @@ class Program:
             if index.is_unique
         ]
         baseline = max((each.version for each in listed if isinstance(each, Baseline)), default=1)
+        self._withdrawn: Final = {
+            name: each.version for each in listed if isinstance(each, Removed) for name in each.names
+        }
         self.signature: Final = self._signature(own, baseline)
         self.stored: Final = StoredCalls(self.group, own, self.run)
         self.group.stored, self.group.version = self.stored, self.signature.version
         self.release: Final = Release(self.objects, self.catalog())
+        self.kept: Final = KeptQueues(self.release, self.group, self.listed, self.run, self.stored)
         self.usability: Final = Usability(self.release, self.database)
+        self.records.lacked = lambda: self.usability.lacked
 
     @property
     def interface(self) -> Interface:
@@ -123,7 +130,9 @@ class Program:
         commands = self.commands.values()
         declared = (version for each in self.objects.values() for version in _versions_of(each))
         saves_since = max(removals(self.objects), default=1)
-        version = joined(baseline, saves_since, *(kind.version for kind in own), *declared)
+        version = joined(
+            baseline, saves_since, *(kind.version for kind in own), *declared, *self._withdrawn.values()
+        )
         classes = self._classes()
         sent_since = library_version(Rule.TRANSACTIONS)
         if self.unique_indexes:  # Only a leader that executes commands alone checks them.
@@ -195,6 +204,7 @@ class Program:
             program_of(signature.version),
             signature.baseline,
             needs_marks=self._needs_marks,
+            withdrawn=self._withdrawn,
         )
 
     def _result_types(self) -> dict[str, int]:

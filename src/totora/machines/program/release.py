@@ -5,10 +5,14 @@ It compares types, never values. `usability` checks the values about which types
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from typing import Any, Final, NamedTuple, cast
 from zlib import crc32
 
+from msgspec.structs import replace
+
+from ...core.version_numbers import program_of
+from ...schema.additions import Surplus, shared_parts
 from ...schema.catalog import VALUES, Catalog
 from ...schema.compatibility import Difference, SchemaComparison, Use
 from ...schema.conflicts import Conflict, Missing
@@ -16,6 +20,7 @@ from ...schema.reading import lost_first_default
 from ...schema.schema import Schema
 from ...schema.upgrade import Upgrade
 from ..classes.events import EventLog, event_log_at
+from ..classes.metadata import lifetime_of
 from ..classes.replicated import Replicated
 from ..classes.tables.attribute import RowAttribute
 from ..classes.tables.store import Store, stores_of
@@ -24,6 +29,8 @@ from ..store.changes import Agreed, Name
 from ..store.database import key_class_of
 from ..transactions.indexes.definitions import Definitions
 from ..values.attributes import Attribute, state_of
+
+NAMES_SHOWN_MAX: Final = 12
 
 
 class Place(NamedTuple):
@@ -58,7 +65,7 @@ class Release:
     """What one program declares about stored data."""
 
     def __init__(self, objects: Mapping[str, Replicated], catalog: Catalog) -> None:
-        self.objects, self.catalog = objects, catalog
+        self.objects, self.catalog = dict(objects), catalog
         self.places: Final = {
             (name, each.stored): Place(
                 replica, each, stores_of(replica).get(each.name), event_log_at(replica, each.stored)
@@ -79,7 +86,20 @@ class Release:
 
     def removal_of(self, name: Name) -> int:
         """The version that removes this attribute; 0: none does."""
-        return state_of(type(self.objects[name[0]])).removed.get(name[1], 0) if name[0] in self.objects else 0
+        if name[0] not in self.objects:
+            return self.catalog.withdrawn.get(name[0], 0)
+        declared = state_of(type(self.objects[name[0]])).removed
+        return declared.get(name[1]) or self.catalog.withdrawn.get(".".join(name), 0)
+
+    def catalog_at(self, version: int) -> Catalog:
+        """With only the objects that this version of the program has."""
+        lifetimes = ((name, lifetime_of(each)) for name, each in self.objects.items())
+        names = (
+            name
+            for name, each in lifetimes
+            if program_of(each.since) <= version and not each.is_removed(version)
+        )
+        return replace(self.catalog, objects={name: self.catalog.objects[name] for name in names})
 
 
 def conflicts(catalog: Catalog, agreed: Mapping[Name, Agreed], release: Release) -> list[Conflict]:
@@ -88,10 +108,28 @@ def conflicts(catalog: Catalog, agreed: Mapping[Name, Agreed], release: Release)
     It must read every value of the agreed types, unless a migration declares a later version. It may lack what was added since
     the version came into force, as after going back. But then it must add nothing, because that may be a rename.
     """
-    upgrade = Upgrade(catalog, release.catalog, catalog.version)
-    found, lacking = [*upgrade.snapshot_conflicts(), *upgrade.object_conflicts()], list[Conflict]()
-    new = {name: each for name, each in release.places.items() if name not in agreed}
-    adds, next_version = release.catalog.version > catalog.version or bool(new), upgrade.next_version
+    version, present = catalog.version, release.catalog_at(catalog.version)
+    found, lacking = list(changed_types(catalog, release.catalog)), list[Conflict]()
+    next_version = max(version + 1, present.version)
+    if present.baseline <= version:
+        required = catalog.required or catalog
+        rest, lacked = (
+            Surplus(release.catalog, required, version).rest,
+            Surplus(required, present, version).names,
+        )
+        found += Upgrade(required, rest, version).removal_conflicts(lacked)
+        for label in sorted(Surplus(catalog, present, version).names - lacked):
+            if present.withdrawn.get(label, 0) <= version:
+                remedy = f"keep it, or discard it with Removed({next_version}, {label!r}) in objects="
+                lacking.append(Conflict(f"{label} was added by another release, and is missing: {remedy}"))
+    new = {
+        name: each
+        for name, each in release.places.items()
+        if name not in agreed and name[0] in present.objects
+    }
+    added = Surplus(present, catalog, version).names | set(map(".".join, new))
+    if present.version > version:
+        added.add(f"version {present.version}")
     remedy = f"keep the former type, and fill a new field or attribute in a @migration({next_version})"
     for name, each in agreed.items():
         if name[1] == VALUES:
@@ -116,8 +154,36 @@ def conflicts(catalog: Catalog, agreed: Mapping[Name, Agreed], release: Release)
         ]
         found += (difference.conflict(label, remedy) for difference in differences)
         lacking += (loss.conflict(label, remedy) for loss in _undeclared(comparison))
-        adds = adds or bool(comparison.added)
-    return list(dict.fromkeys(found + lacking if adds else found))
+        further = comparison.added and SchemaComparison(each.common or each.schema, own, Use.STATE).added
+        added.update(f"{label}.{path}" for path in comparison.added & further)
+    if added and lacking:
+        names = _listed(lacked_names(catalog, agreed, release)), _listed(added)
+        why = "it cannot lack {}, because it adds {}".format(*names)
+        found += (lacking[0]._replace(text=f"{lacking[0].text}; {why}"), *lacking[1:])
+    return list(dict.fromkeys(found))
+
+
+def _listed(names: Collection[str]) -> str:
+    return ", ".join(sorted(names)[:NAMES_SHOWN_MAX]) + " and more" * (len(names) > NAMES_SHOWN_MAX)
+
+
+def changed_types(logged: Catalog, own: Catalog) -> Iterator[Conflict]:
+    """The conflicts in the commands, values and migrations that both have."""
+    upgrade = Upgrade(*shared_parts(logged, own, logged.version), logged.version)
+    yield from upgrade.snapshot_conflicts()
+    yield from upgrade.conflicts() if own.baseline <= logged.version else upgrade.object_conflicts()
+
+
+def lacked_names(catalog: Catalog, agreed: Mapping[Name, Agreed], release: Release) -> tuple[str, ...]:
+    """The objects, attributes, fields, commands and parameters of a log that a release does not have."""
+    names = Surplus(catalog, release.catalog_at(catalog.version), catalog.version).names
+    for name, each in agreed.items():
+        if (place := release.places.get(name)) is not None:
+            dropped = SchemaComparison(each.schema, place.attribute.schema, Use.STATE).dropped
+            names.update(f"{record.label}.{field}" for record, fields in dropped.items() for field in fields)
+        elif name[1] != VALUES and name[0] not in names:
+            names.add(".".join(name))
+    return tuple(sorted(names))
 
 
 def narrowed(agreed: Schema, own: Schema) -> list[Difference]:

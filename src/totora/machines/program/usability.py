@@ -42,7 +42,7 @@ from ..values.layout import layout_of
 from ..values.row_codec import RowCodec
 from ..values.stored_fields import is_changed
 from ..values.written.check import Checks
-from .release import Place, Release, conflicts, default_conflicts, narrowed
+from .release import Place, Release, changed_types, conflicts, default_conflicts, lacked_names, narrowed
 
 
 class Findings:
@@ -69,6 +69,8 @@ class Usability:
         self.findings: dict[Name, Findings] = {}
         self._compared: object = None
         self._conflicts: list[Conflict] = []
+        self.lacked: tuple[str, ...] = ()
+        """The stored names that the release lacks, as of the last call of `conflicts`."""
 
     def conflicts(self) -> list[Conflict]:
         """Empty: the release can use the data. This is cheap while the types stay."""
@@ -77,6 +79,7 @@ class Usability:
             self._compared, catalog = database.agreed, database.catalog
             both = database.agreed, self._release
             self._conflicts = conflicts(catalog, *both) if catalog else list(default_conflicts(*both))
+            self.lacked = () if catalog is None else lacked_names(catalog, database.agreed, self._release)
         return (self._conflicts or list(self._of_values())) if database.observers else self._conflicts
 
     def early_conflicts(self, former: Mapping[str, Mapping[str, Schema]]) -> list[Conflict]:
@@ -211,6 +214,13 @@ class Usability:
             elif isinstance(change, CatalogChange):
                 finish(database.change(change))
                 finish(self.follow(change))
+
+    def corrects(self, former: Catalog | None) -> bool:
+        """Whether this release fits the catalog, while the former program of its data directory does not."""
+        if former is None or (logged := self.catalog) is None:
+            return False
+        commands = {name: each for name, each in former.commands.items() if not each.is_builtin}
+        return any(changed_types(logged, replace(former, commands=commands))) and not self.conflicts()
 
     @property
     def catalog(self) -> Catalog | None:

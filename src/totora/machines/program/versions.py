@@ -35,7 +35,6 @@ class Versions:
     """failed_migration: the last attempt to raise the version, if it has failed. Snapshots contain it.
 
     current_migration: the name of the one that is running, for messages.
-    next_number: where numbers continue since the last restore from a backup; 0: there was none.
     """
 
     def __init__(self, program: Program) -> None:
@@ -48,7 +47,6 @@ class Versions:
         records.type_in_force = lambda name: self.previous.type_of(name, self._in_force, database.agreed)
         self.failed_migration: str | None = None
         self.current_migration: str | None = None
-        self.next_number = 0
         self._later: list[Replicated] = []
         """The objects of a later version than the one in force."""
         self._with_rules: Final = [
@@ -71,7 +69,7 @@ class Versions:
 
     def is_used(self, replica: Replicated) -> bool:
         """Whether snapshots must contain this object before its version is in force."""
-        return is_used(replica) and not _has_only_skipped(replica, self.next_number)
+        return is_used(replica) and not _has_only_skipped(replica, self._group.next_number)
 
     def use_version(self, version: int) -> None:
         """Execute the next commands with this version (`core.version_numbers`). Each object gets the program version."""
@@ -137,7 +135,7 @@ class Versions:
     def skip_numbers(self, next_number: int) -> None:
         """Tell every object that the cluster was restored from a backup."""
         if follows(Rule.LATER_NUMBERS):
-            self.next_number = next_number
+            self._group.next_number = next_number
         for stream in self._program.database.streams.values():
             stream.history.skip_to(next_number)
         for replica in filterfalse(self._is_logged, self._objects.values()):

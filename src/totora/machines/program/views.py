@@ -13,7 +13,7 @@ from .program import Program
 
 
 def apply_change(program: Program, change: CatalogChange) -> Steps[None]:
-    database = program.database
+    database, before = program.database, program.database.catalog
     for store in program.stores.values():
         store.end_set_up()
     if isinstance(change, TypeAgreed) and database.catalog is None:
@@ -27,6 +27,8 @@ def apply_change(program: Program, change: CatalogChange) -> Steps[None]:
             yield from show(
                 program, [(change.owner, change.attribute)] if isinstance(change, NameChange) else names
             )
+    if isinstance(change, CatalogAgreed):
+        yield from program.kept.follow(before)
     yield from program.usability.follow(change)
 
 

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from ...core.version_numbers import includes, program_of
 from ...errors import ConfigurationError, SnapshotFailed
+from ...schema.additions import LEASES
 from ...schema.catalog import Catalog
 from ...schema.models import encode
 from ..classes.metadata import lifetime_of, name_of_call, object_name
@@ -80,7 +81,7 @@ class Saving:
             taken.prepend(encode((next(iter(objects)), WRITER, newest)))
         if known:
             agreed = dict(self._program.database.agreed)
-            headers = Headers(dict(equal), agreed, versions.next_number, versions.failed_migration)
+            headers = Headers(dict(equal), agreed, self._program.group.next_number, versions.failed_migration)
             types = {name: described(name, signature.objects[name], agreed) for name in known}
             catalog = replace(self._program.catalog(), objects=types)
             taken.prepend(*headers.parts(known[0], objects))
@@ -92,8 +93,17 @@ class Saving:
     ) -> Capture:
         """It has nothing that depends on this release, so every member can restore it."""
         database, versions = self._program.database, self._versions
+        if undeclared := self._program.kept.undeclared:
+            undeclared = undeclared | ({LEASES} - catalog.objects.keys())
+        objects = {
+            name: each
+            for name, each in sorted(objects.items())
+            if name not in undeclared or versions.is_used(each)
+        }
         taken = Capture(objects, PlainValues, sort_sets=sort_sets, database=database)
-        taken.prepend(*Headers({}, {}, versions.next_number, versions.failed_migration).parts(owner, objects))
+        taken.prepend(
+            *Headers({}, {}, self._program.group.next_number, versions.failed_migration).parts(owner, objects)
+        )
         taken.prepend(*Headers(agreed=dict(database.agreed)).parts(owner, objects))
         taken.prepend(marker_part(owner, database), schema_part(owner, catalog, self._program.group.version))
         return taken
@@ -104,6 +114,7 @@ class Saving:
         headers = edits.headers
         parts = headers.read(read_catalog(program.database, iter(parts)), objects)
         versions.previous.forget()
+        program.kept.show()
         if program.database.catalog is None:
             self._restore_into_objects(parts, edits)
         else:
@@ -115,15 +126,16 @@ class Saving:
                 program.signature.version,
                 Edits(version=edits.version),
             )
-        versions.next_number, versions.failed_migration = headers.next_number, headers.failed_migration
+        program.group.next_number, versions.failed_migration = headers.next_number, headers.failed_migration
         if headers.next_number:
             _skip_again(objects.values(), headers.next_number, edits.version or 1)
         self.unmarked_conversions = edits.unmarked_conversions
-        called = set(map(name_of_call, program.timers.calls.values()))
-        logged = (
-            program.database.catalog or Catalog()
-        ).commands  # Their timers wait for a release that has them.
-        for name in sorted(called - program.stored.commands.keys() - logged.keys()):
+        logged, types = program.database.catalog, program.timer_types
+        for id, call in program.timers.calls.items():
+            if (name := name_of_call(call)) in program.stored.commands:
+                continue
+            if logged is not None and (name in logged.commands or types.written(id, name)):
+                continue  # It waits for a release that has the command.
             raise ConfigurationError(
                 f"the snapshot has a timer for {name}, and the program has no such command: keep the command until its "
                 "timers have run or were cancelled"

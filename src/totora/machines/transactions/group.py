@@ -36,6 +36,7 @@ class Group:
     stored: encodes and executes the calls inside timers and idempotency keys.
     version: the one in force (`core.version_numbers`).
     used_rules: the latest ones that were passed to `depend_on`.
+    next_number: where numbers continue since the last restore from a backup; 0: there was none.
     restrict: refuses a write set with an addition whose version is not in force; None: there is no such version.
     """
 
@@ -43,7 +44,7 @@ class Group:
 
     def __init__(self, objects: Mapping[str, Any], database: Database) -> None:
         self.objects, self.database, self.kept = objects, database, KeptRecords()
-        self.version = self.used_rules = 0
+        self.version = self.used_rules = self.next_number = 0
         self.restrict: Callable[[list[tuple[Draft, Encoded]], list[Change]], None] | None = None
 
     def depend_on(self, rules: int) -> None:

@@ -23,12 +23,13 @@ from ...machines.builtin.barriers import Barriers as BarriersMachine
 from ...machines.builtin.claims import Claims
 from ...machines.builtin.dead_letters import DeadLetters
 from ...machines.builtin.endings import RETURNS_MAX
-from ...machines.builtin.leases import LEASES, Leases
+from ...machines.builtin.leases import Leases
 from ...machines.builtin.locks import Locks as LocksMachine
 from ...machines.builtin.queues import Queue as QueueMachine
 from ...machines.objects import Objects
 from ...objects import Barriers, Held, Locks, Queue
 from ...objects.holding import alarm
+from ...schema.additions import LEASES
 from ...trace.history.operations import Operation
 from ...types import Entry, NodeId
 from ..env.gate import Gate

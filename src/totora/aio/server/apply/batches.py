@@ -87,7 +87,7 @@ class ExecutedBatches:
         progress = self._progress
         local, run = self._local, self._run
         read, apply = (
-            local.commands.read,
+            local.reader().read,
             self._apply_unless_skipped if self._skipped else local.start_command,
         )
         if progress.is_unusable:
@@ -156,7 +156,7 @@ class ExecutedBatches:
         if not isinstance(error, Exception) or is_local(error, self._local.rules, outer):
             self._fail_locally(index, self._local.name_of(payload), error)
         try:
-            self._local.commands.decode(payload)
+            self._local.reader().decode(payload)
         except ValueError as wrong:
             if (why := self._local.refusal_in(payload)) is not None:
                 return CommandFailed(index, InvalidRequest(why))

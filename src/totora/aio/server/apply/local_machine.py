@@ -34,7 +34,7 @@ from ....ports import SnapshotMachine
 from ....schema.declarations import Declarations
 from ....schema.depth import CALL_DEPTH_MAX
 from ....schema.interface import refusal_in
-from ....wire.entries import EntryCodec
+from ....wire.entries import EntryCodec, EntryReader
 from ...host.user_code.every_node.completeness import Completeness
 from ...host.user_code.program import fingerprint_of
 from .machine_state import MachineState, ObjectsState
@@ -84,6 +84,17 @@ class LocalMachine:
     def conversion_versions(self) -> tuple[int, ...]:
         """The versions with which plain classes become transactional."""
         return tuple(sorted({each.__totora_converted__ for each in self.replicas.values()} - {1}))
+
+    def reader(self) -> EntryReader[Any]:
+        """Decodes the commands that this node executes now."""
+        return self.commands
+
+    def has_catalog(self) -> bool:
+        return False
+
+    def release(self) -> tuple[str | None, tuple[str, ...]]:
+        """`release` and `lacks` of the status."""
+        return None, ()
 
     def name_of(self, payload: bytes | memoryview) -> str:
         """The name of a command, without its arguments."""
@@ -184,6 +195,16 @@ class LocalObjects(LocalMachine):
         self.start_command = getattr(machine, "start_command", machine.apply)
         self.start_query = getattr(machine, "start_query", machine.query)
         return time, ObjectsState(machine, self.objects, self.codec, time, self.program, self.is_dry_run)
+
+    def reader(self) -> EntryReader[Any]:
+        return self.objects.program.kept.reader(self.commands)
+
+    def has_catalog(self) -> bool:
+        return self.objects.database.catalog is not None or self.state.values.found_catalog
+
+    def release(self) -> tuple[str | None, tuple[str, ...]]:
+        name = (self.program ^ self.codec.types.stored_digest) & 0xFFFFFFFF
+        return f"{name:08x}", self.objects.program.usability.lacked
 
     def runs_once(self, settings: Settings) -> bool:
         return runs_once(self.objects, settings)

@@ -31,6 +31,7 @@ from ....machines.classes.tables.store import Store, stores_of
 from ....machines.classes.timers import TIMERS, Timers
 from ....machines.objects import Objects
 from ....machines.program.declarations import declarations_of
+from ....machines.program.usability import Usability
 from ....machines.saving.logged import usability_in
 from ....machines.store.changes import Name
 from ....machines.store.equal_rows import ALL
@@ -43,7 +44,6 @@ from ....schema.decoding import decoder_of
 from ....schema.models import encode
 from ....schema.translation import FromStored
 from ....schema.type_info import classes_in
-from ....schema.upgrade import Upgrade
 from ...api.execution import marked
 from ...host.user_code.decoding_code import DecodingCode
 from ...host.user_code.program import fingerprint_of
@@ -67,11 +67,13 @@ class StoredValues:
     """Those of one state machine. A custom one has none. Nothing may change the state meanwhile.
 
     checks_all: a start also reads the values whose code is known, and `problems` remembers what it finds.
+    found_catalog: at the start, the log had a catalog. It may be applied only after an election.
     """
 
     def __init__(self, *, checks_all: bool = False) -> None:
         self._checks_all: Final = checks_all
         self._found: dict[str, str] = {}
+        self.found_catalog = False
 
     @cached_property
     def _sources(self) -> dict[str, _Source]:
@@ -107,9 +109,9 @@ class StoredValues:
         former: the catalog of the directory. batches: those after the restored state.
         """
 
-    def corrects(self, former: Catalog | None, parts: Iterator[bytes], batches: Iterable[Batch]) -> bool:
-        """Whether this program fits the catalog in a saved state and its later batches, while the former one does not."""
-        return False
+    def logged_types(self, parts: Iterator[bytes], batches: Iterable[Batch]) -> Usability | None:
+        """The types after a saved state and its later batches. None: they have no catalog, or this program has plain classes."""
+        return None
 
     def problems(self) -> tuple[str, ...]:
         """The first value of each object or command that the code rejects or changes, edited or not."""
@@ -148,15 +150,12 @@ class ObjectValues(StoredValues):
         """Covers all that decides whether this release can use a database."""
         release, code_of = self._objects.program.release, self._objects.program.usability.code_of
         places = [(name, each.is_table, code_of(name)) for name, each in release.places.items()]
-        return crc32(encode((declarations_of(release), places, release.catalog.objects))) | 1
+        return crc32(encode((declarations_of(release), places, release.catalog))) | 1
 
-    def corrects(self, former: Catalog | None, parts: Iterator[bytes], batches: Iterable[Batch]) -> bool:
-        release = self._objects.program.release
-        logged = usability_in(release, parts, batches).catalog if release.places else None
-        if former is None or logged is None:
-            return False
-        before, now = (Upgrade(logged, each, logged.version) for each in (former, release.catalog))
-        return any((*before.snapshot_conflicts(), *before.object_conflicts())) and not any(now.conflicts())
+    def logged_types(self, parts: Iterator[bytes], batches: Iterable[Batch]) -> Usability | None:
+        if not (program := self._objects.program).has_transactions or program.plain_classes:
+            return None
+        return found if (found := usability_in(program.release, parts, batches)).catalog else None
 
     def require_kept(self, path: str, edited: Iterable[str]) -> None:
         logged = ("rows ", "events ") if self._objects.database.catalog else ()
@@ -165,11 +164,16 @@ class ObjectValues(StoredValues):
     def require_usable(self, path: str, former: Catalog | None, batches: Iterable[Batch]) -> None:
         last = None if former is None else former.releases.get(former.version)
         is_unchanged = last is not None and last.digest == self._digest and not self._checks_all
-        if not is_unchanged and (self._objects.program.has_transactions or self._objects.database.catalog):
-            with marked():
-                later = self._objects.program.usability.after(batches)
-                for conflict in later.conflicts() or later.early_conflicts(last.objects if last else {}):
-                    raise ConfigurationError(f"{path} holds data of another type: {conflict.text}")
+        program, self.found_catalog = self._objects.program, self._objects.database.catalog is not None
+        if not (program.has_transactions or self.found_catalog) or (is_unchanged and self.found_catalog):
+            return
+        with marked():
+            later = program.usability.after(batches)
+            self.found_catalog = later.catalog is not None
+            if is_unchanged:
+                return
+            for conflict in later.conflicts() or later.early_conflicts(last.objects if last else {}):
+                raise ConfigurationError(f"{path} holds data of another type: {conflict.text}")
 
     @cached_property
     def _sources(self) -> dict[str, _Source]:

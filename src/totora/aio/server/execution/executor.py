@@ -165,6 +165,13 @@ class Executor:
         """Whether no command depends on a proposal. So leases are renewed, and jobs are taken, beside a slow command."""
         if not work.names <= self._passing:
             return False
+        kept = self.objects.program.kept
+        is_known = self.objects.database.catalog or self._local.time.term == self._state.current_term
+        # The other members may lack a queue until the catalog has it.
+        if (new := kept.undeclared if is_known else kept.own_parts) and any(
+            name.rpartition(".")[0] in new for name in work.names
+        ):
+            return False
         if not all(map(is_renewal, work.calls)):
             return now < work.safe_ns and not self._appender.is_busy
         work.proposal.is_renewal = self._may_renew()
@@ -386,7 +393,10 @@ class Executor:
         if self._recorder is None and is_required and progress.applied_index >= self._awaited_index:
             state = LeaderState(self.objects.program, log.summary.rules)
             state.check_types(log.summary.machine_version, self._do_members_agree)
-            self._recorder, self._calls = Recorder(state, self._roles, self._local.commands.read), 0
+            self._recorder, self._calls = (
+                Recorder(state, roles_of(state.program), self._local.commands.read),
+                0,
+            )
         return self._recorder
 
     def _next_moment(self, leader: Leader) -> Moment:

@@ -60,7 +60,7 @@ class LeaderMigration:
             local.time.version,
             batch.machine_version,
             do_members_agree,
-            objects.versions.next_number,
+            objects.group.next_number,
         )
         self._moment: Final = Moment(batch, context.engine.log_age_ns(now_ns) or 0, MIGRATION_DRAWS)
         self._restore_count: Final = progress.restore_count

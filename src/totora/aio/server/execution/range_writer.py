@@ -17,7 +17,7 @@ from ....machines.effects.catalog_changes import CatalogChanges, skip_numbers, u
 from ....machines.effects.leader_state import LeaderState
 from ....machines.effects.row_ranges import next_ranges
 from ....machines.objects import Objects
-from ....machines.store.changes import CatalogAgreed, Change
+from ....machines.store.changes import CatalogAgreed, Change, ValueStored
 from ....machines.store.effects import OwnChanges, RangeItem
 from ....machines.store.equal_rows import ALL
 from ....machines.transactions.running import CurrentCall
@@ -109,7 +109,7 @@ class RangeWriter:
             self._agreed, self._version, self._due = self._database.agreed, version, {}
         if self._has_changes((self._is_in_force,) * 2) and self._has_changes(self._shared()):
             return True
-        return bool(self._objects.versions.next_number) and self._must_skip()
+        return bool(self._objects.group.next_number) and self._must_skip()
 
     def _has_changes(self, shared: tuple[bool, ...]) -> bool:
         if shared not in self._due:
@@ -131,12 +131,15 @@ class RangeWriter:
         """A hook that needs another release is tried once in each epoch."""
         if self._skipped_in == self._epoch or self._local.time.term < self._raft.current_term:
             return False
-        if not unskipped(self._objects.program, self._objects.versions.next_number):
+        if not unskipped(self._objects.program, self._objects.group.next_number):
             self._skipped_in = self._epoch
         return self._skipped_in != self._epoch
 
     def _next_changes(self) -> list[Change]:
         changes, summary = list(self._changes_if(*self._shared())), self._raft.log.summary
+        if ValueStored in map(type, changes):  # A new object may have to learn of a restore.
+            self._skipped_in = None
+            return changes
         if not self._must_skip():
             return changes
         self._skipped_in, state = self._epoch, LeaderState(self._objects.program, summary.rules)
@@ -144,7 +147,7 @@ class RangeWriter:
         state.check_types(summary.machine_version, self._peers.have_same_types, state.changes)
         with CurrentCall(), marked(summary.rules):
             skip_numbers(
-                state, self._objects.versions.next_number, partial(self._local.time.failed, "skip_numbers")
+                state, self._objects.group.next_number, partial(self._local.time.failed, "skip_numbers")
             )
         return state.changes
 
@@ -185,7 +188,7 @@ class RangeWriter:
         yield from ranges
         if sum(each.stop == ALL for each in ranges) == len(tables):
             self._copy = None
-            yield OwnChanges(list(self._changes().end_copy(self._objects.versions.next_number)))
+            yield OwnChanges(list(self._changes().end_copy(self._objects.group.next_number)))
 
     def _is_confirmed(self) -> bool:
         context = self._context

@@ -56,7 +56,7 @@ class Application:
         self._calls: Final[dict[CallType, _Calls]] = {}
         self._waiting: Final = {
             name: (each, WaitingTimes(), WaitingTimes())
-            for name, each in objects.listed.items()
+            for name, each in objects.program.release.objects.items()
             if isinstance(each, Queue)
         }
         objects.wrap_calls(self._measured)

@@ -169,11 +169,12 @@ def open_store(
                 else state_of(checkpoints.parts(base))
             )
             later = batches_after(store, index_of(base), recovered)
-            if restore is None or not restore.values.corrects(
-                entries.stored, parts_of_machine(pieces), later
-            ):
+            logged = None if restore is None else restore.values.logged_types(parts_of_machine(pieces), later)
+            if logged is None:
                 raise
-            directory.forget_types()
+            if logged.corrects(entries.stored):
+                directory.forget_types()
+            directory.check_commands(recovered.summary.machine_version, may_add=settings.execute_on != "all")
         origin = Origin()
         if restore is not None:
             restorer = Restorer(restore, recovered.snapshot, snapshots, checkpoints)

@@ -51,11 +51,15 @@ class Described(msgspec.Struct, frozen=True):
 
 
 class Description(msgspec.Struct, frozen=True):
-    """version: of the program, in force. latest: that of this node. sources: those that exist in `version`."""
+    """version: of the program, in force. latest: that of this node. sources: those that exist in `version`.
+
+    lacked: the stored names that the release of this node lacks.
+    """
 
     version: int
     latest: int
     sources: tuple[Described, ...]
+    lacked: tuple[str, ...] = ()
 
 
 class Records(Replicated):
@@ -65,6 +69,7 @@ class Records(Replicated):
         "exports",
         "uploads",
         "type_in_force",
+        "lacked",
         "_checksum",
         "_sources",
     )
@@ -74,6 +79,7 @@ class Records(Replicated):
         self.exports, self.uploads = Exports(), Uploads()
         self.latest = 1
         self.type_in_force: Callable[[Name], Schema | None] = lambda _: None
+        self.lacked: Callable[[], tuple[str, ...]] = tuple
         self._checksum = 0
         self._sources: dict[Name, Source] | None = None
 
@@ -83,7 +89,7 @@ class Records(Replicated):
 
     def _all(self) -> dict[Name, Source]:
         if self._sources is None:
-            self._sources = {each.name: each for each in sources_of(group_of(self).objects.values())}
+            self._sources = {each.name: each for each in sources_of([*group_of(self).objects.values()])}
         return self._sources
 
     def _available(self) -> dict[Name, Source]:
@@ -114,7 +120,7 @@ class Records(Replicated):
             )
             for name, each in self._available().items()
         )
-        return Description(self._version, self.latest, tuple(described))
+        return Description(self._version, self.latest, tuple(described), self.lacked())
 
     def _values_in_force(self, source: Source) -> bytes:
         if (schema := self.type_in_force(source.name)) is None:

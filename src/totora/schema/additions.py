@@ -1,0 +1,123 @@
+"""What one release may add to another without a mark, where commands run once (docs/design/schemas.md#additions)."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+from msgspec.structs import replace
+
+from .catalog import Catalog, ValueType
+from .compatibility import SchemaComparison, Use
+from .defaults import COMPUTED
+from .schema import Field, Schema
+
+LEASES: Final = "leases"
+"""The name of the object that contains all leases of a state machine."""
+
+
+def parts_of_queue(name: str) -> list[str]:
+    """The names of the objects that a queue consists of."""
+    return [name + end for end in ("", ".dead_letters", ".claims", ".(delays)", ".(endings)", ".(set aside)")]
+
+
+def queues_in(catalog: Catalog) -> list[str]:
+    return [name for name, each in catalog.objects.items() if each.values and each.values[-1].is_compared]
+
+
+def addable_objects(catalog: Catalog) -> set[str]:
+    """The objects that a node can keep without their code."""
+    classes = (name for name, each in catalog.objects.items() if each.is_transactional)
+    return {LEASES, *classes}.union(*map(parts_of_queue, queues_in(catalog)))
+
+
+def _further_fields(
+    narrow: Schema, wide: Schema, *, is_stored: bool
+) -> Iterator[tuple[int, int, list[Field]]]:
+    """The indexes of each pair of records in which the second adds fields with defaults, and those fields.
+
+    is_stored: the narrow type must read the bytes of the wide one, and keep different keys apart. Calls are converted instead.
+    """
+    for old, new in sorted(SchemaComparison(narrow, wide, Use.STATE).compared):
+        before, now = narrow.records[old], wide.records[new]
+        names = {each.name for each in before.fields}
+        further = [each for each in now.fields if each.name not in names]
+        kept = len(names) - len(names & dict(now.removed).keys())
+        if now.in_order:  # Its fields may be renamed, but not moved.
+            further = [each for each in further if each in now.fields[len(names) :]]
+        if len(now.fields) - len(further) != kept:
+            continue
+        if not (is_stored and (before.is_closed or old in narrow.hashed_records)):
+            yield old, new, [each for each in further if each.optional and each.default != COMPUTED]
+
+
+def with_further_fields(narrow: Schema, wide: Schema) -> Schema:
+    """A stored type with the fields that another adds, but without its other changes, such as new members of enums."""
+    pairs = list(_further_fields(narrow, wide, is_stored=True))
+    formers = [old for old, _, _ in pairs]
+    added = {old: fields for old, _, fields in pairs if fields and formers.count(old) == 1}
+    if not added:
+        return narrow
+    merged = narrow.with_fields(added, wide)
+    return wide if merged.digest == wide.digest else merged
+
+
+class Surplus:
+    """What one catalog has beyond another in the version in force, apart from attributes.
+
+    names: such as "Coupons", "Ledger.annotate", "Ledger.pay.tip" and "Mail.copy".
+    rest: the catalog without them, which `Upgrade` can compare by the rules for marks.
+    """
+
+    def __init__(self, wide: Catalog, narrow: Catalog, version: int) -> None:
+        self._version: Final = version
+        self.names: Final[set[str]] = set()
+        addable, queues = addable_objects(wide), queues_in(wide)
+        new = {name for name in addable if name not in narrow.objects}
+        commands, objects = dict(wide.commands), dict(wide.objects)
+        for name, command in wide.commands.items():
+            owner, other = name.rpartition(".")[0], narrow.commands.get(name)
+            if owner not in addable or 0 < command.removed <= version:
+                continue
+            if owner in new or owner == LEASES:
+                del commands[name]
+            elif command.is_builtin or not command.exists_in(version):
+                continue
+            elif other is None:
+                del commands[name]
+                self.names.add(name)
+            else:
+                commands[name] = replace(command, schema=self._cut(command.schema, other.schema, self.names))
+        for name, types in wide.objects.items():
+            known = narrow.objects.get(name)
+            is_same_kind = known is not None and known.is_transactional == types.is_transactional
+            if not is_same_kind and (types.is_transactional or name in queues):
+                self.names.add(name)
+            if known is not None and known.values:
+                values = (
+                    self._cut_values(each, known.values[-1], each is types.values[-1])
+                    for each in types.values
+                )
+                objects[name] = replace(types, values=tuple(values))
+        self.rest: Final = replace(wide, commands=commands, objects=objects)
+
+    def _cut_values(self, wide: ValueType, narrow: ValueType, is_current: bool) -> ValueType:
+        """Only the leader encodes a job, so replicas need not get the same bytes."""
+        if wide.is_set:
+            return wide
+        schema = self._cut(wide.schema, narrow.schema, self.names if is_current else set(), is_stored=True)
+        return replace(wide, schema=schema, is_compared=False)
+
+    def _cut(self, wide: Schema, narrow: Schema, names: set[str], *, is_stored: bool = False) -> Schema:
+        records = list(wide.records)
+        for old, new, fields in _further_fields(narrow, wide, is_stored=is_stored):
+            record, removed = records[new], dict(narrow.records[old].removed)
+            cut = [each for each in fields if each.since <= self._version]
+            names.update(f"{record.label}.{each.name}" for each in cut if each.name not in removed)
+            records[new] = replace(record, fields=tuple(each for each in record.fields if each not in cut))
+        return Schema(wide.kind, tuple(records))
+
+
+def shared_parts(former: Catalog, now: Catalog, version: int) -> tuple[Catalog, Catalog]:
+    """Both catalogs, each without what the other lacks."""
+    return Surplus(former, now, version).rest, Surplus(now, former, version).rest
