@@ -65,7 +65,8 @@ def test_release_is_held_taken_back_and_finalized_and_a_record_corrected(termina
     """The path of "Learn", on three nodes."""
     page, bank = guide("upgrades"), tmp_path / "bank.py"
     old = bank.read_text()
-    new = patched(old, block(page, "diff", "@evolved"))
+    new = patched(old, block(guide("changing-types"), "diff", "@evolved"))
+    assert "def annotate" in patched(old, block(page, "diff", "annotate"))
     nodes = ",".join(f"{id}={host}:{port}" for id, (host, port) in free_addresses(3).items())
     call = "totora call --timeout 60 --objects bank:service Ledger."
 
@@ -107,7 +108,7 @@ def test_release_is_held_taken_back_and_finalized_and_a_record_corrected(termina
 
     bank.write_text(new)
     deploy("--hold")
-    terminal.run(block(page, "sh", "finalize"))
+    terminal.run(block(guide("changing-types"), "sh", "finalize"))
     terminal.run(f"{call}annotate ann new")
 
     export, dry_run, write = block(page, "sh", "totora export").splitlines()

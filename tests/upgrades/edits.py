@@ -207,7 +207,7 @@ EDITS = {
     ),
     "renumber an enum": Edit({"BASIC = 1": "BASIC = 2", "GOLD = 2": "GOLD = 1"}),
     "change the value type of a `Dict`": Edit({"Dict(str": "Dict(int"}),
-    "add an object": Edit({'"visits")]': '"visits"), Counter("more")]'}),
+    "add a `Counter`": Edit({'"visits")]': '"visits"), Counter("more")]'}),
     "add an object with `Since(2, ...)`": Edit({'"visits")]': '"visits"), Since(2, Counter("more"))]'}),
     "remove an object": Edit({', Counter("visits")': ""}),
     "remove an object with `Removed(2, ...)`": Edit({'Counter("visits")': 'Removed(2, Counter("visits"))'}),

@@ -1,6 +1,6 @@
 """Reads the tables of outcomes in the reference."""
 
-from itertools import takewhile
+from itertools import chain, takewhile
 from pathlib import Path
 
 PAGES = [Path(__file__).parents[2] / "docs/reference" / name for name in ("edits.md", "plain-edits.md")]
@@ -13,15 +13,15 @@ def rows(title):
     return [[cell.strip() for cell in line[1:-1].split("|")] for line in lines]
 
 
-def documented(title="edit"):
-    """The outcomes if every node executes commands, by edit and situation. title: that of the first column.
+def documented(title="edit", execute_on="all"):
+    """The outcomes by edit and situation. title: that of the first column.
 
     Exceptions have the form `detected: one / another; refused: a third`.
     """
     situations = [name for name, _ in rows("situation")]
     outcomes = {}
-    for edit, usual, exceptions in rows(title) + rows(f"{title} on every node"):
-        assert set(outcomes.get(edit, {}).values()) <= {usual}, f"the pages disagree about: {edit}"
+    tables = rows(title), rows(f"{title} on every node")
+    for edit, usual, exceptions in chain(*(tables if execute_on == "all" else reversed(tables))):
         outcomes[edit] = dict.fromkeys(situations, usual)
         for exception in filter(None, exceptions.split("; ")):
             outcome, names = exception.split(": ")

@@ -49,9 +49,8 @@ NEW = with_coupons(OLD)
 WITHOUT_LEASES = changed(OLD, {', Queue(Mail, "mails"), Locks()]': "]", "mails.put.direct(Mail(id))": ""})
 
 
-@pytest.mark.parametrize(
-    "old", [pytest.param(OLD, marks=pytest.mark.ci), WITHOUT_LEASES], ids=["leases", "no leases"]
-)
+@pytest.mark.parametrize("old", [OLD, WITHOUT_LEASES], ids=["leases", "no leases"])
+@pytest.mark.ci
 def test_old_nodes_execute_a_queue_that_they_lack(old):
     async def scenario(cluster):
         await cluster.lead(1)
@@ -79,6 +78,7 @@ def test_old_nodes_execute_a_queue_that_they_lack(old):
 
 
 @pytest.mark.parametrize("was_used", [False, True])
+@pytest.mark.ci
 def test_addition_skips_the_numbers_of_a_restore_by_the_old_release(was_used):
     async def scenario(cluster):
         if was_used:
@@ -102,6 +102,7 @@ def test_addition_skips_the_numbers_of_a_restore_by_the_old_release(was_used):
     (cluster := Shops(disks)).world.run(restored)
 
 
+@pytest.mark.ci
 def test_second_canary_with_other_additions_is_refused_by_their_names():
     async def scenario(cluster):
         await cluster.lead(1)
@@ -119,6 +120,7 @@ def test_second_canary_with_other_additions_is_refused_by_their_names():
     run(scenario)
 
 
+@pytest.mark.ci
 def test_withdrawn_additions_are_removed_by_their_names():
     edits = {
         ATTRIBUTE: ATTRIBUTE + "    limit: int = 5\n",
@@ -160,6 +162,7 @@ def test_field_is_stored_while_an_enum_member_of_its_release_waits():
     run(scenario)
 
 
+@pytest.mark.ci
 def test_queue_of_a_release_with_a_version_waits_for_it():
     marked = changed(NEW, {"@command\n    def use(": "@command(changed=2)\n    def use("})
 

@@ -14,6 +14,8 @@ STRUCTS = {
     "@dataclass\nclass Row:": "class Row(msgspec.Struct, omit_defaults=True):",
     "field(default_factory=list)": "[]",
 }
+CLOSED = STRUCTS | {"@dataclass\nclass Row:": "class Row(msgspec.Struct, forbid_unknown_fields=True):"}
+"""A new field of such a record waits for all members, and is not declared until a command stores it."""
 INDEXED = "all(id in self.by_note.where(row.note).keys() for id, row in self.rows.items())"
 NOTES = "def is_used(self) -> bool"
 
@@ -84,7 +86,7 @@ class Releases:
 def test_values_stay_when_every_node_begins_to_execute_commands():
     async def scenario(cluster):
         releases = Releases(cluster, {})
-        await releases.start(7, 3)
+        await releases.start("a", 3)
         await releases.write(3, 1)
         await releases.start("a", 1, 2, 3)
         await cluster.lead(1)
@@ -145,12 +147,12 @@ def with_field(line, *edits):
 )
 def test_release_that_would_change_the_first_default_is_refused(first, later):
     async def scenario(cluster):
-        await cluster.start(with_field(f"note: {first}", STRUCTS), 1, 2, 3)
+        await cluster.start(with_field(f"note: {first}", CLOSED), 1, 2, 3)
         await cluster.lead(1)
         with pytest.raises(ConfigurationError, match=r"`note` had the default .* when all members had it"):
-            await cluster.start(with_field(f"note: {later}", STRUCTS), 3)
+            await cluster.start(with_field(f"note: {later}", CLOSED), 3)
 
-    run(scenario, changed(OLD, STRUCTS))
+    run(scenario, changed(OLD, CLOSED))
 
 
 def with_address(city, more=""):
@@ -198,11 +200,11 @@ def test_equal_value_of_another_type_is_no_default():
 
 def test_first_default_is_recorded_while_writes_are_in_flight():
     async def scenario(cluster):
-        await cluster.start(with_field("note: str = 'a'"), 1, 2)
+        await cluster.start(with_field("note: str = 'a'", CLOSED), 1, 2)
         await cluster.lead(1)
         for one, other in permutations(cluster.hosts.values(), 2):
             cluster.world.network.set_distance(one.name, other.name, 10_000_000)
-        await cluster.start(with_field("note: str = 'a'"), 3)
+        await cluster.start(with_field("note: str = 'a'", CLOSED), 3)
         calls = []
         while cluster.shop().__totora__.group.database.agreed["Shop", "rows"].common is None:
             assert len(calls) < 400
@@ -210,7 +212,7 @@ def test_first_default_is_recorded_while_writes_are_in_flight():
             await cluster.world.sleep(0.01)
         await asyncio.gather(*calls, return_exceptions=True)
 
-    run(scenario)
+    run(scenario, changed(OLD, CLOSED))
 
 
 @pytest.mark.parametrize(
@@ -235,10 +237,10 @@ def test_release_that_also_changes_a_default_stores_no_unused_addition(before, e
 
 
 def test_replay_passes_a_first_default_that_was_taken_back():
-    right = with_field("note: int = 0")
+    right = with_field("note: int = 0", CLOSED)
 
     async def scenario(cluster):
-        for source in with_field("note: str = ''"), OLD, right:
+        for source in with_field("note: str = ''", CLOSED), changed(OLD, CLOSED), right:
             await cluster.start(source, 1, 2, 3)
             await cluster.lead(1)
         await cluster.hosts[3].stop()
@@ -248,13 +250,13 @@ def test_replay_passes_a_first_default_that_was_taken_back():
         await cluster.start(right, 3)
         assert await cluster.shop(3).is_used() == "0"
 
-    run(scenario)
+    run(scenario, changed(OLD, CLOSED))
 
 
 def test_record_that_was_never_stored_may_change():
     def with_city(city):
         record = f"@dataclass\nclass Address:\n    city: {city}\n\n@dataclass\nclass Mail"
-        return with_field("note: Address | None = None", {"@dataclass\nclass Mail": record})
+        return with_field("note: Address | None = None", CLOSED, {"@dataclass\nclass Mail": record})
 
     async def scenario(cluster):
         for city in "str", "str = ''", "int":
@@ -262,7 +264,7 @@ def test_record_that_was_never_stored_may_change():
             await cluster.lead(1)
             assert await cluster.shop().is_used() == "None"
 
-    run(scenario)
+    run(scenario, changed(OLD, CLOSED))
 
 
 def test_first_field_of_a_record_keeps_its_first_default():
@@ -273,7 +275,7 @@ def test_first_field_of_a_record_keeps_its_first_default():
     async def scenario(cluster):
         await cluster.start(with_paid("by: str = 'card'"), 1, 2, 3)
         await cluster.lead(1)
-        with pytest.raises(ConfigurationError, match="`by` had the default 'card'"):
+        with pytest.raises(ConfigurationError, match="by` was str and is now int"):
             await cluster.start(with_paid("by: int = 0"), 3)
 
     run(scenario, with_paid("pass"))

@@ -11,9 +11,6 @@ import pytest
 
 from tests.upgrades.test_calls import Cluster
 from totora import InvalidRequest, VersionTooNew
-from totora.schema.catalog import ValueType
-from totora.schema.compatibility import Use
-from totora.schema.entry_types import EntryTypes
 
 PROGRAM = """
 from dataclasses import dataclass
@@ -233,14 +230,6 @@ def run_lacking(style, lacking, count, scenario, edit=str):
         assert cluster.hosts[2 if lacking == "leader" else 1].role == "leader"
 
     cluster.world.run(whole)
-
-
-@pytest.fixture(autouse=True)
-def without_marks(monkeypatch):
-    """Lets nodes with other commands and jobs start and connect."""
-    monkeypatch.setattr(ValueType, "use_after", lambda *_: Use.DECODED)
-    monkeypatch.setattr(EntryTypes, "require_compatible", lambda *_: None)
-    monkeypatch.setattr(EntryTypes, "differs_from", lambda *_, **__: None)
 
 
 both_sides = pytest.mark.parametrize("lacking", ["leader", "caller"])

@@ -98,13 +98,15 @@ def test_no_leader_ignores_an_argument():
         )
 
     async def scenario(cluster):
-        with pytest.raises(ConfigurationError, match="added="):
-            await cluster.start(release("@command"), 3)
         await cluster.start(release("@command(added={'note': 2})"), 3)
         await cluster.lead(1)
         await cluster.shop(3).use()
         with pytest.raises(VersionTooNew):
             await cluster.shop(3).use("x")
+        await cluster.start(OLD, 3)
+        await cluster.start(release("@command"), 3)
+        await cluster.shop(3).use("x")
+        assert cluster.hosts[3].role == "leader"
 
     run(scenario)
 
@@ -144,6 +146,15 @@ def test_reference_lists_all_additions():
 def test_addition_is_stored_only_when_no_member_can_lose_it(name):
     new, waits_for_version = ADDITIONS[name], dict(rows("addition"))[name] == "its version is in force"
 
+    async def at_once(cluster):
+        await cluster.start(new, 3)
+        await cluster.lead(3)
+        await cluster.shop(3).use()
+        await cluster.start(OLD, 3)
+        await cluster.agreed()
+        await cluster.start(new, 1)
+        assert await cluster.shop(1).is_used()
+
     async def refused(cluster):
         with pytest.raises(VersionTooNew):
             await cluster.shop(3).use.using(key="k")()
@@ -173,7 +184,7 @@ def test_addition_is_stored_only_when_no_member_can_lose_it(name):
         await cluster.agreed()
         assert [await cluster.shop(id).is_used() for id in (1, 2, 3)] == [True] * 3
 
-    run(scenario)
+    run(at_once if dict(rows("addition"))[name] == "the leader has it" else scenario)
 
 
 @pytest.mark.parametrize("is_mixed", [False, True], ids=["after the deploy", "during the deploy"])
@@ -184,7 +195,7 @@ def test_first_command_stores_no_addition_that_a_member_lacks(start, is_mixed):
         "evolved,": "evolved, migration,",
     }
     edit = {"version": RING, "migration": migration, "way": {}}[start]
-    second, third = changed(OLD, edit), changed(ADDITIONS["an attribute"], edit)
+    second, third = changed(OLD, edit), changed(ADDITIONS["an enum member"], edit)
 
     async def scenario(cluster):
         await cluster.switch(None, third if is_mixed else second, 3)
@@ -193,7 +204,7 @@ def test_first_command_stores_no_addition_that_a_member_lacks(start, is_mixed):
         await cluster.world.sleep(10)
         await cluster.start(third, 3)
         await cluster.lead(3)
-        with pytest.raises(VersionTooNew, match="limit is new"):
+        with pytest.raises(VersionTooNew, match="tier cannot be stored|rows is new"):
             await cluster.shop(3).use()
         if not (is_mixed and start == "way"):  # No type is agreed then.
             await cluster.shop(3).sell(2)

@@ -36,11 +36,13 @@ def test_edit_has_the_outcome_of_a_plain_class(name, record, how, execute_on):
     releases = tuple(map(transactional, EDITS[name].releases(record)))
     if name == "remove a field with `removed=`" and execute_on == "leader":  # New rows lack it on all nodes.
         releases = tuple(each.replace('read(row, "paid")', 'price(read(row, "seats"))') for each in releases)
-    assert SITUATIONS[how](releases, execute_on) == expected(documented()[name][how], execute_on)
+    assert SITUATIONS[how](releases, execute_on) == expected(
+        documented(execute_on=execute_on)[name][how], execute_on
+    )
 
 
 @pytest.mark.parametrize(("name", "how", "execute_on"), in_both_ways(OWN, 13))
 def test_own_edit_has_documented_outcome(name, how, execute_on):
     # By default, commands run once as soon as the program allows it.
     outcome = SITUATIONS[how](OWN_EDITS[name], "all" if execute_on == "all" else None)
-    assert outcome == expected(documented(TITLE)[name][how], execute_on)
+    assert outcome == expected(documented(TITLE, execute_on)[name][how], execute_on)

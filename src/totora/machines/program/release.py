@@ -111,14 +111,14 @@ def conflicts(catalog: Catalog, agreed: Mapping[Name, Agreed], release: Release)
     version, present = catalog.version, release.catalog_at(catalog.version)
     found, lacking = list(changed_types(catalog, release.catalog)), list[Conflict]()
     next_version = max(version + 1, present.version)
-    if present.baseline <= version:
+    if present.baseline <= version and catalog.objects:
         required = catalog.required or catalog
-        rest, lacked = (
-            Surplus(release.catalog, required, version).rest,
-            Surplus(required, present, version).names,
-        )
-        found += Upgrade(required, rest, version).removal_conflicts(lacked)
-        for label in sorted(Surplus(catalog, present, version).names - lacked):
+        lacked = Surplus(required, release.catalog, version).names
+        if lacked:
+            found += Upgrade(
+                required, Surplus(release.catalog, required, version).rest, version
+            ).removal_conflicts(lacked)
+        for label in sorted(Surplus(catalog, release.catalog, version).names - lacked):
             if present.withdrawn.get(label, 0) <= version:
                 remedy = f"keep it, or discard it with Removed({next_version}, {label!r}) in objects="
                 lacking.append(Conflict(f"{label} was added by another release, and is missing: {remedy}"))
@@ -132,11 +132,7 @@ def conflicts(catalog: Catalog, agreed: Mapping[Name, Agreed], release: Release)
         added.add(f"version {present.version}")
     remedy = f"keep the former type, and fill a new field or attribute in a @migration({next_version})"
     for name, each in agreed.items():
-        if name[1] == VALUES:
-            continue
-        if name[0] not in release.objects:  # It may have no command that would show this.
-            if release.catalog.baseline <= catalog.version:
-                (found if each.required else lacking).append(upgrade.missing_object(name[0]))
+        if name[1] == VALUES or name[0] not in release.objects:
             continue
         if (place := release.places.get(name)) is None:
             if (gone := _missing(name, each, release, new, catalog.version, next_version)) is not None:
@@ -171,7 +167,8 @@ def changed_types(logged: Catalog, own: Catalog) -> Iterator[Conflict]:
     """The conflicts in the commands, values and migrations that both have."""
     upgrade = Upgrade(*shared_parts(logged, own, logged.version), logged.version)
     yield from upgrade.snapshot_conflicts()
-    yield from upgrade.conflicts() if own.baseline <= logged.version else upgrade.object_conflicts()
+    has_commands = logged.commands and own.baseline <= logged.version
+    yield from upgrade.conflicts() if has_commands else upgrade.object_conflicts()
 
 
 def lacked_names(catalog: Catalog, agreed: Mapping[Name, Agreed], release: Release) -> tuple[str, ...]:

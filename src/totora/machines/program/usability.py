@@ -121,7 +121,8 @@ class Usability:
             return
         for name, agreed in self._database.agreed.items():
             if (place := self._release.places.get(name)) is None:
-                is_lost = name[1] != VALUES and not self._release.removal_of(name)
+                is_queue = name[1] == VALUES and name[0] in self._release.objects
+                is_lost = not is_queue and not self._release.removal_of(name)
             else:
                 dropped = SchemaComparison(agreed.schema, place.attribute.schema, Use.STATE).dropped
                 is_lost = any(any(fields.values()) for fields in dropped.values())
