@@ -9,7 +9,6 @@ import pytest
 from tests.upgrades.deployment import SETTINGS, Deployment
 from tests.upgrades.edits import objects_of
 from totora import Client, InvalidRequest, OutcomeUnknown, RaftError
-from totora.schema.entry_types import EntryTypes
 
 SHOP = """
 import enum
@@ -360,14 +359,6 @@ def test_priority_does_not_take_the_leadership_back():
     Cluster().run(scenario)
 
 
-@pytest.fixture
-def without_marks(monkeypatch):
-    """Lets nodes with other commands start and connect."""
-    monkeypatch.setattr(EntryTypes, "require_compatible", lambda *_: None)
-    monkeypatch.setattr(EntryTypes, "differs_from", lambda *_, **__: None)
-
-
-@pytest.mark.usefixtures("without_marks")
 def test_timer_with_a_new_parameter_waits_for_its_release():
     new = edited("order: Order)", "order: Order, is_gift: bool = False)")
 

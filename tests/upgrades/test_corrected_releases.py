@@ -173,7 +173,8 @@ def test_without_a_hold_the_version_waits_for_the_correction(correction, transpo
 
 
 @pytest.mark.parametrize("correction", ["another parameter", "a command moves to the next version"])
-def test_node_with_the_other_release_is_refused_once_the_version_is_in_force(correction):
+@pytest.mark.parametrize("execute_on", ["leader", "all"])
+def test_node_with_the_other_release_is_refused_once_the_version_is_in_force(correction, execute_on):
     other, released = reversed(CORRECTIONS[correction])
 
     async def scenario(site):
@@ -186,10 +187,13 @@ def test_node_with_the_other_release_is_refused_once_the_version_is_in_force(cor
         site.hosts[3].disk = disk
         await site.roll(other, 3)
         status = site.hosts[3].running.status()
-        assert all("in version 2, which is in force" in peer.refused for peer in status.peers)
-        assert status.upgrade.version_in_force == 1
+        if execute_on == "leader":  # The catalog in the log decides.
+            assert "cannot use the stored data" in status.unusable
+        else:
+            assert all("in version 2, which is in force" in peer.refused for peer in status.peers)
+            assert status.upgrade.version_in_force == 1
 
-    run(scenario)
+    run(scenario, execute_on=execute_on)
 
 
 def test_client_with_other_values_is_disconnected_when_their_version_comes_into_force():

@@ -204,7 +204,7 @@ def test_first_command_stores_no_addition_that_a_member_lacks(start, is_mixed):
         await cluster.world.sleep(10)
         await cluster.start(third, 3)
         await cluster.lead(3)
-        with pytest.raises(VersionTooNew, match="tier cannot be stored|rows is new"):
+        with pytest.raises(VersionTooNew, match=r"tier cannot be stored|rows is new"):
             await cluster.shop(3).use()
         if not (is_mixed and start == "way"):  # No type is agreed then.
             await cluster.shop(3).sell(2)
@@ -262,7 +262,7 @@ def test_version_gets_its_types_without_a_command():
 
 
 def test_timer_waits_until_it_can_store_an_addition():
-    new = ADDITIONS["a field"]
+    new = ADDITIONS["an enum member"]
 
     async def scenario(cluster):
         await cluster.start(new, 3)

@@ -383,7 +383,7 @@ def test_field_of_a_wrong_type_is_refused(greeting: Hello | Welcome | Refusal) -
     decode = decode_hello if isinstance(greeting, Hello) else decode_answer
     impossible: tuple[object, ...] = 1.5, [], {}, True, msgspec.msgpack.Ext(1, b"1234")
     for at in range(len(fields)):
-        for wrong in impossible:
+        for wrong in (each for each in impossible if each is not True or not isinstance(fields[at], bool)):
             changed_fields = [*fields[:at], wrong, *fields[at + 1 :]]
             with pytest.raises(ProtocolError):
                 decode(memoryview(msgspec.msgpack.encode(changed_fields)))

@@ -118,7 +118,9 @@ def conflicts(catalog: Catalog, agreed: Mapping[Name, Agreed], release: Release)
             found += Upgrade(
                 required, Surplus(release.catalog, required, version).rest, version
             ).removal_conflicts(lacked)
-        for label in sorted(Surplus(catalog, release.catalog, version).names - lacked):
+        for label in sorted(
+            Surplus(catalog, present if present.needs_marks else release.catalog, version).names - lacked
+        ):
             if present.withdrawn.get(label, 0) <= version:
                 remedy = f"keep it, or discard it with Removed({next_version}, {label!r}) in objects="
                 lacking.append(Conflict(f"{label} was added by another release, and is missing: {remedy}"))

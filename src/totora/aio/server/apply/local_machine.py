@@ -89,9 +89,6 @@ class LocalMachine:
         """Decodes the commands that this node executes now."""
         return self.commands
 
-    def has_catalog(self) -> bool:
-        return False
-
     def release(self) -> tuple[str | None, tuple[str, ...]]:
         """`release` and `lacks` of the status."""
         return None, ()
@@ -198,9 +195,6 @@ class LocalObjects(LocalMachine):
 
     def reader(self) -> EntryReader[Any]:
         return self.objects.program.kept.reader(self.commands)
-
-    def has_catalog(self) -> bool:
-        return self.objects.database.catalog is not None or self.state.values.found_catalog
 
     def release(self) -> tuple[str | None, tuple[str, ...]]:
         name = (self.program ^ self.codec.types.stored_digest) & 0xFFFFFFFF
