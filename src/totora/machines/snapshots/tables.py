@@ -7,9 +7,11 @@ from functools import partial
 from itertools import chain, compress, islice, pairwise
 from operator import is_not
 from typing import Any, Final, cast
+from zlib import crc32
 
 from ...errors import SnapshotFailed
 from ..classes.conversion import order_of
+from ..classes.metadata import as_owner
 from ..classes.tables.attribute import RowAttribute
 from ..classes.tables.store import Store
 from ..store.containers.rows import CHUNK_MAX, Rows, Span
@@ -112,6 +114,7 @@ def _update(
     sign: int,
     rows: dict[Any, bytes],
 ) -> None:
+    sums: dict[str, int] = checksums if sign > 0 else {}
     values, decode = {}, codec.decode
     for key, row in rows.items():
         try:
@@ -119,10 +122,12 @@ def _update(
         except MemoryError:
             raise
         except Exception as error:  # An edited `__post_init__` may raise anything.
+            if (group := as_owner(store.replica).group) and group.database.agreed:
+                subtract_checksums(sums, {label: crc32(row)})  # All replicas have the bytes of a leader.
+                continue
             raise SnapshotFailed(
                 f"{store.name_of(key)} cannot be read: {type(error).__name__}: {error}"
             ) from error
-    sums: dict[str, int] = checksums if sign > 0 else {}
     add_checksums(sums, label, layout, values, 0, {})
     if sign < 0:
         subtract_checksums(checksums, sums)
