@@ -120,12 +120,17 @@ class Attempts:
             self._store_ends()
             raise MigrationFailed(str(error)) from None
 
-    def executed(self, size_bytes: int, index: LogIndex = 0) -> None:
-        """The call has left effects of this size. index: their entry, if `committed` could be called before that is."""
+    def executed(self, size_bytes: int, index: LogIndex = 0, *, is_in_group: bool = False) -> None:
+        """The call has left effects of this size. index: their entry, if `committed` could be called before that is.
+
+        is_in_group: `begin` or `end` follows at once, and writes the file. That saves a system call.
+        """
         if self._running is not _NONE:
             if size_bytes >= self._largest_bytes:
                 self._largest, self._largest_bytes, self._until_index = self._running, size_bytes, index
-            self.end()
+            self._running = _NONE
+            if not is_in_group:
+                self._write()
 
     def end(self) -> None:
         """No call runs now."""

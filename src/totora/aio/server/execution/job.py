@@ -64,6 +64,8 @@ class Job:
             execution.group = self._recorder.state.program.group
             try:
                 self._execute(execution.call)
+                if not (self.is_short or execution.call.is_expired):
+                    self._attempts.end()
             except Exception as error:
                 self.error = error
 
@@ -84,7 +86,7 @@ class Job:
                 item = recorder.record(work.calls[position], work.proposal.matches)
                 if current.is_expired:
                     return
-                self._attempts.executed(len(item))
+                self._attempts.executed(len(item), is_in_group=not self.is_short)
                 items.append(item)
                 if recorder.interrupted and len(items) == len(work.calls):
                     # The next command may end the process too, so it waits until this outcome is committed.
