@@ -203,7 +203,7 @@ async def measure_migration(kind: str, rows: int, folder: Path) -> None:
 def main(arguments: list[str] | None = None) -> int:
     parser = argument_parser(__doc__, folder=True)
     parser.add_argument(
-        "--rows", type=int, default=1_000_000, help="a scan reads a fiftieth; a backlog has half"
+        "--rows", type=int, default=1_000_000, help="a scan reads a tenth; a backlog has half"
     )
     parser.add_argument(
         "--transfers", type=int, default=10_000, help="in a round; a fortieth through Service"
@@ -221,7 +221,7 @@ def main(arguments: list[str] | None = None) -> int:
         return 0
     for module in ("ledgers", "model_ledgers") if "scans" in options.parts else ():
         with reporting_failure(f"scans of {module}"), scratch(options.folder) as folder:
-            asyncio.run(measure_scans(module, rows // 50, min(rounds, 3), folder))
+            asyncio.run(measure_scans(module, rows // 10, min(rounds, 3), folder))
     if "calls" in options.parts:
         with reporting_failure("transfers"), scratch(options.folder) as folder:
             asyncio.run(measure_node(transfers, rounds, folder / "node"))
