@@ -34,19 +34,22 @@ def decoder_of(hint: Any) -> Callable[[Any], Any]:
 def reader_of(hint: Any) -> Callable[[Any], Any]:
     """A faster `decoder_of`, for data that was checked when it was written.
 
-    A hook gets the fields of a model without their types, so it must encode and decode them again. A model or a list of
-    models is decoded only once here.
+    A hook gets the fields of a model without their types, so it must encode and decode them again. A model, or a list or
+    dictionary of models, is decoded only once here.
     """
     decode = decoder_of(hint)
-    model = get_args(hint)[0] if get_origin(hint) is list and get_args(hint) else hint
+    origin = get_origin(hint) if get_origin(hint) in (list, dict) and get_args(hint) else None
+    *keys, model = get_args(hint) if origin else (hint,)
     if not is_model(model) or model_problem(model):
         return decode
     decoder, build = _fields_decoder(model, _custom)
-    fields = decoder.type if model is hint else GenericAlias(list, decoder.type)
+    fields = GenericAlias(origin, (*map(with_unions, keys), decoder.type)) if origin else decoder.type
     find = msgspec.msgpack.Decoder(fields, dec_hook=_custom).decode
 
     def read(data: Any) -> Any:
         try:  # `map` would end silently if the code of a model raised StopIteration.
+            if origin is dict:
+                return {key: build(each) for key, each in find(data).items()}
             return build(find(data)) if model is hint else [build(each) for each in find(data)]
         except (TypeError, ValueError):
             pass  # The usual way gives the text of the error, which replicas may compare.

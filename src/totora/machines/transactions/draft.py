@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator
 from itertools import chain, starmap
-from typing import Any, Final, Protocol, TypeAlias, cast
+from typing import Any, Final, Protocol, TypeAlias
 
 from ...errors import ConfigurationError
 from ...schema.schema import Schema
@@ -236,7 +236,7 @@ class Draft:
 
     def scan_keys(self, keys: list[Any]) -> Iterator[tuple[Any, Any]]:
         """Like `scan`, for one or more keys that exist."""
-        return self._span(keys, cast("list[bytes]", list(map(self.rows.get, keys))))
+        return self._span(keys, self.rows.existing(keys))
 
     def _span(self, keys: list[Any], rows: list[bytes]) -> Iterator[tuple[Any, Any]]:
         """The items of a span. A large scan keeps no values, because they would need several times the memory of the table."""

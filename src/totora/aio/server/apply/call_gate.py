@@ -109,7 +109,7 @@ class CallGate:
             if self.calls.ready:
                 self._wake()
         else:
-            self.calls.await_index(index, deadline_ns, self.queries.prepare(query), respond, caller)
+            self.calls.await_index(index, deadline_ns, self.queries.prepare(query, caller), respond, caller)
             self._expedite(index)
 
     def expire(self, now: int) -> None:

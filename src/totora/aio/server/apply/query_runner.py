@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from ....machines.store.steps import Steps, Unfinished, advance
+from ....machines.transactions.running import HERE
 from ...api.execution import Execution
 from .local_machine import LocalMachine
 from .long_calls import LongCalls
@@ -25,8 +26,11 @@ class QueryRunner:
         self._run.group, self._run.read_time = local.group, host.read_time
         self.unfinished: tuple[object, Steps[object], int] | None = None
 
-    def ask(self, query: object) -> object:
-        """Run the next step of a query. Raises Unfinished if there are more, and the errors of the query."""
+    def ask(self, query: object, is_for_client: bool = False) -> object:
+        """Run the next step of a query. Raises Unfinished if there are more, and the errors of the query.
+
+        is_for_client: see `CurrentCall`.
+        """
         if self.unfinished and self.unfinished[0] is not query:
             self.drop()
         _, steps, began_ns = self.unfinished or (query, None, self._clock.now_ns())
@@ -34,14 +38,14 @@ class QueryRunner:
         self._running[self._run] = None
         long_calls = self._long_calls
         long_calls.turns += 1
-        long_calls.query = query
+        long_calls.query, HERE.call.is_for_client = query, is_for_client
         try:
             return self._start(query) if steps is None else advance(steps)
         except Unfinished as unfinished:
             self.unfinished = query, unfinished.steps, began_ns
             raise
         finally:
-            long_calls.query = None
+            long_calls.query, HERE.call.is_for_client = None, False
             self._running.pop(self._run, None)
             if self.unfinished is None:
                 self._on_end(type(query).__name__, began_ns)

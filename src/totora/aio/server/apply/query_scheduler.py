@@ -68,9 +68,13 @@ class QueryScheduler:
     def has_ready(self) -> bool:
         return bool(self._calls.ready) and not self._calls.is_held
 
-    def prepare(self, query: object) -> Callable[[], object]:
-        threaded = None if self.threaded is None else self.threaded.prepare(query)
-        return partial(self.runner.ask, query) if threaded is None else threaded
+    def prepare(self, query: object, caller: Caller | None) -> Callable[[], object]:
+        """The function `Query.ask`, whose type says whether the query runs in a thread."""
+        if self.threaded is None or not (method := self.threaded.method_of(query)).is_transactional:
+            return partial(self.runner.ask, query)
+        if method.is_short:
+            return partial(self.runner.ask, query, caller is not None)
+        return ThreadedQuery(query, method)
 
     def ask_soon(
         self,
@@ -85,7 +89,7 @@ class QueryScheduler:
 
         Queries that need a thread wait for the next slice too, where they share one handover. Others need not wait for them.
         """
-        calls, ask = self._calls, self.prepare(query)
+        calls, ask = self._calls, self.prepare(query, caller)
         is_behind = calls.ready and type(calls.ready[0].ask) is not ThreadedQuery
         if is_behind or is_busy or self._asked_ns >= self._slice_ns or type(ask) is ThreadedQuery:
             calls.await_index(index, deadline_ns, ask, respond, caller)

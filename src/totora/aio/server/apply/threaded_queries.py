@@ -195,11 +195,6 @@ class ThreadedQueries:
         self._former_index: LogIndex = 0
         self._logged: Final = RateLimiter(REPEAT_NS)
 
-    def prepare(self, message: object) -> ThreadedQuery | None:
-        """None: the query runs on the event loop."""
-        method = self.method_of(message)
-        return ThreadedQuery(message, method) if method.is_transactional and not method.is_short else None
-
     def method_of(self, message: object) -> Method:
         try:
             return self._methods[type(message)]

@@ -103,6 +103,13 @@ class Rows:
         at = bisect_left(keys, key)
         return chunk.rows[at] if at < len(keys) and keys[at] == key else None
 
+    def existing(self, keys: list[Any]) -> list[bytes]:
+        """The rows of these keys, which must exist. This is faster than `get` for each."""
+        chunks, bounds = self._chunks, self._bounds
+        return [
+            (chunk := chunks[bisect_right(bounds, key)]).rows[bisect_left(chunk.keys, key)] for key in keys
+        ]
+
     def first(self) -> bytes:
         """The row with the smallest key. There must be one."""
         return self._chunks[0].rows[0]
