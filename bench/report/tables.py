@@ -271,6 +271,14 @@ def others(results: Results) -> str:
     return f"{table(['figure', 'result', 'command'], rows)}\n\n{paragraph(failures)}".strip()
 
 
+def _by_class(names: list[str]) -> list[list[str]]:
+    """Group operations such as "Dict.put" and "Dict: snapshot" by their first word."""
+    groups: dict[str, list[str]] = {}
+    for name in names:
+        groups.setdefault(name.replace(":", ".").partition(".")[0], []).append(name)
+    return list(groups.values())
+
+
 def operations(results: Results) -> str:
     case = results["operations"]
     names, sizes = case.distinct("operation"), case.distinct("items")
@@ -281,11 +289,13 @@ def operations(results: Results) -> str:
     def cost(name: str, items: int, waiters: float) -> Samples:
         return case.samples("cpu_us", operation=name, items=items, waiters=waiters)
 
-    def row(name: str) -> list[object]:
+    def row(group: list[str]) -> list[object]:
+        slowest = max(group, key=lambda name: median(cost(name, large, 0) or [0]))
         worst = [
-            case.samples(field, operation=name, items=large).maximum for field in ("step_ms", "grown_mib")
+            Samples(x for name in group for x in case.samples(field, operation=name, items=large)).maximum
+            for field in ("step_ms", "grown_mib")
         ]
-        return [f"`{name}`", cost(name, large, 0), *worst]
+        return [f"`{slowest}`", cost(slowest, large, 0), *worst]
 
     def growth(title: str, before: tuple[int, float], after: tuple[int, float]) -> str:
         pairs = {name: (cost(name, *before), cost(name, *after)) for name in names}
@@ -304,7 +314,7 @@ def operations(results: Results) -> str:
     parts = [
         growth(f"From {small:,} to {large:,} items", (small, 0), (large, 0)),
         growth(f"With {waiters:,} waiters", (large, 0), (large, waiters)),
-        table(header, map(row, names)),
+        table(header, map(row, _by_class(names))),
     ]
     return "\n\n".join(parts)
 

@@ -38,8 +38,6 @@ def _ratios(many: int) -> list[_Ratio]:
         _Ratio("latency of a write, 1 worker", "p50_ms", "write", 1),
         _Ratio("latency of a confirmed read, 1 worker", "p50_ms", "read", 1),
         _Ratio("latency of a lease read, 1 worker", "p50_ms", "read", 1, is_leased=True),
-        _Ratio(f"the worker's time for a write, {many} workers", "worker_us", "write", many),
-        _Ratio(f"the servers' time for a write, {many} workers", "servers_us", "write", many),
     ]
 
 
