@@ -360,16 +360,18 @@ def test_priority_does_not_take_the_leadership_back():
 
 
 def test_timer_with_a_new_parameter_waits_for_its_release():
-    new = edited("order: Order)", "order: Order, is_gift: bool = False)")
+    new = edited(
+        "order: Order)", "order: Order, is_gift: bool = False)", "id, Order(5)", "id, Order(5), id == 7"
+    )
 
     async def scenario(cluster):
         shop, status = cluster.objects[1][0], cluster.hosts[1].running.status
         await cluster.deploy(new, 3)
         await cluster.objects[3][0].save(1, cluster.objects[3][0].Order())
         await shop.plan(7)
+        await shop.plan(8)  # Its default is no use of the parameter.
         await cluster.lead(1)
         await cluster.hosts[3].stop()
-        await shop.plan(8)
         await cluster.world.sleep(20)
         index = status().last_index
         await cluster.world.sleep(12)

@@ -29,7 +29,7 @@ class Purpose(enum.Enum):
     CALL = enum.auto()
     """None. Even a default may mean something that the reader's code does not do."""
     STORED = enum.auto()
-    """A timer, job or value: fields of records while they have their default, but no parameter."""
+    """A timer, job or value: those that have their default. Otherwise going back would stop all timers of a command."""
     RESULT = enum.auto()
     """All. But the writer must have those that the reader expects."""
 
@@ -180,15 +180,15 @@ class Matching(Fitting):
         if self._purpose is not Purpose.RESULT:
             removed = dict(own.removed + other.removed)
             for field in (each for each in own.fields if each not in sources and each.name not in removed):
-                if not self._may_ignore(own, field, values.pop(field.name, None)):
+                if not self._may_ignore(field, values.pop(field.name, None)):
                     raise Mismatch(_only_one_has(own, field))
             for name in values.keys() - removed.keys():  # The writer has not described itself.
                 raise Mismatch(_only_one_has(own, Field(name, "any")))
         return found
 
-    def _may_ignore(self, record: Record, field: Field, value: bytes | None) -> bool:
+    def _may_ignore(self, field: Field, value: bytes | None) -> bool:
         """A mark promises that the default of a field means what the previous release does."""
-        is_data = self._purpose is Purpose.STORED and not _is_call(record)
+        is_data = self._purpose is Purpose.STORED
         return (is_data or field.since > 1) and (value is None or has_default(field, value))
 
 
