@@ -17,8 +17,6 @@ __all__ = ["BLOCKS"]
 
 Block: TypeAlias = Callable[[Results], str]
 
-RATE_AND_COST: Final = {"per_s": "requests per second", "cpu_us": "processor time for a request, µs"}
-
 
 def _command(results: Results, name: str) -> str:
     """The command of a benchmark, with the arguments that it had in this run."""
@@ -53,25 +51,21 @@ def _columns(case: Case, key: str, columns: dict[str, str], **where: object) -> 
 
 
 def _comparison(case: Case, *others: str) -> str:
-    """Return tables with a column for each system. A figure that is clearly the best of its row is bold."""
+    """Return the rates, with a column for each system. One that is clearly the best of its row is bold."""
     systems = [name for name in ("totora", *others) if case.select(system=name)]
     loads = [
         load for load in case.distinct("load") if any(case.select(system=name, load=load) for name in others)
     ]
 
-    def row(field: str, load: str) -> list[object]:
-        cells = [case.samples(field, system=name, load=load) for name in systems]
+    def row(load: str) -> list[object]:
+        cells = [case.samples("per_s", system=name, load=load) for name in systems]
         measured = [each for each in cells if each]
-        best = (max if field == "per_s" else min)(measured, key=median, default=None)
+        best = max(measured, key=median, default=None)
         rest = [each for each in measured if each is not best]
         is_clear = best and rest and all(map(best.differs_from, rest))
         return [load, *(f"**{each}**" if is_clear and each is best else each or "" for each in cells)]
 
-    tables = [
-        table([title, *systems], [row(field, load) for load in loads])
-        for field, title in RATE_AND_COST.items()
-    ]
-    return "\n\n".join(tables) if loads else NOT_MEASURED
+    return table(["requests per second", *systems], map(row, loads)) if loads else NOT_MEASURED
 
 
 def machine(results: Results) -> str:
