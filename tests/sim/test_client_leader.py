@@ -8,13 +8,15 @@ from contextlib import suppress
 import pytest
 
 from tests.aio.clients import link
-from totora import Client, Stale
+from totora import Client, Replicated, Stale, query
 from totora.aio.links import tcp
 from totora.aio.remote.leader_checks import CHECK_NS
+from totora.aio.server.requests.requests import Requests
 from totora.errors import RaftError
 from totora.machines.objects import Objects
 from totora.objects import Counter
 from totora.sim.world import World
+from totora.wire.client import MachineAnswered
 
 
 def run(scenario, seed=1, *, begins_at_leader=False):
@@ -152,3 +154,35 @@ def test_change_of_the_members_during_a_move_delays_no_command():
             await call
 
     run(scenario)
+
+
+class Reports(Replicated):
+    @query
+    def total(self) -> int:
+        return sum(number for number in range(3))
+
+
+def test_running_query_delays_the_move_only_until_its_answer(monkeypatch):
+    async def scenario(world):
+        def reply_late(node, client, message, reply=Requests.reply):
+            is_answer = isinstance(message, MachineAnswered)
+            # The client learns who leads while its next query is running.
+            world.loop.call_later_ns(
+                100_000_000 if is_answer else 50_000_000, lambda: reply(node, client, message)
+            )
+            answers.append(is_answer)
+
+        await world.start_all()
+        leader, reports, ports, answers = (
+            await world.elected(),
+            Reports(),
+            world.client_ports(world.fork()),
+            [],
+        )
+        monkeypatch.setattr(Requests, "reply", reply_late)
+        async with Client(world.nodes, objects=[reports, Counter()], ports=lambda: ports) as client:
+            link(client)._connection._address_index = leader.id % 3
+            await repeat(reports.total, 10)
+            assert (node_of(client), sum(answers)) == (leader.id, 10)
+
+    World(1, size=3, machine=lambda: Objects([Reports(), Counter()])).run(scenario)
