@@ -26,8 +26,8 @@ __all__ = [
     "rotation_seed",
 ]
 
-QUICK_S: Final = 210.0
-"""The budget of `make test`. Of its limit of 300 s, the rest is for collection, fork servers and unrecorded tests."""
+QUICK_S: Final = 160.0
+"""The budget of `make test`. Of its limit of 300 s, the rest is for collection, fork servers and slower machines."""
 
 DETECTOR_MAX_S: Final = 3.0
 """`make test` contains the cheapest test that detects each seeded bug, unless all its cases cost more than this."""

@@ -94,6 +94,7 @@ class Watched:
                 for name, part in zip(fields_of(type(value)), parts, strict=True):
                     if part is not _DELETED:
                         assign(value, name, part)
+        self._before.clear()  # The traceback of the failure would keep all values in memory.
 
 
 def require_unchanged(watched: Watched, drafts: Collection[Draft]) -> None:
