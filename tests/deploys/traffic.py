@@ -5,10 +5,12 @@ A call that fails without an effect leaves the model as it is, so the next compa
 
 from __future__ import annotations
 
+import asyncio
 import json
 from contextlib import suppress
 from dataclasses import dataclass
 
+from tests.deploys.hosts import SETTINGS
 from tests.deploys.model import Failure, cells, same
 from tests.deploys.programs import NUMBER_MAX, Slot, choose
 from totora import InvalidRequest, NotAppended, NotUnique, RaftError
@@ -79,8 +81,9 @@ class Traffic:
 
     async def _last_write(self):
         for id in self.hosts.running():
-            with suppress(RaftError):
-                return await self.hosts.processes[id].shop.last_write()
+            with suppress(RaftError, TimeoutError):
+                async with asyncio.timeout(2 * SETTINGS.request_timeout_s):  # It may be killed meanwhile.
+                    return await self.hosts.processes[id].shop.last_write()
         raise Failure("no node answers", f"after call {self.number}; last error: {self.hosts.last_error()}")
 
     def _choose_slot(self, slots, seed):
