@@ -9,10 +9,24 @@ from itertools import islice
 
 import pytest
 
-from totora import ConfigurationError, Events, Node, Service, Table, Transactional, command, query
+from totora import (
+    ConfigurationError,
+    Events,
+    InvalidRequest,
+    Node,
+    Service,
+    Table,
+    Transactional,
+    command,
+    query,
+)
+from totora.machines import Objects
 from totora.machines.store.containers import rows
 from totora.machines.transactions import draft
 from totora.machines.transactions.held import UNCHECKED_MAX, Held, Scanned
+from totora.machines.transactions.running import HERE, CurrentCall
+from totora.machines.transactions.transaction import Transaction
+from totora.ports import CallInterrupted
 
 STEPS = []
 
@@ -262,3 +276,42 @@ def test_failed_command_leaves_kept_records_unchanged_so_that_its_retry_fails(sh
         with pytest.raises(ConfigurationError, match="was kept"):
             run(shop.change, lambda _: change(kept[0]))
     assert kept == [Item()]
+
+
+@pytest.mark.parametrize("rows", [lambda _: {"fig": None}, lambda item: {"fig": item}])
+def test_refused_commit_leaves_kept_records_unchanged(shop, rows):
+    def store(self, **others):
+        item.count += 1
+        self.stock.update(pear=item, **others)
+
+    item = Item()
+    run(shop.change, store)
+    with pytest.raises((InvalidRequest, ConfigurationError), match="fig"):
+        run(shop.change, lambda self: store(self, **rows(item)))
+    run(shop.change, store)
+    assert shop.left.wait() == 3
+
+
+def test_abandoned_command_does_not_undo_the_changes_of_later_ones():
+    class AtLeader(Transaction):
+        is_recorded = True
+
+    def execute(step):
+        with CurrentCall(may_keep=True):
+            AtLeader(shop.__totora__).run(step)
+
+    def store():
+        item.count += 1
+        shop.stock["pear"] = item
+
+    def hang():
+        HERE.call.is_expired = True
+        in_pool(lambda: execute(store))
+
+    item = Item()
+    Objects([shop := Shop()]).begin()
+    execute(store)
+    with pytest.raises(CallInterrupted):
+        execute(hang)
+    execute(store)
+    assert shop.stock["pear"].count == 4

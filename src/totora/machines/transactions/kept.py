@@ -3,7 +3,7 @@
 Such a record is only a copy, so the change would be lost. Records are ordinary objects that report no change. So all those
 that the program still has are compared before and after a command. Usually there is none.
 
-No command leaves such a copy changed without storing it. Otherwise its retry would change nothing, and pass.
+The changes of a failed command to them are undone. Otherwise its retry would change nothing, and pass.
 """
 
 from __future__ import annotations
