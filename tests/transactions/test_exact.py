@@ -17,6 +17,7 @@ import pytest
 
 from tests.transactions.generated import NEAR, SCALARS, Colour, Generator, Level, Point, described
 from totora import Page
+from totora.machines.values.row_codec import RowCodec
 from totora.machines.values.written.check import Check
 from totora.machines.values.written.comparison import Comparison
 from totora.schema.decoding import decoder_of, instance_check, model_with, reader_of
@@ -237,3 +238,12 @@ def test_usual_records_are_recognized_unless_they_are_deep():
         orders.append(Order(previous=orders[-1]))
     assert verdicts(Order, [*orders[:2], orders[-1]]) == [True, True, False]
     assert verdicts(Page[Order], [Page(orders[:2], "a", None)]) == [True]
+
+
+def test_models_that_are_older_than_a_field_get_copies_of_its_default_without_a_search(monkeypatch):
+    codec = RowCodec(Order)
+    monkeypatch.delattr(RowCodec, "_walk")
+    first = codec.decode(encode({}))
+    first.lines[0].n, first.labels["a"] = 7, 7
+    second = codec.decode(encode({}))
+    assert (second.lines[0].n, second.labels) == (2, {"a": 1})

@@ -16,7 +16,7 @@ from ...schema.models import encode
 from ...schema.reading import LEFT_OUT, Reading
 from ...schema.schema_reader import schema_of
 from ...schema.translation import FromStored, ToStored
-from ...schema.type_info import fields_of
+from ...schema.type_info import ModelType, fields_of
 from .hints import in_order
 from .layout import Layout
 from .unset_fields import completed
@@ -155,7 +155,10 @@ class RowCodec:
 
 
 def _defaults(layout: Layout) -> list[object]:
-    """The defaults in the records of a type that can be changed in place, or may contain something that can."""
+    """The defaults in the records of a type that can be changed in place, or may contain something that can.
+
+    Those of a model are left out, because pydantic copies them.
+    """
     changing = {each.kind for each in layout.within() if each.may_change}
-    records = (each.info for each in layout.within() if each.info is not None)
+    records = (each.info for each in layout.within() if each.info and not isinstance(each.info, ModelType))
     return [field.default for info in records for field in info.fields if type(field.default) in changing]
