@@ -114,6 +114,10 @@ class EffectsApplier:
         match change:
             case RowsWritten():
                 return self._write(change)
+            case TimerFired():
+                call = timers.begin_firing(change.id)
+                if not change.is_executed:
+                    self._execute_timer(call)
             case TimeRead():
                 timers.reach_time(change.now_ns, change.age_ns)
             case JobAdded():
@@ -131,10 +135,6 @@ class EffectsApplier:
                 self._program.schedules.keep(change, timers.now_ns)
             case TimerCancelled():
                 timers.cancel(change.id)
-            case TimerFired():
-                call = timers.begin_firing(change.id)
-                if not change.is_executed:
-                    self._execute_timer(call)
             case QueriesWoken():
                 if change.owner in replicas:
                     waiters_of(replicas[change.owner]).wake(change.woken)

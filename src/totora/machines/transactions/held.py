@@ -101,7 +101,8 @@ class Scanned(Held):
     def noting(self, values: Iterator[object]) -> Iterator[object]:
         """The values of the next span. A search for cycles is slow, so it continues only if the latest values have some."""
         if len(noted := self.noted) > self._limit:
-            noted[:] = self._referenced(noted.copy())
+            # The loop still has the last one, and the search is faster if it finds none.
+            noted[:-1] = self._referenced(noted[:-1])
             if len(noted) > UNCHECKED_MAX and self._drop_cycles(UNCHECKED_MAX):
                 self._drop_cycles(len(noted))
             self._limit = 4 * len(noted) + UNCHECKED_MAX
