@@ -21,9 +21,13 @@ from totora import (
     query,
 )
 from totora.machines import Objects
+from totora.machines.classes.tables.migration import migrate_rows
+from totora.machines.classes.tables.store import stores_of
 from totora.machines.store.containers import rows
+from totora.machines.store.steps import finish
 from totora.machines.transactions import draft
 from totora.machines.transactions.held import UNCHECKED_MAX, Held, Scanned
+from totora.machines.transactions.kept import Watched
 from totora.machines.transactions.running import HERE, CurrentCall
 from totora.machines.transactions.transaction import Transaction
 from totora.ports import CallInterrupted
@@ -292,10 +296,11 @@ def test_refused_commit_leaves_kept_records_unchanged(shop, rows):
     assert shop.left.wait() == 3
 
 
-def test_abandoned_command_does_not_undo_the_changes_of_later_ones():
-    class AtLeader(Transaction):
-        is_recorded = True
+class AtLeader(Transaction):
+    is_recorded = True
 
+
+def test_abandoned_command_does_not_undo_the_changes_of_later_ones():
     def execute(step):
         with CurrentCall(may_keep=True):
             AtLeader(shop.__totora__).run(step)
@@ -315,3 +320,40 @@ def test_abandoned_command_does_not_undo_the_changes_of_later_ones():
         execute(hang)
     execute(store)
     assert shop.stock["pear"].count == 4
+
+
+def migrated(count, migrate):
+    Objects([shop := Shop()]).begin()
+    with CurrentCall(may_keep=True):
+        AtLeader(shop.__totora__).run(lambda: shop.sizes.update({key: [] for key in range(count)}))
+        finish(
+            migrate_rows(
+                AtLeader(shop.__totora__), stores_of(shop)["sizes"], lambda *row: migrate(shop, *row)
+            )
+        )
+    return shop
+
+
+def test_migration_that_keeps_all_records_compares_each_only_a_few_times(monkeypatch):
+    def migrate(shop, key, value):
+        kept.append(value)
+        kept[0].append(key)
+        shop.sizes[0] = kept[0]
+
+    kept, compared, changed = [], [], Watched.changed
+    monkeypatch.setattr(Watched, "changed", lambda self: compared.extend(self.ids) or changed(self))
+    assert migrated(200, migrate).sizes[0] == list(range(200))
+    assert 200 <= len(compared) < 10 * 200
+
+
+@pytest.mark.parametrize("at", range(1, 9))
+@pytest.mark.parametrize("which", [0, -1])
+def test_migration_cannot_change_the_record_of_an_earlier_row(at, which):
+    def migrate(_, key, value):
+        if key == at:
+            kept.pop(which).append(1)
+        kept.append(value)
+
+    kept = []
+    with pytest.raises(ConfigurationError, match="was kept"):
+        migrated(9, migrate)

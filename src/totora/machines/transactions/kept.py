@@ -9,7 +9,7 @@ The changes of a failed command to them are undone. Otherwise its retry would ch
 from __future__ import annotations
 
 import warnings
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from itertools import accumulate, chain
 from operator import is_not
 from typing import Any, Final
@@ -21,6 +21,7 @@ from ...errors import ConfigurationError
 from ...schema.type_info import fields_of
 from .draft import Draft
 from .held import Held
+from .running import HERE
 
 CHEAP_MAX: Final = 2_000
 """More kept values of one table give a warning, because comparing them takes milliseconds."""
@@ -41,6 +42,10 @@ class KeptRecords:
                 if (key := (draft.store.label, codec.changing)) not in self._held:
                     self._held.setdefault(key, Held(codec.changing, codec.is_flat))
                 self._held[key].add([*draft.values.values(), *(draft.scanned.noted if draft.scanned else ())])
+
+    @property
+    def is_empty(self) -> bool:
+        return not any(held.values for held in self._held.copy().values())
 
     def watch(self) -> list[Watched]:
         """A command begins that may use kept values."""
@@ -63,10 +68,10 @@ class Watched:
     def __init__(self, label: str, changing: frozenset[type], values: list[object]) -> None:
         self.label: Final = label
         self._before: Final[list[tuple[list[Any], list[int], list[Any]]]] = []
-        seen: set[int] = set()
+        self.ids: Final[set[int]] = set()
         while kinds := changing.intersection(map(type, values)):
-            new = {id(each): each for each in values if type(each) in kinds and id(each) not in seen}
-            seen.update(new)
+            new = {id(each): each for each in values if type(each) in kinds and id(each) not in self.ids}
+            self.ids.update(new)
             values = []
             for kind in kinds:
                 if same := [each for each in new.values() if type(each) is kind]:
@@ -97,9 +102,45 @@ class Watched:
         self._before.clear()  # The traceback of the failure would keep all values in memory.
 
 
-def require_unchanged(watched: Watched, drafts: Collection[Draft]) -> None:
+class MigrationWatch:
+    """Watches the kept values during a migration that is called for each row.
+
+    Comparing all of them for each row would take quadratic time. So that waits for as many rows as there are values.
+    """
+
+    def __init__(self, kept: KeptRecords) -> None:
+        self._kept, self.watched, self._rows_left = kept, kept.watch(), 0
+
+    def end_row(self, drafts: Iterable[Draft]) -> None:
+        """Also watch the values that this call has kept, or has stored again. Raises like `compare`."""
+        if self._kept.is_empty:
+            return
+        (new := KeptRecords()).add(drafts)
+        self.watched += new.watch()
+        self._rows_left -= 1
+        if self._rows_left < 0 and self.watched:
+            self.compare()
+            self.watched = self._kept.watch()
+            self._rows_left = sum(len(each.ids) for each in self.watched)
+
+    def compare(self) -> None:
+        """Raises ConfigurationError if a value has changed since it was last stored."""
+        later: set[int] = set()
+        for each in reversed(self.watched):
+            require_unchanged(each, (), later)
+            later |= each.ids
+        self.watched.clear()  # Otherwise all of them would still count as kept.
+
+
+def undo(watched: Sequence[Watched]) -> None:
+    """The current call has failed. If it has expired, later commands have run beside it, and their changes must stay."""
+    for each in () if HERE.call.is_expired else reversed(watched):
+        each.undo()
+
+
+def require_unchanged(watched: Watched, drafts: Collection[Draft], stored_ids: Collection[int] = ()) -> None:
     """Raises ConfigurationError if the command with these drafts has changed one of the values, and does not store it."""
-    changed = {id(value) for value, _ in watched.changed()}
+    changed = {id(value) for value, _ in watched.changed() if id(value) not in stored_ids}
     for draft in drafts if changed else ():
         codec = draft.store.codec
         for value in filter(codec.content_of, draft.written.values()):

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping
 from contextvars import ContextVar
 from functools import partial
 from itertools import chain
@@ -18,7 +18,7 @@ from ..values.written.check import Checks, checks_of
 from .draft import Draft, Encoded, Lent, RowStore
 from .group import Owner
 from .indexes.unique import require_unique
-from .kept import Watched, require_unchanged
+from .kept import KeptRecords, require_unchanged, undo
 from .running import HERE, RUNNING, running_here
 from .sharing import require_unshared
 
@@ -44,7 +44,6 @@ class Transaction:
     __slots__ = (
         "_added",
         "_failure",
-        "_watched",
         "drafts",
         "effects",
         "group",
@@ -74,7 +73,6 @@ class Transaction:
         self.lent: Lent | None = None
         self._added: list[Change] = []
         self._failure: tuple[str, BaseException] | None = None
-        self._watched: Sequence[Watched] = ()
         if writes and self.group is not None and not self.is_recorded:
             self.group.database.equal_rows.end()  # Also if it fails here, because it may succeed on another node.
 
@@ -85,34 +83,36 @@ class Transaction:
             return Checks.EITHER
         return checks_of(self.rules) if self.is_atomic else Checks.FORMER
 
+    @property
+    def protected(self) -> KeptRecords | None:
+        """The records that it must not change. Only the leader may refuse that, because replicas keep different ones."""
+        return self.group.kept if self.is_recorded and HERE.call.may_keep and self.group is not None else None
+
     def run(self, function: Callable[..., R], values: tuple[Any, ...] = ()) -> R:
         """Call the function, and commit if it is a command and has succeeded."""
+        watched = () if (kept := self.protected) is None else kept.watch()
         try:
             result = self.execute(function, values)
+            for each in watched:
+                require_unchanged(each, self.drafts.values())
             if self.writes:
                 self.commit(self.encoded())
         except BaseException:
             self.drop()
+            undo(watched)
             raise
-        self._watched = ()
         return result
 
     def execute(self, function: Callable[..., R], values: tuple[Any, ...] = ()) -> R:
-        """Call the function as a part of this transaction. If it fails, the caller of a command must `drop` that."""
+        """Call the function as a part of this transaction."""
         call = HERE.call
         kept = self.group.kept if call.may_keep and self.group is not None else None
-        # Only the leader may refuse this, because replicas differ in what their processes keep.
-        if self.is_recorded and kept is not None:
-            self._watched = ()  # Otherwise the values of the last part would count as kept.
-            self._watched = kept.watch()
         outer, token = call.transaction, _INHERITED.set(self)
         call.transaction, self.is_running = self, True
         try:
             result = function(*values)
             if call.is_expired:
                 raise CallInterrupted
-            for each in self._watched:
-                require_unchanged(each, self.drafts.values())
         finally:
             call.transaction, self.is_running = outer, False
             _INHERITED.reset(token)
@@ -160,10 +160,6 @@ class Transaction:
         """End without a commit."""
         for draft in self.drafts.values():
             draft.drop()
-        # Later commands have run beside an expired one, and their changes must stay.
-        for each in () if HERE.call.is_expired else self._watched:
-            each.undo()
-        self._watched = ()
 
     def add(self, change: Change, effect: Callable[..., object], values: tuple[Any, ...]) -> None:
         """See `at_commit`."""

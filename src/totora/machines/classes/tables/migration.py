@@ -6,6 +6,7 @@ from collections.abc import Callable
 from typing import Any
 
 from ...store.steps import Steps
+from ...transactions.kept import MigrationWatch, undo
 from ...transactions.running import HERE
 from ...transactions.transaction import Transaction
 from .store import Store
@@ -33,16 +34,22 @@ def migrate_rows(
             error.add_note(f"in the row {table.name_of(key)}")
             raise
 
+    watch = None if transaction.protected is None else MigrationWatch(transaction.protected)
     try:
         tables = HERE.call.rows
         for keys, _ in (table.settled() if tables is None else tables[table.table]).copy().spans():
             for key in keys:
                 transaction.execute(migrate_row, (key,))
+                if watch:
+                    watch.end_row(transaction.drafts.values())
                 for draft, rows in transaction.encoded():
                     draft.write(rows)
                 yield 1
+        if watch:
+            watch.compare()
     except BaseException:
         transaction.drop()
+        undo(watch.watched if watch else ())
         raise
     # Each row may have added a job or a timer. Even freeing so many functions would take too long for one step.
     effects, transaction.effects = transaction.effects[::-1], []
