@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from .catalog import Catalog, ValueType
 from .compatibility import SchemaComparison, Use
+from .conflicts import Conflict
 from .defaults import COMPUTED
 from .schema import Field, Schema
 
@@ -121,3 +122,34 @@ class Surplus:
 def shared_parts(former: Catalog, now: Catalog, version: int) -> tuple[Catalog, Catalog]:
     """Both catalogs, each without what the other lacks."""
     return Surplus(former, now, version).rest, Surplus(now, former, version).rest
+
+
+def _types_in(catalog: Catalog) -> dict[str, Schema]:
+    found = {name: each.schema for name, each in catalog.commands.items() if not each.is_builtin}
+    for owner, types in catalog.objects.items():
+        found.update((f"{owner}.{name}", each) for name, each in types.attributes.items())
+        found.update((owner, each.schema) for each in types.values)
+    return found
+
+
+def replaced_additions(logged: Catalog, own: Catalog) -> Iterator[Conflict]:
+    """Another name in a position is usually a rename. But in that of an addition it may be another addition, after going back."""
+    if logged.required is None or not own.needs_marks:
+        return
+    required, types = _types_in(logged.required), _types_in(own)
+    for name, schema in _types_in(logged).items():
+        if types.get(name, schema) == schema:
+            continue
+        first = required.get(name, Schema("any"))
+        counts = {
+            new: len(first.records[old].fields)
+            for old, new in SchemaComparison(first, schema, Use.STATE).compared
+        }
+        for old, new in sorted(SchemaComparison(schema, types[name], Use.STATE).compared):
+            before, now, start = schema.records[old], types[name].records[new], counts.get(old, 0)
+            for added, field in zip(before.fields[start:], now.fields[start:], strict=False):
+                if now.in_order and added.optional and added.name != field.name:
+                    yield Conflict(
+                        f"{now.label} has `{field.attribute}` in the position of `{added.name}`, which another release has "
+                        f"added: keep both, or declare a rename with renamed={ {field.attribute: added.name} }"
+                    )

@@ -73,7 +73,12 @@ class Matching(Fitting):
     def _sources(self, own: Record, other: Record) -> list[Field | None]:
         """The writer's field for each field of the reader."""
         by_name = {field.name: field for field in own.fields}
-        return [by_name.get(field.name) for field in other.fields]
+        found = [by_name.get(field.name) for field in other.fields]
+        if not own.in_order or None not in found:
+            return found
+        # Both may have renamed it, while only one declares that.
+        rest = {field.attribute: field for field in own.fields if field.attribute and field not in found}
+        return [each or rest.get(field.attribute) for each, field in zip(found, other.fields, strict=True)]
 
     # -- types
 

@@ -128,6 +128,12 @@ class Cluster:
             raise Failed(
                 f"the members run the versions {versions} of the program: import when all run the same one"
             )
+        if source.attribute is None:  # Only rows keep the fields that a release lacks.
+            labels = {each.label for each in source.schema.records}
+            for name in (each for each in self.lacked if each.partition(".")[0] in labels):
+                raise Failed(
+                    f"an import could reset `{name}` in {source.label}: use a release that has this field"
+                )
         if why := self._described[source.name].waits_for:
             raise Failed(
                 f"{source.label} cannot be imported before version {self._latest} of the program is in force: {why}"

@@ -74,6 +74,7 @@ class StoredCalls:
         elif transaction.checks is not Checks.FORMER:
             if codec not in self._messages:
                 self._messages[codec] = MessageCodec(codec, program_of(self._version), CALL_DEPTH_MAX)
+            transaction.sends(message)
             return self._messages[codec].encode(message, name)
         else:
             call = before_rules_7.encode_in_order(codec, message, CALL_DEPTH_MAX)

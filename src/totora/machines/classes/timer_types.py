@@ -26,7 +26,7 @@ CHANGES_MAX: Final = 256
 class TimerTypes(Replicated):
     """ranges: by command, each encoded schema with the first ID that it has written.
 
-    single: the schemas of repeating and retried timers, whose IDs have no order.
+    single: the schemas of repeating and retried timers, whose IDs have no order, and the partial ones.
     """
 
     ranges: dict[str, list[tuple[int, bytes]]]
@@ -36,7 +36,7 @@ class TimerTypes(Replicated):
         super().__init__("(timer types)")
 
     def add(self, change: TimerTyped) -> None:
-        if change.id >= OWN_IDS:
+        if change.id >= OWN_IDS or change.is_partial:
             self._forget_ended()
             self.single[change.id] = change.schema
         elif self.written(change.id, change.command) != change.schema:
@@ -57,17 +57,22 @@ class TimerTypes(Replicated):
 
     def written(self, id: int, command: str) -> bytes:
         """The encoded schema of a timer's call. Empty: it is not known."""
-        if id >= OWN_IDS:
+        if id >= OWN_IDS or id in self.single:
             return self.single.get(id, b"")
         for first, schema in reversed(self.ranges.get(command, ())):
             if first <= id:
                 return schema
         return b""
 
-    def read(self, id: int, call: bytes, reader: Interface) -> tuple[bytes, CallMatch | None]:
-        """The call of a timer in the form of a release, and how that differs from its writer. Raises Mismatch."""
+    def read(
+        self, id: int, call: bytes, reader: Interface, written: bytes = b""
+    ) -> tuple[bytes, CallMatch | None]:
+        """The call of a timer in the form of a release, and how that differs from its writer. Raises Mismatch.
+
+        written: its schema, if that is not applied yet.
+        """
         name = name_of_call(call)
-        if not (written := self.written(id, name)) and name not in reader.calls:
+        if not (written := written or self.written(id, name)) and name not in reader.calls:
             return call, None  # No release is known that could return, so it fails.
         match = _match(name, written, reader)
         if match.arguments is None:

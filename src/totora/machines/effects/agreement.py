@@ -61,7 +61,7 @@ class Agreement:
     ) -> None:
         self._version: Final = program_of(version) or 1
         self._latest: Final = program_of(program.signature.version)
-        self._do_members_agree, self._rows = do_members_agree, rows
+        self.do_members_agree, self._rows = do_members_agree, rows
         self._stores: Final = program.stores
         self._own: Final = dict(schemas_of(program))
         self._present: Final = list(_places_at(program, version))
@@ -100,7 +100,7 @@ class Agreement:
     def adopt_version(self) -> bool:
         """Take the types of this program, if the version in force has none yet and all members have them."""
         is_due = not self._has_catalog and self._present and _is_earlier(self._agreed, self._version)
-        if not (is_due and _do_enough_agree(self._agreed, self._do_members_agree)):
+        if not (is_due and _do_enough_agree(self._agreed, self.do_members_agree)):
             return False
         for place in self._present:
             self._adopt(place)
@@ -111,7 +111,7 @@ class Agreement:
 
         A release whose version is not in force records none, so that a correction can change them.
         """
-        if self._version >= self._latest and self._do_members_agree():
+        if self._version >= self._latest and self.do_members_agree():
             for place, agreed in list(_with_common_types(self._own, self._agreed)):
                 self._record(place, agreed)
 
@@ -179,7 +179,7 @@ class Agreement:
                 return self._fitted(place, use)
             if self._version < self._latest:
                 raise VersionTooNew(self._latest, f"{error} before that version is in force") from None
-            if not (self._do_members_agree() and self._may_widen(place)):
+            if not (self.do_members_agree() and self._may_widen(place)):
                 raise VersionTooNew(0, f"{error} until all members run this release") from None
         self._adopt(place)
         return self._use_check(place, use)

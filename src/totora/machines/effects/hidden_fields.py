@@ -7,12 +7,19 @@ because that may be a copy.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Container, Iterator
+from itertools import takewhile
 from typing import Any, Final
+
+from msgspec.structs import replace
 
 from ...errors import VersionTooNew
 from ...schema.fitting import Fitting, Unfit
-from ..store.changes import EventEmitted, JobAdded
+from ...schema.matching import Mismatch, Purpose, matching_of
+from ...schema.models import encode
+from ...schema.schema import Record, Schema
+from ..classes.metadata import name_of_call
+from ..store.changes import EventEmitted, JobAdded, TimerRepeats, TimerSet, TimerTyped
 from ..store.database import Version
 from ..transactions.draft import Draft, Encoded, RowStore
 from ..values.parts import Part, Parts
@@ -50,16 +57,18 @@ class TracedDraft(Draft):
 
 
 class HiddenFields:
-    """The records of one transaction. before: the rows with which it begins.
+    """The records of one transaction. before: the rows with which it begins. classes: the names of all classes in rows.
 
     arguments: the parts of its call. messages: its events and jobs. timers: the calls of its timers.
     """
 
-    def __init__(self, parts_of: Callable[[RowStore], Parts], before: Version) -> None:
-        self._parts_of, self._before = parts_of, before
+    def __init__(
+        self, parts_of: Callable[[RowStore], Parts], before: Version, classes: Container[str]
+    ) -> None:
+        self._parts_of, self._before, self._classes = parts_of, before, classes
         self.arguments: Final[list[Part]] = []
         self.messages: Final[list[tuple[EventEmitted | JobAdded, Part]]] = []
-        self.timers: Final[list[Part]] = []
+        self.timers: Final[list[tuple[TimerSet | TimerRepeats, Part]]] = []
         self._rows: Final[dict[tuple[RowStore, Any], Part]] = {}
         self.read: Final[dict[int, Part]] = {}
         """By the `id` of the object, which the part keeps alive."""
@@ -70,6 +79,8 @@ class HiddenFields:
         """The new record for each one that it replaces."""
         self._in_rows: Final[dict[int, Part]] = {}
         """The same new records by their `id`, so that messages get the values of their rows."""
+        self._written: Final[set[int]] = set()
+        """The `id` of each record in a written row."""
         self._created: Final[dict[str, set[str]]] = {}
         """The classes of the new records, each with the lacked fields that the command has set in all of them."""
 
@@ -99,8 +110,11 @@ class HiddenFields:
                 change.value = self._completed(part, None, change.queue)
             else:
                 change.event = self._completed(part, None, change.stream)
-        for each in self.timers:
-            self._note_created(each)
+        for each in (each for _, call in self.timers for each in call):
+            if (source := self.read.get(id(each.value))) is None:
+                self._note_created(each)
+            elif lost := source.hidden & source.used.keys():
+                raise _refusal(source, min(lost), "a timer")
         # A new record in the place of a moved one may be the copy of a third one, even of one without values.
         doubled = {each.label: each for each in stored & updated.keys() if each.used}
         for place, part in self._replaced(encoded) if self._created else ():
@@ -108,6 +122,36 @@ class HiddenFields:
                 source = part if part.used else doubled.get(part.label, part)
                 if lost := source.used.keys() - self._created[part.label]:
                     raise _refusal(source, min(lost), place)
+
+    def require_complete_jobs(self) -> None:
+        """A worker takes each default in a job for a value, and may save it. Raises VersionTooNew or CallerRefused."""
+        passed = {each.label for each in self.arguments}
+        for change, job in self.messages:
+            for part, name in self._unknown(job):
+                if (
+                    isinstance(change, JobAdded)
+                    and part.label in passed
+                    and id(part.value) not in self._written
+                ):
+                    raise _refusal(part, name, f"a job of {change.queue}")
+
+    def partial_timers(self) -> Iterator[TimerTyped]:
+        """Remove the fields that the caller lacks from timers, which then run like its own calls. Raises CallerRefused."""
+        for change, call in self.timers:
+            if unknown := list(self._unknown(call)):
+                own, fields = call.parts.stored, {(part.label, name) for part, name in unknown}
+                partial = encode(Schema(own.kind, tuple(_without(each, fields) for each in own.records)))
+                try:
+                    change.call = matching_of(encode(own), partial, Purpose.STORED)(change.call)
+                except Mismatch:
+                    raise _refusal(*unknown[0], "a timer") from None
+                yield TimerTyped(change.id, name_of_call(change.call), partial, is_partial=True)
+
+    def _unknown(self, message: Part) -> Iterator[tuple[Part, str]]:
+        """The fields of its new records that nobody has set, though a row may have a value for them."""
+        for part in message:
+            if part.label in self._classes and id(part.value) not in self.read:
+                yield from ((part, name) for name in sorted(part.lacked.keys() - self._set_in(part)))
 
     def _former(self, store: RowStore, key: Any) -> Part | None:
         if (part := self._rows.get((store, key))) is None and (row := self._before[store.table].get(key)):
@@ -119,6 +163,7 @@ class HiddenFields:
         if (former := None if is_deleted else self._former(store, key)) is not None:
             self._rows[store, key] = former
         part = self._parts_of(store).of(row, draft.written.get(key))
+        self._written.update(id(each.value) for each in part if each.value is not None)
         replaced = draft.replaced.get(key, former) if isinstance(draft, TracedDraft) else former
         completed, old = (
             self._completed(part, replaced, store.name_of(key)),
@@ -161,9 +206,12 @@ class HiddenFields:
                 self._stored.update(source.inner.get(name, ()))
         return part.with_items(changed)
 
+    def _set_in(self, part: Part) -> set[str]:
+        """The lacked fields that the command has set."""
+        return {name for name, value in part.used.items() if (part.label, name, value) not in self._given}
+
     def _note_created(self, part: Part) -> set[str]:
-        """Returns the lacked fields that the command has set."""
-        names = {name for name, value in part.used.items() if (part.label, name, value) not in self._given}
+        names = self._set_in(part)
         if part.label:
             self._created[part.label] = self._created.get(part.label, names) & names
         return names
@@ -180,6 +228,14 @@ class HiddenFields:
                 for each in self._former(store, key) or ():
                     if not is_renewed or each.label in passed:
                         yield store.name_of(key), each
+
+
+def _without(record: Record, fields: set[tuple[str, str]]) -> Record:
+    """No positional field moves."""
+    select = takewhile if record.in_order else filter
+    return replace(
+        record, fields=tuple(select(lambda each: (record.label, each.name) not in fields, record.fields))
+    )
 
 
 def _moved(source: Part, target: Part, name: str, place: str) -> bytes:

@@ -12,7 +12,7 @@ from typing import Any, Final
 import msgspec
 
 from ...config import ENTRY_BYTES_MAX
-from ...errors import CommandFailed, EntryTooLarge
+from ...errors import CommandFailed, EntryTooLarge, InvalidRequest
 from ..program.program import Program
 from ..program.records.records import compare
 from ..program.records.sources import RowSource
@@ -60,6 +60,9 @@ def record_import(
     if not rows and not is_in_pieces:
         return None
     sources = program.records.sources_for(names, rows)
+    if any(each.schema.records for each in sources.values()) and state.is_deploying:
+        # The importer has compared its types with those of any one member, so it may have other fields than this leader.
+        raise InvalidRequest("the members have different stored types: import when all run the same release")
     conflicts, accepted = finish(compare(sources, rows, version, is_forced))
     written: dict[RowSource, dict[Any, bytes]] = {}
     for source, record in accepted:

@@ -6,6 +6,7 @@ It never changes the applied state. So queries and snapshots know nothing of it,
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import cached_property
 from heapq import heappop, heappush
 from types import SimpleNamespace
 from typing import Any, Final
@@ -63,7 +64,7 @@ class LeaderState:
     counters: the latest IDs, positions and time, by the `id` of their owner.
     timers: those that were set (with their time and call) or removed (None) since `settle`.
     keys: the idempotency keys that were used since then.
-    changes: those of the current call. command: its name.
+    changes: those of the current call. command: its name. is_timer: a timer has made it.
     caller: how that call differs in the release that has sent it, such as the fields that it lacks; None: not at all.
     size_bytes: of all changes so far. room_bytes: how much the current request may add.
     is_uncertain: it has the rows of an import that the nodes may still refuse (`imports`), or the failure of an interrupted
@@ -88,12 +89,14 @@ class LeaderState:
         self._periods: Final[dict[int, int]] = {}
         self._typed: Final[dict[str | int, int]] = {}
         """The first timer that this leader has set for each command, and each repeating one by its ID."""
-        self._records_types: Final = library_of(program.group.version) >= Rule.SET_ASIDE
+        self._partial: Final[dict[int, bytes]] = {}
+        """The partial schemas of timers since `settle`."""
+        self.records_types: Final = library_of(program.group.version) >= Rule.SET_ASIDE
         self._candidates: Final[list[tuple[int, int]]] = []
         self.keys: Final[set[str]] = set()
         self.changes: list[Change] = []
         self.caller: CallMatch | None = None
-        self.command = ""
+        self.command, self.is_timer = "", False
         self._hidden = frozenset[tuple[str, str]]()
         self._agreement: Agreement | None = None
         self.size_bytes, self.room_bytes = 0, EFFECTS_BYTES_MAX
@@ -119,6 +122,7 @@ class LeaderState:
         """All its commands are applied, so the applied state has their timers and keys."""
         self.timers.clear()
         self._periods.clear()
+        self._partial.clear()
         self._candidates.clear()
         self.keys.clear()
 
@@ -135,7 +139,20 @@ class LeaderState:
         """For a new transaction; None: it needs none."""
         if not self.lacked:
             return None
-        return HiddenFields(lambda store: self.parts(self._names.get(store, ("", ""))), self.rows)
+        return HiddenFields(
+            lambda store: self.parts(self._names.get(store, ("", ""))), self.rows, self._in_rows
+        )
+
+    @cached_property
+    def _in_rows(self) -> set[str]:
+        """The names of the classes that rows may have."""
+        places = (each for each in self.program.release.places.values() if each.store is not None)
+        return {each.label for place in places for each in place.attribute.schema.records}
+
+    @property
+    def is_deploying(self) -> bool:
+        """Whether a member is known to have other stored types."""
+        return self._agreement is not None and self._agreement.do_members_agree() is False
 
     def parts(self, place: Name) -> Parts:
         assert self._agreement is not None, "the types are checked"
@@ -151,14 +168,16 @@ class LeaderState:
 
     def read_timer(self, id: int, call: bytes) -> tuple[bytes, CallMatch | None]:
         """See `TimerTypes.read`."""
-        if self._typed.get(id if id >= OWN_IDS else name_of_call(call), id + 1) <= id:
+        types = self.program.timer_types
+        is_single = id >= OWN_IDS or id in self._partial or id in types.single
+        if self._typed.get(id if is_single else name_of_call(call), id + 1) <= id:
             return call, None
-        return self.program.timer_types.read(id, call, self.program.interface)
+        return types.read(id, call, self.program.interface, self._partial.get(id, b""))
 
-    def with_timer_types(self, changes: list[Change]) -> list[Change]:
+    def with_timer_types(self, changes: list[Change], partial: Sequence[TimerTyped] = ()) -> list[Change]:
         """The changes of a transaction, and the types of its timers unless this leader has recorded them."""
         types: dict[str | int, Change] = {}
-        for change in changes if self._records_types else ():
+        for change in changes if self.records_types else ():
             if isinstance(change, TimerSet | TimerRepeats):
                 name = name_of_call(change.call)
                 key = change.id if change.id >= OWN_IDS else name
@@ -166,7 +185,7 @@ class LeaderState:
                 is_new = key not in types and (key != name or key not in self._typed)
                 if is_new and (schema := self.program.stored.commands[name].schema) is not None:
                     types[key] = TimerTyped(change.id, name, _ENCODE(schema))
-        return [*changes, *types.values()]
+        return [*changes, *types.values(), *partial]
 
     def postpone_timer(self, id: int, due_ns: int, call: bytes) -> None:
         """Set a timer again that the current call has removed."""
@@ -241,6 +260,9 @@ class LeaderState:
                 )
                 self.timers[change.id], self._periods[change.id] = (due_ns, change.call), change.period_ns
                 heappush(self._candidates, (due_ns, change.id))
+            elif type(change) is TimerTyped and change.is_partial:
+                self._partial[change.id] = change.schema
+                self._typed.pop(change.id, None)
             elif type(change) is TimerTyped:
                 self._typed[change.id if change.id >= OWN_IDS else change.command] = change.id
             elif type(change) is TimerCancelled:
@@ -322,7 +344,8 @@ class CheckedTransaction(RecordedTransaction):
         """Take messages apart now, because the command may change their objects afterwards."""
         super().add(change, effect, values)
         if self._fields and isinstance(change, TimerSet | TimerRepeats):
-            self._fields.timers.extend(self._parts_of_call(name_of_call(change.call)).of(change.call))
+            part = self._parts_of_call(name_of_call(change.call)).of(change.call, self._sent)
+            self._fields.timers.append((change, part))
         elif self._fields and isinstance(change, EventEmitted | JobAdded):
             if isinstance(change, JobAdded):
                 parts, data = self._state.parts((change.queue, VALUES)), change.value
@@ -332,9 +355,14 @@ class CheckedTransaction(RecordedTransaction):
                 self._fields.messages.append((change, parts.of(data, self._sent)))
 
     def commit(self, encoded: list[tuple[Draft, Encoded]]) -> None:
+        state, partial = self._state, list[TimerTyped]()
         if self._fields is not None:
             self._fields.complete(encoded)
-        super().commit(encoded)
+            if not state.is_timer:  # It could never be sent again by another release.
+                self._fields.require_complete_jobs()
+            if state.records_types:
+                partial += self._fields.partial_timers()
+        state.commit(state.with_timer_types(self._added, partial), encoded, self.staged)
 
 
 def _counted(program: Program) -> Iterator[tuple[object, tuple[str, ...]]]:

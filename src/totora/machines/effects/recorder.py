@@ -186,7 +186,7 @@ class Recorder:
         return item
 
     def _begin(self, name: str, timer: int) -> None:
-        self.state.command = name
+        self.state.command, self.state.is_timer = name, bool(timer)
         if not timer and self._is_late(name):
             raise _Late
         if name in self._undeclared:

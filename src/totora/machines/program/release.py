@@ -12,7 +12,7 @@ from zlib import crc32
 from msgspec.structs import replace
 
 from ...core.version_numbers import program_of
-from ...schema.additions import Surplus, shared_parts
+from ...schema.additions import Surplus, replaced_additions, shared_parts
 from ...schema.catalog import VALUES, Catalog
 from ...schema.compatibility import Difference, SchemaComparison, Use
 from ...schema.conflicts import Conflict, Missing
@@ -112,6 +112,7 @@ def conflicts(catalog: Catalog, agreed: Mapping[Name, Agreed], release: Release)
     found, lacking = list(changed_types(catalog, release.catalog)), list[Conflict]()
     next_version = max(version + 1, present.version)
     if present.baseline <= version and catalog.objects:
+        found += replaced_additions(catalog, release.catalog)
         required = catalog.required or catalog
         lacked = Surplus(required, release.catalog, version).names
         if lacked:

@@ -91,11 +91,15 @@ class TimerFailed(_Change, tag=11):
 
 
 class TimerTyped(_Change, tag=12):
-    """The encoded schema with which this timer, and the later ones of its command, were written."""
+    """The encoded schema with which this timer, and the later ones of its command, were written.
+
+    is_partial: it holds only for this timer, because it leaves out fields that a caller has lacked.
+    """
 
     id: int
     command: str
     schema: bytes
+    is_partial: bool = False
 
 
 class EventEmitted(_Change, tag=7):

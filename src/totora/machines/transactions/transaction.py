@@ -167,7 +167,7 @@ class Transaction:
         self.effects.append(partial(effect, *values))
 
     def sends(self, value: object) -> None:
-        """The next event or job that is added has this value."""
+        """The next event, job or timer that is added has this value."""
 
     def counters_of(self, owner: object) -> object:
         """The object that has the counters of this one, as they were before this transaction."""

@@ -1,0 +1,160 @@
+"""A field that a release lacks is neither reset nor misplaced by way of a timer, a job or an import."""
+
+import msgspec
+import pytest
+
+from tests.upgrades.shop import Shops
+from totora import ConfigurationError, InvalidRequest, VersionTooNew
+from totora.machines.classes.metadata import group_of
+from totora.machines.store.changes import RecordChange
+
+pytestmark = pytest.mark.ci
+
+OLD = """
+import msgspec
+from totora import Context, Table, Transactional, command, query
+from totora.objects import Queue
+
+class Card(msgspec.Struct, array_like=True):
+    n: int
+    #note: str = ""
+
+class Mail(msgspec.Struct):
+    n: int
+    #note: str = ""
+
+cards, mails = Queue(Card, "cards"), Queue(Mail, "mails")
+
+class Shop(Transactional):
+    rows: Table[int, Card]
+
+    @command
+    def save(self, id: int, card: Card, timers: int = 0) -> None:
+        if timers:
+            Context(self).after(2, self.save, id, card, timers - 1)
+        else:
+            self.rows[id] = card
+
+    @command
+    def do(self, code: str, given: Card, mail: Mail | None = None) -> None:
+        exec(code)
+
+    @query
+    def get(self, id: int) -> Card | None:
+        return self.rows.get(id)
+
+def objects():
+    return [Shop(), Queue(Card, "cards"), Queue(Mail, "mails")]
+
+Shop.Card, Shop.Mail = Card, Mail
+"""
+NEW = OLD.replace("#note", "note")
+OLD_NODE, NEW_NODE = 1, 3
+both_leaders = pytest.mark.parametrize("leader", [OLD_NODE, NEW_NODE], ids=["old", "new"])
+
+
+def run(scenario, leader):
+    """Rows 1 and 2 have a note. The scenario gets the cluster, and the shops of both releases."""
+    cluster = Shops()
+
+    async def main(_):
+        await cluster.start(OLD, 1, 2, 3)
+        await cluster.lead(OLD_NODE)
+        await cluster.start(NEW, NEW_NODE)
+        old, new = cluster.shop(OLD_NODE), cluster.shop(NEW_NODE)
+        for id in 1, 2:
+            await new.save(id, new.Card(1, "kept"))
+        await cluster.lead(leader)
+        await scenario(cluster, old, new)
+
+    cluster.world.run(main)
+
+
+@both_leaders
+def test_record_of_an_old_caller_stays_partial_in_timers(leader):
+    async def scenario(cluster, old, new):
+        await old.save(1, old.Card(2), timers=3)
+        await new.save(2, new.Card(2), timers=1)
+        await cluster.world.sleep(10)
+        assert [await new.get(1), await new.get(2)] == [new.Card(2, "kept"), new.Card(2)]
+        for n, method in (3, "after(0"), (4, "every(2"):
+            await old.do(f"Context(self).{method}, self.save, 1, given)", old.Card(n))
+            await cluster.world.sleep(5)
+            assert await new.get(1) == new.Card(n, "kept")
+
+    run(scenario, leader)
+
+
+@both_leaders
+def test_timer_gets_all_fields_of_a_row_or_is_refused(leader):
+    async def scenario(cluster, old, new):
+        call = old.do("Context(self).after(1, self.save, 3, card=self.rows[1])", old.Card(0))
+        if leader == OLD_NODE:
+            with pytest.raises(VersionTooNew, match=r"Card\.note"):
+                await call
+        else:
+            await call
+            await cluster.world.sleep(3)
+            assert await new.get(3) == new.Card(1, "kept")
+
+    run(scenario, leader)
+
+
+@both_leaders
+def test_job_gets_no_default_that_a_worker_could_save(leader):
+    async def scenario(cluster, old, new):
+        with pytest.raises((InvalidRequest, VersionTooNew), match=r"Card\.note"):
+            await old.do("cards.put.direct(given)", old.Card(2))
+        for id in 1, 3:
+            await old.do(f"self.rows[{id}] = given; cards.put.direct(given)", old.Card(2))
+        await old.do("mails.put.direct(mail)", old.Card(2), old.Mail(1))
+        jobs = [value async for _, value in cluster.objects[NEW_NODE][1].items()]
+        assert jobs == [new.Card(2, "kept"), new.Card(2)]
+
+    run(scenario, leader)
+
+
+@both_leaders
+def test_import_waits_until_the_members_have_the_same_fields(leader):
+    async def write(cluster, id, *fields):
+        change = RecordChange(0, *map(msgspec.msgpack.encode, (1, fields)), 0, None)
+        await group_of(cluster.shop(id)).objects["(records)"].write(1, (("Shop", "rows"),), (change,), True)
+
+    async def scenario(cluster, _, new):
+        with pytest.raises(InvalidRequest, match="same release"):
+            await write(cluster, *((NEW_NODE, 2, "edited") if leader == OLD_NODE else (OLD_NODE, 2)))
+        await cluster.start(OLD, NEW_NODE)
+        await cluster.lead(OLD_NODE)
+        await write(cluster, OLD_NODE, 3)
+        await cluster.start(NEW, NEW_NODE)
+        assert msgspec.structs.astuple(await cluster.shop(NEW_NODE).get(1)) == (3, "kept")
+
+    run(scenario, leader)
+
+
+def test_other_field_does_not_take_the_position_of_a_withdrawn_one():
+    async def scenario(cluster, *_):
+        other = NEW.replace("note", "color", 1)
+        with pytest.raises(ConfigurationError, match=r"`color`.*`note`"):
+            await cluster.start(other, 2)
+        declared = other.replace("class Card", "@evolved(renamed={'color': 'note'})\nclass Card")
+        await cluster.start("from totora import evolved" + declared, 2)
+        assert (await cluster.shop(2).get(1)).color == "kept"
+
+    run(scenario, OLD_NODE)
+
+
+def test_late_declaration_of_a_rename_runs_the_timers_of_both_names():
+    renamed = NEW.replace("card:", "item:").replace("card,", "item,").replace("= card\n", "= item\n")
+    declared = renamed.replace("@command\n    def save", "@command(renamed={'item': 'card'})\n    def save")
+
+    async def scenario(cluster, *_):
+        for id, source in (3, renamed), (4, declared):
+            shop = cluster.shop(NEW_NODE)
+            await shop.do(f"Context(self).after(25, self.save, {id}, given)", shop.Card(id))
+            await cluster.start(source, 1, 2, 3)
+            await cluster.lead(NEW_NODE)
+        await cluster.world.sleep(30)
+        assert None not in [await cluster.shop().get(id) for id in (3, 4)]
+
+    run(scenario, NEW_NODE)
