@@ -22,7 +22,7 @@ def test_import_into_a_dictionary_needs_all_its_fields(tmp_path):
     for kind in Old, New, Old:
         made, nodes = objects(kind), free_addresses(1)
         with Node(
-            1, nodes, objects=made, data=tmp_path / "data", settings=Settings(request_timeout_s=HANG_S)
+            1, nodes, objects=made, data_dir=tmp_path / "data", settings=Settings(request_timeout_s=HANG_S)
         ):
             with pytest.raises(ValueError, match="declared"):
                 made[0].fail.wait("the types are declared")

@@ -3,7 +3,8 @@
 import msgspec
 import pytest
 
-from tests.upgrades.shop import Shops
+from tests.upgrades.shop import LINES, Shops, using
+from tests.upgrades.shop import run as run_shop
 from totora import ConfigurationError, InvalidRequest, VersionTooNew
 from totora.machines.classes.metadata import group_of
 from totora.machines.store.changes import RecordChange
@@ -158,3 +159,21 @@ def test_late_declaration_of_a_rename_runs_the_timers_of_both_names():
         assert None not in [await cluster.shop().get(id) for id in (3, 4)]
 
     run(scenario, NEW_NODE)
+
+
+def test_old_nodes_serve_beside_a_new_set_of_a_class_that_has_grown():
+    edits = {
+        LINES: LINES + "    gifts: set[Line] = field(default_factory=set)\n",
+        "count: int = 1": "count: int = 1; off: int = 0",
+    }
+    new = using("self.rows[1].gifts = {Line(1, 1), Line(1, 2)}", "len(self.rows[1].gifts) == 2", edits)
+
+    async def scenario(cluster):
+        await cluster.start(new, NEW_NODE)
+        await cluster.lead(NEW_NODE)
+        await cluster.shop(NEW_NODE).use()
+        await cluster.lead(OLD_NODE)
+        await cluster.shop(OLD_NODE).double(1)
+        assert await cluster.shop(NEW_NODE).is_used()
+
+    run_shop(scenario)

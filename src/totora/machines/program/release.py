@@ -219,7 +219,7 @@ def _losses(
     for old, new in sorted(comparison.compared):
         record = own.records[new]
         for field, loss in comparison.dropped.get(agreed.schema.records[old], {}).items():
-            if old in agreed.schema.hashed_records:
+            if old in agreed.schema.hashed_records and new in own.hashed_records:
                 yield Difference(
                     field, "was removed from a key or a member of a set, so different ones may become equal"
                 )
