@@ -3,7 +3,7 @@
 import msgspec
 import pytest
 
-from tests.upgrades.shop import LINES, Shops, using
+from tests.upgrades.shop import ADDITIONS, LINES, Shops, using
 from tests.upgrades.shop import run as run_shop
 from totora import ConfigurationError, InvalidRequest, VersionTooNew
 from totora.machines.classes.metadata import group_of
@@ -175,5 +175,32 @@ def test_old_nodes_serve_beside_a_new_set_of_a_class_that_has_grown():
         await cluster.lead(OLD_NODE)
         await cluster.shop(OLD_NODE).double(1)
         assert await cluster.shop(NEW_NODE).is_used()
+
+    run_shop(scenario)
+
+
+def test_withdrawn_field_of_a_job_is_removed_in_its_class():
+    async def scenario(cluster, _, new):
+        await cluster.objects[NEW_NODE][2].put(new.Mail(1, "x"))
+        source = "from totora import Removed, evolved" + OLD.replace("#note", "note", 1)
+        with pytest.raises(ConfigurationError, match=r"@evolved.*above Mail"):
+            await cluster.start(source.replace("[Shop(),", "[Shop(), Removed(2, 'Mail.note'),"), 2)
+        await cluster.start(
+            source.replace("class Mail", "@evolved(removed={'note': 2})\nclass Mail"), 2, 3, 1
+        )
+        await cluster.world.sleep(10)
+        assert (await cluster.objects[1][2].take(timeout_s=3)).value.n == 1
+
+    run(scenario, NEW_NODE)
+
+
+def test_import_drops_no_field_of_a_release_that_has_not_led():
+    async def scenario(cluster):
+        await cluster.lead(OLD_NODE)
+        await cluster.start(ADDITIONS["a field"], NEW_NODE)
+        change = RecordChange(0, *map(msgspec.msgpack.encode, (1, {"cents": 1, "note": "x"})), 0, None)
+        records = group_of(cluster.shop(NEW_NODE)).objects["(records)"]
+        with pytest.raises(InvalidRequest, match="same release"):
+            await records.write(1, (("Shop", "rows"),), (change,), True)
 
     run_shop(scenario)

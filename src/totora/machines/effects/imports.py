@@ -13,9 +13,10 @@ import msgspec
 
 from ...config import ENTRY_BYTES_MAX
 from ...errors import CommandFailed, EntryTooLarge, InvalidRequest
+from ...schema.matching import reads
 from ..program.program import Program
 from ..program.records.records import compare
-from ..program.records.sources import RowSource
+from ..program.records.sources import RowSource, Source
 from ..store.changes import Change, Name, QueriesWoken, RecordChange, RecordsImported
 from ..store.steps import Steps, finish
 from ..transactions.draft import Draft
@@ -60,9 +61,8 @@ def record_import(
     if not rows and not is_in_pieces:
         return None
     sources = program.records.sources_for(names, rows)
-    if any(each.schema.records for each in sources.values()) and state.is_deploying:
-        # The importer has compared its types with those of any one member, so it may have other fields than this leader.
-        raise InvalidRequest("the members have different stored types: import when all run the same release")
+    if state.is_deploying and any(_may_differ(program, sources[each.source], each.value) for _, each in rows):
+        raise InvalidRequest("the members may have different fields: import when all run the same release")
     conflicts, accepted = finish(compare(sources, rows, version, is_forced))
     written: dict[RowSource, dict[Any, bytes]] = {}
     for source, record in accepted:
@@ -82,6 +82,20 @@ def record_import(
         state.changes.insert(0, RecordsImported(version, list(names), others, is_forced, conflicts))
         state.is_uncertain = not conflicts
     return conflicts
+
+
+def _may_differ(program: Program, source: Source, value: bytes) -> bool:
+    """Whether the importer may have other fields than this leader. It has compared its types with those of any one member."""
+    if not source.schema.records:
+        return False
+    agreed, own = program.database.agreed.get(source.name), msgspec.msgpack.encode(source.schema)
+    if (
+        agreed
+        and program.database.catalog
+        and (agreed.required and agreed.required.digest) != agreed.schema.digest
+    ):
+        return True
+    return not reads(own, own, value)
 
 
 def apply_import(

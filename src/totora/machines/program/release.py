@@ -122,8 +122,7 @@ def conflicts(catalog: Catalog, agreed: Mapping[Name, Agreed], release: Release)
         for label in sorted(
             Surplus(catalog, present if present.needs_marks else release.catalog, version).names - lacked
         ):
-            if present.withdrawn.get(label, 0) <= version:
-                remedy = f"keep it, or discard it with Removed({next_version}, {label!r}) in objects="
+            if remedy := _missing_removal(label, catalog, present, next_version):
                 lacking.append(Conflict(f"{label} was added by another release, and is missing: {remedy}"))
     new = {
         name: each
@@ -160,6 +159,21 @@ def conflicts(catalog: Catalog, agreed: Mapping[Name, Agreed], release: Release)
         why = "it cannot lack {}, because it adds {}".format(*names)
         found += (lacking[0]._replace(text=f"{lacking[0].text}; {why}"), *lacking[1:])
     return list(dict.fromkeys(found))
+
+
+def _missing_removal(label: str, logged: Catalog, own: Catalog, next_version: int) -> str:
+    """The remedy for a lacked name; empty: it is declared. Callers decode jobs and values, so their classes need the mark."""
+    owner, _, name = label.rpartition(".")
+    values = (each.schema for types in own.objects.values() for each in types.values)
+    if (
+        owner
+        and label not in logged.commands
+        and any(each.label == owner for kind in values for each in kind.records)
+    ):
+        return f"keep it, or discard it with @evolved(removed={ {name: next_version} }) above {owner}"
+    if own.withdrawn.get(label, 0) > logged.version:
+        return ""
+    return f"keep it, or discard it with Removed({next_version}, {label!r}) in objects="
 
 
 def _listed(names: Collection[str]) -> str:
