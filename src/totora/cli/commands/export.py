@@ -109,7 +109,10 @@ def export(
         notes.append(f"this is the state after {point}")
         if not labels and (others := omitted_state(whole, sources)):
             notes.append(f"not exported: {escape(', '.join(others))}; totora restore --at brings that back")
-        notes.extend(lacked_note(whole.program.usability.lacked))
+        for note in lacked_note(whole.program.usability.lacked):
+            notes.extend(
+                (note, "warning: to bring that data back too, export and import with a release that has it")
+            )
         formats = Formats(sources, point.cluster_id, version, point)
         return await write(output, formats, sum(each.count() for each in sources), _pages(sources))
 
