@@ -8,6 +8,7 @@ from tests import probe
 from tests.upgrades.shop import ATTRIBUTE, LINES, OLD, run
 from tests.upgrades.transactional_edits import changed
 from totora import ConfigurationError, RaftError
+from totora.aio.server.replica.comparing import Comparer
 from totora.sim import Host
 
 AS_DICT = changed(OLD, {"rows: Table": "rows: dict"})
@@ -147,3 +148,24 @@ def test_counter_that_the_restoring_release_lacks_is_skipped_later(has_migration
         assert await cluster.shop().is_used()
 
     run(scenario, old)
+
+
+@pytest.mark.ci
+def test_idle_cluster_gets_its_catalog_after_a_skipped_comparison(monkeypatch):
+    reach, skipped = Comparer._reach_point, []
+
+    def reach_unless_first(comparer, index):
+        skipped.append(index)
+        if index == skipped[0]:
+            comparer.point_index = index
+        else:
+            reach(comparer, index)
+
+    async def scenario(cluster):
+        await cluster.switch(None, AS_DICT, 1, 2, 3)
+        monkeypatch.setattr(Comparer, "_reach_point", reach_unless_first)
+        await cluster.world.sleep(30)
+        assert skipped
+        assert probe.objects(cluster.hosts[1].running).database.catalog
+
+    run(scenario, AS_DICT, "all")

@@ -12,7 +12,7 @@ import sys
 from collections.abc import Callable, Iterator
 from enum import Enum
 from functools import lru_cache
-from typing import Any, TypeAlias, cast, get_origin
+from typing import Any, Final, TypeAlias, cast, get_origin
 
 import msgspec
 from msgspec import inspect as mi
@@ -21,6 +21,9 @@ from .field_types import Scalar, as_text, union_of
 from .frozen_time import allow_frozen_annotations
 from .model_unions import ModelUnion, with_unions
 from .models import is_model, model_hints
+
+HOOKS: Final = ("__post_init__", "__attrs_post_init__")
+"""The methods of a record that decoding calls."""
 
 RecordInfo: TypeAlias = mi.StructType | mi.DataclassType | mi.TypedDictType | mi.NamedTupleType
 """The type of a record. attrs classes and models are described as dataclasses."""

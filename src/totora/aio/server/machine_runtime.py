@@ -96,7 +96,7 @@ class ObjectsRuntime(MachineRuntime):
         stored = Catalog.decode(node.opened.types.schemas) or Catalog()
         objects.versions.previous.releases = stored.releases
         if threads is not None and (local.runs_once(node.settings) or objects.program.has_transactions):
-            confirmation = Confirmation(context, replica.auditor, replica.checkpoints)
+            confirmation = Confirmation(replica)
             self.executor = Executor(context, objects, threads, confirmation, around.on_slow, links.peers)
         self._program, self._releases = objects.program, links.releases
         self._job_types = JobTypes(context, objects.program, stored)

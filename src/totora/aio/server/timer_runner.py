@@ -10,7 +10,7 @@ import msgspec
 
 from ...core.roles import Leader
 from ...core.rules import Rule
-from ...errors import RaftError
+from ...errors import ConfigurationError, RaftError
 from ...machines.classes.metadata import name_of_call
 from ...machines.classes.timers import TIMERS
 from ...machines.program.program import Program
@@ -151,7 +151,7 @@ class TimerRunner:
             self._sent(error)
 
     def _sets_aside(self, due: list[tuple[int, str]]) -> bool:
-        """Set aside those of these timers that this release does not understand. Returns whether there are any."""
+        """Set aside the timers that this release does not understand, or would not keep. Returns whether there are any."""
         executor, types, own = (
             self.context.engine.executor,
             self._program.timer_types,
@@ -160,7 +160,16 @@ class TimerRunner:
         if executor is None or not executor.is_active:
             return False
         changed = [id for id, name in due if not types.is_unchanged(id, name, own)]
-        found = [id for id in changed if types.mismatch(id, self.timers.calls[id], own)]
+        found = dict.fromkeys(id for id in changed if types.mismatch(id, self.timers.calls[id], own))
+        local, calls = self.context.local, self.timers.calls
+        for command in dict.fromkeys(name for _, name in due):
+            ids = (id for id, name in due if name == command and id not in found)
+            problems = local.state.values.problems_in_timers(
+                command, ids, lambda id: types.read(id, calls[id], own)[0]
+            )
+            for id, problem in problems.items():
+                found[id] = None
+                local.time.failed(command, ConfigurationError(problem))
         for id in found:
             self.timers.set_aside(id)
             self._examples[types.written(id, name_of_call(self.timers.calls[id]))] = id

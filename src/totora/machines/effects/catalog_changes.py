@@ -113,6 +113,8 @@ class CatalogChanges:
             keeps_required = self._release.needs_marks and not is_new_version
             required = (catalog.required or catalog) if keeps_required else None
             yield CatalogAgreed(replace(self._catalog(), required=required).encode())
+        elif (completed := catalog.with_met(self._program.met)).met != catalog.met:
+            yield CatalogAgreed(completed.encode())
 
     @property
     def knows_all(self) -> bool:
@@ -163,12 +165,12 @@ class CatalogChanges:
         return ValueStored(*name, [part[start:] for part, _ in encoded.parts()])
 
     def _catalog(self) -> Catalog:
-        own, former = self._release, (self._database.catalog or Catalog()).objects
+        own, former = self._release, self._database.catalog or Catalog()
         objects = {
-            name: replace(each, values=each.after(former.get(name, each)).values)
+            name: replace(each, values=each.after(former.objects.get(name, each)).values)
             for name, each in own.objects.items()
         }
-        return replace(own, objects=objects, version=self._version)
+        return replace(own, objects=objects, version=self._version).with_met(former.met)
 
 
 def _with_additions(agreed: Agreed, own: Schema) -> Agreed:

@@ -228,6 +228,8 @@ class LeaderState:
             rows = draft.changed(all_rows, before := self.rows[draft.store.table])
             if not (rows or draft.removed) and draft.rows is before and before.derived is None:
                 continue
+            if draft.store.codec.has_hooks and self.program.database.catalog is not None:
+                draft.require_read_as_stored(rows, before)
             if before.derived is not None:
                 waiting = agreement.waiting_fields(self._names[draft.store]) if agreement else ()
                 require_unique(before, draft, rows, waiting)

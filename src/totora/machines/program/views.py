@@ -50,7 +50,7 @@ def show(program: Program, names: Iterable[Name]) -> Steps[None]:
         elif log is not None:
             setattr(replica, attribute.name, attribute.begin())
         elif agreed is None and store is not None and isinstance(attribute, RowAttribute):
-            attribute.reset(store)
+            attribute.reset(store, store.first_rows)
         if store is not None:
             store.forget_checksums()
         waiters_of(replica).wake()

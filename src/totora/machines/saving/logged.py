@@ -59,11 +59,12 @@ def restore_values(program: Program, parts: Iterable[bytes]) -> Iterator[bytes]:
     """Put the rows and events into the database, after `read_catalog`. Yields the parts of the ready-made objects."""
     database = program.database
     own = {name: each for name, each in program.objects.items() if each.__totora_transactional__}
+    for store in program.stores.values():
+        store.end_set_up()
     for replica in own.values():
         replica.forget()
         follow_conversion(replica, replica.__totora_converted__)
     for store in program.stores.values():
-        store.end_set_up()
         store.rows.derived = None  # Building an index at once is faster.
     for name in database.agreed:
         database.create(name)
@@ -80,7 +81,7 @@ def restore_values(program: Program, parts: Iterable[bytes]) -> Iterator[bytes]:
             yield part
     for name in database.agreed:
         database.changed(name)
-    finish(show(program, database.agreed))
+    finish(show(program, program.release.places))
     for _, attribute, view, _ in program.release.places.values():
         if isinstance(attribute, RowAttribute) and view is not None:
             finish(attribute.end_restore(view))

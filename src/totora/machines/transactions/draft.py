@@ -6,7 +6,7 @@ from collections.abc import Callable, Collection, Iterator
 from itertools import chain, starmap
 from typing import Any, Final, Protocol, TypeAlias
 
-from ...errors import ConfigurationError
+from ...errors import ConfigurationError, InvalidRequest
 from ...schema.schema import Schema
 from ..store.containers.rows import Rows
 from ..store.database import StoredTable
@@ -46,6 +46,11 @@ class Codec(Protocol):
 
     @property
     def is_flat(self) -> bool: ...
+
+    @property
+    def has_hooks(self) -> bool: ...
+
+    def changes(self, row: bytes) -> bool: ...
 
     def mutable_objects(self, value: Any) -> Iterator[object]: ...
 
@@ -306,6 +311,15 @@ class Draft:
             return encoded
         known, find = self._former if self.rows is before else dict.fromkeys(self.removed), before.get
         return [(key, row) for key, row in encoded if row != (known[key] if key in known else find(key))]
+
+    def require_read_as_stored(self, changed: Encoded, before: Rows) -> None:
+        """Raises InvalidRequest if one of these rows may differ because of its decoding, which can depend on any setting."""
+        for key, _ in () if self.is_cleared else changed:
+            if (row := before.get(key)) and self.store.codec.changes(row) and key not in self.removed:
+                raise InvalidRequest(
+                    f"__post_init__ changes {self.store.name_of(key)} when it is read, so the command would lose the stored "
+                    "value: run the former code with its former settings until a command has corrected that value"
+                )
 
     def write(self, encoded: Encoded) -> None:
         """Move the changes so far into the draft's own rows, and free their values. The stored rows stay as they are."""

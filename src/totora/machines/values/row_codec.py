@@ -16,9 +16,10 @@ from ...schema.models import encode
 from ...schema.reading import LEFT_OUT, Reading
 from ...schema.schema_reader import schema_of
 from ...schema.translation import FromStored, ToStored
-from ...schema.type_info import ModelType, fields_of
+from ...schema.type_info import HOOKS, ModelType, classes_in, fields_of
 from .hints import in_order
 from .layout import Layout
+from .stored_fields import is_changed
 from .unset_fields import completed
 from .written import before_rules_7
 from .written.check import Check, Checks, Unstorable, encode_written, failure_of
@@ -45,6 +46,7 @@ class RowCodec:
     changing: the classes at any depth of which that is true.
     is_flat: nothing inside a value can be changed in place.
     may_be_deep: whether the type allows any depth.
+    has_hooks: whether decoding runs a `__post_init__`.
     """
 
     def __init__(self, hint: Any) -> None:
@@ -69,6 +71,7 @@ class RowCodec:
         self.is_flat: Final = not any(each.may_change for layout in inner for each in layout.values())
         self._has_sets: Final = any(each.kind in (set, frozenset) for each in self._layout.within())
         self.may_be_deep: Final = self._layout.is_recursive
+        self.has_hooks: Final = any(hasattr(each, name) for each in classes_in(hint) for name in HOOKS)
         shared = {id(each) for default in _defaults(self._layout) for each in self._walk(default)}
         self.decode: Callable[[bytes], Any] = partial(self._unshared, read, shared) if shared else read
         self.reading: Reading | None = None
@@ -121,6 +124,12 @@ class RowCodec:
                 raise Unstorable(difference)
 
         return failure_of(compare) is None
+
+    def changes(self, row: bytes) -> bool:
+        """Whether decoding gives a field of a row another value. A row that it rejects has none."""
+        found: list[object] = []
+        failure_of(lambda: found.append(self.decode(row)))
+        return bool(found) and is_changed(self.from_stored(row), found[0], self._layout)
 
     def mutable_objects(self, value: Any) -> Iterator[object]:
         """The value and those inside it, if they can be changed in place. It must have passed `encode`."""

@@ -23,11 +23,9 @@ from types import (
 from typing import Any, Final
 
 from ....schema.models import is_model
-from ....schema.type_info import classes_in, fields_of
+from ....schema.type_info import HOOKS, classes_in, fields_of
 from .program import describe, fingerprint_of, is_of_user
 from .references import each_once, enclosed_in, loaded_by, module_of, names_in, wrapped_by
-
-_HOOKS: Final = ("__post_init__", "__attrs_post_init__")
 
 _USED_VALUES_MAX: Final = 10_000
 """The number of values and elements that `DecodingCode.fingerprint` describes one by one."""
@@ -86,7 +84,7 @@ def _functions_of(kind: type) -> list[FunctionType]:
     """The hooks and validators of a class, and the methods and functions of the user that they name."""
     validators = (field.validator for field in getattr(kind, "__attrs_attrs__", ()) if field.validator)
     waiting: list[Any] = [each if inspect.isfunction(each) else type(each).__call__ for each in validators]
-    waiting += (vars(base).get(name) for base in kind.__mro__ for name in _HOOKS)
+    waiting += (vars(base).get(name) for base in kind.__mro__ for name in HOOKS)
     found: list[FunctionType] = []
     for member in each_once(waiting):
         waiting += wrapped_by(member)
@@ -104,7 +102,7 @@ def _facts_about(classes: list[type], kinds: list[type], names: Sequence[str] = 
     kinds: the classes whose methods and constants they can reach through fields. names: see `DecodingCode.settings`.
     """
     packages, seen = {kind.__module__.partition(".")[0] for kind in kinds}, dict[int, object]()
-    waiting: list[Any] = [getattr(kind, name, None) for kind in classes for name in _HOOKS]
+    waiting: list[Any] = [getattr(kind, name, None) for kind in classes for name in HOOKS]
     waiting += (field.validator for kind in classes for field in getattr(kind, "__attrs_attrs__", ()))
     for value in waiting:
         kind: Any = type(value)

@@ -113,6 +113,15 @@ class StoredValues:
         """The types after a saved state and its later batches. None: they have no catalog, or this program has plain classes."""
         return None
 
+    def problems_in_timers(
+        self, command: str, ids: Iterable[int], call_of: Callable[[int], bytes]
+    ) -> dict[int, str]:
+        """Those of these timers whose arguments the code rejects or changes. The calls have the form of this release."""
+        if (source := self._sources.get(f"timers {command}")) is None or not source.code.classes:
+            return {}
+        with marked():
+            return dict(_problems_in(source, (("timer", id, call_of(id)) for id in ids)))
+
     def problems(self) -> tuple[str, ...]:
         """The first value of each object or command that the code rejects or changes, edited or not."""
         for name, source in self._sources.items():
@@ -194,28 +203,35 @@ class ObjectValues(StoredValues):
 
 
 def _problem_in(source: _Source) -> str | None:
-    if not source.code.classes:
-        return None
-    decode, layout = decoder_of(source.hint), layout_of(source.hint)
     with marked():
-        for what, key, stored in source.values():
-            try:
-                value = decode(data := source.translate(stored))
-            except MemoryError:
-                raise
-            except Exception as error:  # The code of the user may raise anything.
-                if (rejection := source.code.rejection_in(error)) is None:
-                    continue
-                classes, verb, cause = [rejection[0]], "rejects", f": {_shown(rejection[1])}"
-            else:
-                if not is_changed(data, value, layout):
-                    continue
-                classes, verb, cause = source.code.classes, "changes", ""
-            return (
+        return next((problem for _, problem in _problems_in(source, source.values())), None)
+
+
+def _problems_in(source: _Source, values: _Values) -> Iterator[tuple[Any, str]]:
+    """Each with its key. Use it within `marked`."""
+    if not source.code.classes:
+        return
+    decode, layout = decoder_of(source.hint), layout_of(source.hint)
+    for what, key, stored in values:
+        try:
+            value = decode(data := source.translate(stored))
+        except MemoryError:
+            raise
+        except Exception as error:  # The code of the user may raise anything.
+            if (rejection := source.code.rejection_in(error)) is None:
+                continue
+            classes, verb, cause = [rejection[0]], "rejects", f": {_shown(rejection[1])}"
+        else:
+            if not is_changed(data, value, layout):
+                continue
+            classes, verb, cause = source.code.classes, "changes", ""
+        yield (
+            key,
+            (
                 f"the __post_init__ or a validator of {' or '.join(kind.__name__ for kind in classes)} {verb} "
                 f"one of {source.description} ({what} {_shown(key)}{cause}): {source.remedy}"
-            )
-    return None
+            ),
+        )
 
 
 def _shown(value: object) -> str:

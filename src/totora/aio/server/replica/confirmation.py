@@ -5,9 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from ....types import LogIndex
-from .checkpoints import Checkpoints
-from .context import Context
-from .divergence import Auditor
+from .replica import Replica
 
 ATTEMPT_INTERVALS: Final = 2
 """A member that saves its state skips a comparison point. So another is requested after this many intervals of checkpoints."""
@@ -16,8 +14,13 @@ ATTEMPT_INTERVALS: Final = 2
 class Confirmation:
     """Members report only differences by themselves. So their silence proves nothing, and they are asked."""
 
-    def __init__(self, context: Context, auditor: Auditor, checkpoints: Checkpoints) -> None:
-        self._context, self._auditor, self._checkpoints = context, auditor, checkpoints
+    def __init__(self, replica: Replica) -> None:
+        self._context, self._auditor, self._checkpoints = (
+            replica.context,
+            replica.auditor,
+            replica.checkpoints,
+        )
+        self._writer = replica.writer
         self._index: LogIndex = 0
         self._until_ns = 0
         self._is_given = False
@@ -39,6 +42,8 @@ class Confirmation:
         elif auditor.agrees_with_majority(self._index):
             self._is_given = True
         elif now >= self._until_ns:
+            if self._until_ns:  # In an idle cluster, the last entry may be the point that was skipped.
+                self._writer.request_new_point()
             self._until_ns = now + ATTEMPT_INTERVALS * self._checkpoints.interval_ns
             auditor.compare_after(self._context.raft.log.last_index)
         else:

@@ -26,7 +26,7 @@ from ....machines.classes.metadata import name_of_call
 from ....machines.effects.callers import reset_text
 from ....machines.program.program import Program
 from ....machines.values.parts import Parts
-from ....schema.catalog import VALUE_TYPES_MAX, Catalog
+from ....schema.catalog import VALUE_TYPES_MAX, Catalog, MetType
 from ....schema.interface import CallMatch, Interface, refused_call
 from ....schema.matching import Matching, Mismatch, Purpose
 from ....schema.schema import Schema
@@ -62,13 +62,14 @@ class Admission:
         self._match = lru_cache(MATCHES_MAX)(CallMatch)
         self._matching = lru_cache(MATCHES_MAX)(Matching)
         self._value_types: Final = {
-            name: deque([each], VALUE_TYPES_MAX)
+            name: deque[Schema](maxlen=VALUE_TYPES_MAX)
             for name, each in self.own.values.items()
             if each.records and isinstance(program.objects.get(name), Dictionary)
         }
         """For each `Dict` of records, the types in the catalog and those of all releases that this node has met."""
         self._catalog: Catalog | None = None
         self._lacks_fields = False
+        self.add_types(self.own.values)
 
     def add_types(self, values: Mapping[str, Schema]) -> None:
         """Values may have been stored with these types."""
@@ -78,7 +79,10 @@ class Admission:
                     self._lacks_fields |= bool(
                         self._matching(self.own.values[name], values[name], Purpose.STORED).lacked
                     )
+                    met = MetType(name, values[name].digest, msgspec.msgpack.encode(values[name]))
                     types.append(values[name])
+                    if len(self._program.met) < VALUE_TYPES_MAX * len(self._value_types):
+                        self._program.met += (met,)
 
     def interface_of(self, hello: Hello, described: bytes) -> Interface | None:
         """That of a client; None: it has this release, perhaps without some objects. Raises ProtocolError."""
@@ -115,6 +119,9 @@ class Admission:
             for name, types in catalog.objects.items():
                 for each in types.values:
                     self.add_types({name: each.schema})
+            for name, _, encoded in catalog.met:
+                with suppress(ValueError, RecursionError):
+                    self.add_types({name: msgspec.msgpack.decode(encoded, type=Schema)})
         if not (message.caller or self._lacks_fields) or is_appended(self._raft.state, proposal):
             return True
         caller = self._decoded(message.caller) if message.caller else self.own

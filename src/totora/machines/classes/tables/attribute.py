@@ -95,10 +95,10 @@ class RowAttribute(Attribute):
             replica, self.name, self.label, self.codec, self.keys, self._records_in, self._empty_rows()
         )
 
-    def reset(self, store: Store) -> None:
-        """Give the attribute its initial value."""
+    def reset(self, store: Store, first: Rows | None = None) -> None:
+        """Give the attribute these rows, or else the initial value in its class."""
         store.codec = self.codec
-        store.reset(self.initial_rows(store))
+        store.reset(self.initial_rows(store) if first is None else first.copy())
 
     def read_with(self, store: Store, reading: Reading | None) -> Steps[None]:
         """Give the rows of one replica another meaning, also in their indexes. None: the one that this class gives them."""
