@@ -3,10 +3,11 @@
 import pytest
 
 from tests.sim.releases import logged
-from tests.upgrades.shop import ADDITIONS, GOLD, LINES, NOTE, OLD, run, using
+from tests.upgrades.shop import ADDITIONS, ATTRIBUTE, GOLD, LINES, NOTE, OLD, run, using
 from tests.upgrades.transactional_edits import changed
 from totora import ConfigurationError
 from totora.core import versions
+from totora.sim import Host
 
 SECOND = {"@command\n    def drop": "@command(changed=2)\n    def drop"}
 STALE = {"@dataclass\nclass Row": "@evolved(removed={'note': 2})\n@dataclass\nclass Row"}
@@ -71,3 +72,47 @@ def test_upgrade_completes_an_index_of_a_field_that_decoding_fills(monkeypatch):
         assert [await cluster.shop(id).is_used() for id in cluster.hosts] == [True] * 3
 
     run(scenario)
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize(("edit", "is_usable"), [({"lines": "parts"}, False), (NOTE, True)])
+def test_new_host_is_checked_against_the_types(edit, is_usable, monkeypatch):
+    async def scenario(cluster):
+        monkeypatch.undo()
+        world = cluster.world
+        world.addresses[4] = "host-4", world.addresses[1][1]
+        world.hosts[4] = host = Host(world, 4)
+        host.joins = True
+        await cluster.start(changed(OLD, edit), 4)
+        await world.hosts[1].running.members.add(4, host.address, voter=False)
+        for _ in "before a restart", "after it":
+            await world.sleep(3)
+            assert [not each.unusable for each in cluster.statuses()] == [True, True, True, is_usable]
+            await cluster.start(changed(OLD, edit), 4)
+
+    run(scenario)
+
+
+@pytest.mark.ci
+def test_unreadable_attribute_does_not_prevent_the_catalog(monkeypatch):
+    hook = "    def __post_init__(self): assert self.cents < int(os.environ['MOST'])\n"
+    edit = {
+        LINES: LINES + hook,
+        ATTRIBUTE: ATTRIBUTE + "    recent: list[Row]\n",
+        "import enum": "import enum, os",
+    }
+    source = using("self.recent.append(Row(500))", "self.recent == [Row(500)]", edit)
+    monkeypatch.setenv("MOST", "999")
+
+    async def scenario(cluster):
+        await cluster.shop().use()
+        await cluster.agreed()
+        monkeypatch.undo()
+        monkeypatch.setenv("MOST", "200")
+        await cluster.start(source, 1, 2, 3)
+        await cluster.agreed()
+        assert logged(cluster.world, "catalog_stored")
+        monkeypatch.setenv("MOST", "999")
+        assert await cluster.shop().is_used()
+
+    run(scenario, source)

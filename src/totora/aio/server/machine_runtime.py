@@ -99,6 +99,7 @@ class ObjectsRuntime(MachineRuntime):
             confirmation = Confirmation(replica)
             self.executor = Executor(context, objects, threads, confirmation, around.on_slow, links.peers)
         self._program, self._releases = objects.program, links.releases
+        objects.program.usability.is_edited = links.peers.has_rarer_types
         self._job_types = JobTypes(context, objects.program, stored)
         if links.releases is not None:
             links.releases.on_values = self._add_types
@@ -119,6 +120,8 @@ class ObjectsRuntime(MachineRuntime):
             self._releases.ask()
             self._job_types.tick()
             self.timers.offer_set_aside()
+            if not (self._program.database.catalog or self.context.progress.is_restoring):
+                self.context.gate.review()  # It depends on the peers, also while no entry arrives.
 
     def _query_time_ns(self) -> int:
         assert self.timers is not None, "the node has started"

@@ -6,7 +6,7 @@ what `__post_init__` does. Only in these cases are values read: all of them once
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping
 from contextlib import suppress
 from typing import Any, Final
 
@@ -60,6 +60,7 @@ class Findings:
 
 class Usability:
     """code_of: gives the fingerprint of the code that decodes the values of a name; 0: there is none.
+    is_edited: whether the other members have another release. A new host has no former program that would show this.
     findings: for each name whose values are all known to this release.
     """
 
@@ -67,7 +68,9 @@ class Usability:
         self._release, self._database = release, database
         self.code_of: Callable[[Name], int] = lambda name: 0
         self.findings: dict[Name, Findings] = {}
+        self.is_edited: Callable[[], bool] = lambda: False
         self._compared: object = None
+        self._was_edited = False
         self._conflicts: list[Conflict] = []
         self.lacked: tuple[str, ...] = ()
         """The stored names that the release lacks, as of the last call of `conflicts`."""
@@ -75,10 +78,12 @@ class Usability:
     def conflicts(self) -> list[Conflict]:
         """Empty: the release can use the data. This is cheap while the types stay."""
         database = self._database
-        if database.agreed is not self._compared:
-            self._compared, catalog = database.agreed, database.catalog
+        is_edited = database.catalog is None and bool(database.agreed) and self.is_edited()
+        if database.agreed is not self._compared or is_edited != self._was_edited:
+            self._compared, self._was_edited, catalog = database.agreed, is_edited, database.catalog
             both = database.agreed, self._release
             self._conflicts = conflicts(catalog, *both) if catalog else list(default_conflicts(*both))
+            self._conflicts += self._with_all_required(self._release.places) if is_edited else ()
             self.lacked = () if catalog is None else lacked_names(catalog, database.agreed, self._release)
         return (self._conflicts or list(self._of_values())) if database.observers else self._conflicts
 
@@ -94,16 +99,22 @@ class Usability:
             if stored
         }
         now = {name: each.attribute.schema.digest for name, each in self._release.places.items()}
+        # Those of removed objects stay agreed.
+        names = [
+            name for name in self._database.agreed if name in before and name[0] in self._release.objects
+        ]
+        if self._database.catalog or all(before[name] == now.get(name) for name in names):
+            return []
+        return self._with_all_required(names)
+
+    def _with_all_required(self, names: Container[Name]) -> list[Conflict]:
         agreed = {
             name: replace(each, required=each.schema)
             for name, each in self._database.agreed.items()
-            if name in before and name[0] in self._release.objects  # Those of removed objects stay agreed.
+            if name in names
         }
-        if self._database.catalog or all(before[name] == now.get(name) for name in agreed):
-            return []
-        return conflicts(
-            Catalog(version=max(each.version for each in agreed.values())), agreed, self._release
-        )
+        version = max((each.version for each in agreed.values()), default=1)
+        return conflicts(Catalog(version=version), agreed, self._release)
 
     def index_filler(self, name: Name) -> Callable[[Any, bytes], bytes] | None:
         """For the copy before the first catalog, because release 0.5.0 asked for no migration. None: no row needs it."""

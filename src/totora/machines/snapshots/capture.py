@@ -16,7 +16,7 @@ from zlib import crc32
 from ...errors import SnapshotFailed
 from ...schema.models import is_model
 from ..classes.events import EncodedEvents, EventLog, event_log_at
-from ..classes.metadata import is_ready_made, saved_of
+from ..classes.metadata import as_owner, is_ready_made, saved_of
 from ..classes.replicated import Replicated, is_plain
 from ..classes.tables.attribute import RowAttribute
 from ..classes.tables.store import Store, stores_of
@@ -27,6 +27,7 @@ from ..store.parts import EncodedParts, StreamParts, head_of
 from ..values.attributes import PART, Attribute, BacklogAttribute, state_of
 from ..values.checksums import STRICT, Checksums, add_checksums
 from ..values.large_dicts import PIECE_ITEMS, dict_pieces, large_part
+from ..values.written.check import failure_of
 from .backlogs import BacklogCapture
 from .findings import Findings, Inspector, Path
 from .fragments import Fragment, whole_parts, without_data
@@ -290,7 +291,7 @@ class Capture:
         sort_sets = self._sort_sets and extent is None
         self._has_tables |= store.table.is_table
         table: TableCapture | EncodedParts
-        if extent == ALL:
+        if extent == ALL or _is_unreadable_in_copy(path, store):
             table = EncodedParts(path, store.settled(), is_table=store.table.is_table)
             store.forget_checksums()
         elif store.table.is_table:
@@ -378,3 +379,11 @@ class Capture:
         assert self._new_inspector is not None, "a capture without an inspector only verifies parts"
         self._made_inspector = self._made_inspector or self._new_inspector(self._found)
         return self._made_inspector
+
+
+def _is_unreadable_in_copy(path: Path, store: Store) -> bool:
+    """The copy before the first catalog compares values. An attribute that decoding rejects has only its bytes."""
+    agreed = group.database.agreed.get(path) if (group := as_owner(store.replica).group) else None
+    if agreed is None or agreed.required is None or store.table.is_table:
+        return False
+    return failure_of(lambda: store.codec.decode(store.rows.first())) is not None
