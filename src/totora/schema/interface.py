@@ -58,7 +58,7 @@ class Interface(msgspec.Struct, frozen=True, array_like=True, dict=True, eq=Fals
     def only(self, names: Iterable[str]) -> Interface:
         """The part that describes these calls."""
         calls = {name: self.calls[name] for name in sorted(names) if name in self.calls}
-        owners = {name.rpartition(".")[0] for name in calls}
+        owners = set(map(owner_of, calls))
         return Interface(calls, {name: each for name, each in self.values.items() if name in owners})
 
     def assumed_at(self, version: int) -> Interface:
@@ -111,6 +111,11 @@ class CallMatch:
         self.result = result = Matching(written, read, Purpose.RESULT)
         for problem in (*result.conflicts, *result.missing):
             raise Mismatch(problem)
+
+
+def owner_of(call: str) -> str:
+    """The object whose values a call has."""
+    return call.rpartition(".")[0].removesuffix(".(delays)")
 
 
 def refused_call(why: str) -> bytes:

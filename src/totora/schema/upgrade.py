@@ -83,7 +83,8 @@ class Upgrade:
                 yield from self._arguments(name)
         for name, types in self._former.objects.items():
             values = self._now.objects.get(name, types).values
-            if any(self._values(name, values, types.values)):
+            history = *types.values[:-1], *values  # It shows which fields stored values may lack.
+            if any(any(self._values(name, each, types.values)) for each in (values, history)):
                 yield from self._values(name, types.values, values)
 
     def may_be_renamed(self, former: str, now: str) -> bool:

@@ -82,8 +82,7 @@ class CatalogChanges:
         assert catalog is not None, "the copy has ended"
         is_new_version = have_types and catalog.version < self._version
         # What a node may lack does not wait for the members. It is declared all at once, so the releases form a chain.
-        may_add = catalog.version == self._version >= self._release.version and self.knows_all
-        adds = may_add and bool(Surplus(self._release, catalog, self._version).names)
+        may_add, adds = self._may_add(catalog), self.adds_names
         if is_new_version:
             yield from (
                 NameRemoved(*name)
@@ -115,6 +114,15 @@ class CatalogChanges:
             yield CatalogAgreed(replace(self._catalog(), required=required).encode())
         elif (completed := catalog.with_met(self._program.met)).met != catalog.met:
             yield CatalogAgreed(completed.encode())
+
+    def _may_add(self, catalog: Catalog) -> bool:
+        return catalog.version == self._version >= self._release.version and self.knows_all
+
+    @property
+    def adds_names(self) -> bool:
+        """Whether `due` has a catalog with further names, whatever the other members have."""
+        catalog = self._database.catalog or Catalog()
+        return self._may_add(catalog) and bool(Surplus(self._release, catalog, self._version).names)
 
     @property
     def knows_all(self) -> bool:

@@ -24,11 +24,12 @@ from ....machines.builtin.dictionary import Dictionary
 from ....machines.classes.idempotency import inner_call, with_inner_call
 from ....machines.classes.metadata import name_of_call
 from ....machines.effects.callers import reset_text
+from ....machines.effects.catalog_changes import CatalogChanges
 from ....machines.program.program import Program
 from ....machines.values.parts import Parts
 from ....schema.catalog import VALUE_TYPES_MAX, Catalog, MetType
-from ....schema.interface import CallMatch, Interface, refused_call
-from ....schema.matching import Matching, Mismatch, Purpose
+from ....schema.interface import CallMatch, Interface, owner_of, refused_call
+from ....schema.matching import Matching, Mismatch, Purpose, Unconverted
 from ....schema.schema import Schema
 from ....session.forwarded import check_shape
 from ....types import NodeId
@@ -61,6 +62,7 @@ class Admission:
         self._only = lru_cache(MATCHES_MAX)(Interface.only)
         self._match = lru_cache(MATCHES_MAX)(CallMatch)
         self._matching = lru_cache(MATCHES_MAX)(Matching)
+        self._unconverted = lru_cache(MATCHES_MAX)(Unconverted)
         self._value_types: Final = {
             name: deque[Schema](maxlen=VALUE_TYPES_MAX)
             for name, each in self.own.values.items()
@@ -68,7 +70,9 @@ class Admission:
         }
         """For each `Dict` of records, the types in the catalog and those of all releases that this node has met."""
         self._catalog: Catalog | None = None
-        self._lacks_fields = False
+        self._logged: dict[str, list[Schema]] = {}
+        """The types of values in that catalog."""
+        self._lacks_fields = self._is_undeclared = self._will_declare = False
         self.add_types(self.own.values)
 
     def add_types(self, values: Mapping[str, Schema]) -> None:
@@ -116,13 +120,19 @@ class Admission:
         """Prepare a proposal at the leader. False: its sender must try again, because another node is about to lead."""
         if (catalog := self._program.database.catalog) is not self._catalog and catalog is not None:
             self._catalog = catalog
+            logged = {name: [each.schema for each in one.values] for name, one in catalog.objects.items()}
+            is_new = any(each not in logged.get(name, [each]) for name, each in self.own.values.items())
+            self._logged, self._is_undeclared = logged, is_new
+            self._will_declare = is_new and CatalogChanges(self._program, catalog.version).adds_names
             for name, types in catalog.objects.items():
                 for each in types.values:
                     self.add_types({name: each.schema})
             for name, _, encoded in catalog.met:
                 with suppress(ValueError, RecursionError):
                     self.add_types({name: msgspec.msgpack.decode(encoded, type=Schema)})
-        if not (message.caller or self._lacks_fields) or is_appended(self._raft.state, proposal):
+        others = (each.values != self.own.values for each in self.releases.others.values())
+        differs = self._lacks_fields or (catalog and (self._is_undeclared or any(others)))
+        if not (message.caller or differs) or is_appended(self._raft.state, proposal):
             return True
         caller = self._decoded(message.caller) if message.caller else self.own
         self.add_types(caller.values)
@@ -149,6 +159,7 @@ class Admission:
             try:
                 converted, matches[name] = self._understood(name, call, caller, route, message.remaining_ns)
                 self._require_value_kept(name, call, caller)
+                self._require_type_logged(name, call, caller, message.remaining_ns)
                 converted = with_inner_call(whole, converted)
             except InvalidRequest as error:
                 converted = refused_call(str(error))
@@ -172,6 +183,36 @@ class Admission:
                 for part in Parts(stored, stored, lacked).of(item.value):
                     for field in part.used:
                         raise InvalidRequest(reset_text(part.name_of(field), f"{owner}[{item.key[:100]!r}]"))
+
+    def _require_type_logged(self, name: str, call: bytes, caller: Interface, left_ns: int) -> None:
+        """Releases are checked against the catalog, so it needs a member's type first. Raises Unavailable, InvalidRequest."""
+        owner, method, catalog = owner_of(name), name.rpartition(".")[2], self._program.database.catalog
+        known, logged = caller.values.get(owner), self._logged.get(owner)
+        if not (known and logged and catalog and self._runs_once and method in ("put", "swap", "add")):
+            return
+        others = {id: each.values.get(owner) for id, each in self.releases.others.items()}
+        own, peers = self.own.values.get(owner), [id for id in others if others[id] == known]
+        if known != own and not peers:
+            if known not in logged and self.releases.awaits_member(left_ns):
+                raise Unavailable("a member with the type of this value may be starting")
+            return
+        if known not in logged and self._matching(known, logged[-1], Purpose.STORED).extra:
+            version = program_of(self._raft.log.summary.machine_version) or 1
+            is_due = self._will_declare and catalog.version == version
+            if is_due if known == own else own in logged and self.releases.hand_over(peers):
+                raise Unavailable("the log does not have the type of this value yet")
+        if catalog.objects[owner].values[-1].is_compared:
+            return  # A job waits for a worker that can read it.
+        readers = [each for each in logged if each in (own, *others.values())]
+        for reader in readers if known in logged else (logged[-1], *readers):
+            if (match := self._unconverted(known, reader, Purpose.RESULT)).risks and not match.conflicts:
+                try:
+                    with suppress(ValueError, LookupError, RecursionError):  # The call may be invalid.
+                        value = msgspec.msgpack.decode(call)[{"add": 1, "put": 2, "swap": 3}[method]]
+                        if isinstance(value, bytes):
+                            match(value)
+                except Mismatch as found:
+                    raise InvalidRequest(f"{name}: {found}; finish the deploy first") from None
 
     # -- queries
 
