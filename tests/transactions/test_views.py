@@ -21,6 +21,7 @@ from totora.machines.store.containers import rows
 from totora.machines.transactions import draft
 from totora.machines.transactions.running import CurrentCall
 from totora.machines.transactions.transaction import Transaction
+from totora.ports import CallInterrupted
 
 EARLIER = Rule.OWN_VIEWS - 1
 
@@ -33,10 +34,6 @@ class Item:
 @dataclass(frozen=True)
 class Price:
     cents: int
-
-
-class Abandoned(BaseException):
-    pass
 
 
 def test_command_can_be_abandoned_at_any_line_before_its_commit(monkeypatch):
@@ -55,7 +52,7 @@ def test_command_can_be_abandoned_at_any_line_before_its_commit(monkeypatch):
                 sys.settrace(None)
             elif "/totora/machines/" in frame.f_code.co_filename:
                 if event == "line" and (lines := lines - 1) < 0:
-                    raise Abandoned
+                    raise CallInterrupted
                 return trace
             return None
 
@@ -70,7 +67,7 @@ def test_command_can_be_abandoned_at_any_line_before_its_commit(monkeypatch):
     for lines in count(0, 7):
         try:
             abandon_after(lines)
-        except Abandoned:
+        except CallInterrupted:
             assert state_of(bank, machine) == before
         else:
             break
