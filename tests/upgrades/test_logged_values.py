@@ -61,3 +61,23 @@ def test_wider_value_waits_for_all_members(kind, leader, fields, value):
         await put(cluster, kind, value)
 
     run(scenario, with_items(kind, "count: int"))
+
+
+def test_timer_runs_without_a_withdrawn_parameter():
+    tip = {
+        "double(self, id: int)": "double(self, id: int, tip: int = 0)",
+        '"USE"': "Context(self).after(20, self.double, 1, 5)",
+    }
+    removal = {"evolved,": "Removed,", "Locks()]": "Locks(), Removed(2, 'Shop.double.tip')]"}
+
+    async def scenario(cluster):
+        await cluster.start(changed(OLD, tip), 3)
+        await cluster.lead(3)
+        await cluster.shop(3).use()
+        await cluster.start(OLD, 3)
+        await cluster.world.sleep(20)
+        assert await cluster.shop().view() == "({1: 100}, 11)"
+        await cluster.start(changed(OLD, removal), 1, 2, 3)
+        assert await cluster.agreed() == "({1: 200}, 11)"
+
+    run(scenario)

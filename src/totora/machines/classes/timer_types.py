@@ -5,10 +5,11 @@ IDs rise, so one record covers all timers that a release sets for a command.
 
 from __future__ import annotations
 
-from functools import lru_cache
+from functools import cache, lru_cache
 from typing import Final
 
 import msgspec
+from msgspec.structs import replace
 
 from ...schema.interface import CallMatch, CallTypes, Interface
 from ...schema.matching import Mismatch, Purpose, reads
@@ -18,6 +19,8 @@ from .metadata import group_of, name_of_call
 from .replicated import Replicated
 from .schedules import SCHEDULES
 from .timers import OWN_IDS, TIMERS
+
+TIMER_TYPES: Final = "(timer types)"
 
 CHANGES_MAX: Final = 256
 """So many changes of one command's type are remembered. Earlier timers are read like those of release 0.5.0."""
@@ -33,7 +36,7 @@ class TimerTypes(Replicated):
     single: dict[int, bytes]
 
     def __init__(self) -> None:
-        super().__init__("(timer types)")
+        super().__init__(TIMER_TYPES)
 
     def add(self, change: TimerTyped) -> None:
         if change.id >= OWN_IDS or change.is_partial:
@@ -54,6 +57,23 @@ class TimerTypes(Replicated):
         """A new timer has the call of an earlier one."""
         if schema := self.written(source, name := name_of_call(call)):
             self.add(TimerTyped(id, name, schema))
+
+    def discard(self, name: str, version: int) -> None:
+        """Let the pending timers run without a withdrawn parameter, such as "Ledger.pay.tip"."""
+        command, _, parameter = name.rpartition(".")
+
+        @cache
+        def marked(encoded: bytes) -> bytes:
+            schema, mark = msgspec.msgpack.decode(encoded, type=Schema), (parameter, version)
+            records = (
+                replace(each, removed=(*each.removed, mark)) if each.label == command else each
+                for each in schema.records
+            )
+            return msgspec.msgpack.encode(Schema(schema.kind, tuple(records)))
+
+        self.single = {id: marked(each) for id, each in self.single.items()}
+        if command in self.ranges:
+            self.ranges[command] = [(first, marked(each)) for first, each in self.ranges[command]]
 
     def written(self, id: int, command: str) -> bytes:
         """The encoded schema of a timer's call. Empty: it is not known."""

@@ -233,6 +233,9 @@ class Timers(Replicated):
         """Leave a timer out of `earliest` and `due` in this process, whose release does not understand it."""
         self._deadlines.hide(id)
 
+    def end_set_aside(self) -> None:
+        self._deadlines.show_all()
+
     @property
     def ids_set_aside(self) -> Collection[int]:
         return self._deadlines.hidden

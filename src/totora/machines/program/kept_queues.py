@@ -28,6 +28,7 @@ from ..classes.listing import Since
 from ..classes.metadata import as_owner, name_of_call, object_name
 from ..classes.replicated import Replicated, methods_of
 from ..classes.stored_calls import StoredCalls
+from ..classes.timer_types import TIMER_TYPES
 from ..classes.timers import TIMERS
 from ..store.steps import Steps
 from ..transactions.group import Group
@@ -99,6 +100,10 @@ class KeptQueues:
         }
         if calls := calls | ((before.commands.keys() - now.commands.keys()) & now.withdrawn.keys()):
             yield from self._group.objects[TIMERS].cancel_calls(calls)
+        for name, version in sorted(now.withdrawn.items()):
+            if version > before.version and name.rpartition(".")[0] in now.commands:
+                self._group.objects[TIMER_TYPES].discard(name, version)
+                self._group.objects[TIMERS].end_set_aside()
         self.show()
         if self._group.next_number:
             for each in self._ready_made(addable_objects(now) - before.objects.keys()):
