@@ -216,7 +216,7 @@ def skip_numbers(state: LeaderState, next_number: int, on_error: Callable[[Excep
     """Run their hooks like commands. Call it within a new `CurrentCall`. One that needs another release stays due.
 
     The attributes that this release lacks stay due too. The hook of a later one then changes only those, because it could set
-    the others back.
+    the others back. An attribute of which it lacks a field stays due unless the hook changes it.
     """
     HERE.call.rows, HERE.call.new_command = state.rows, state.new_transaction
     program = state.program
@@ -242,7 +242,16 @@ def skip_numbers(state: LeaderState, next_number: int, on_error: Callable[[Excep
             for each in state.changes[start:]
             if not (isinstance(each, RowsWritten | TableCleared) and (each.owner, each.attribute) in done)
         ]
-        names = (
-            [owner] if stored <= program.stores.keys() else [".".join(name) for name in due if name in stored]
-        )
+        partial = stored.intersection(due, state.partly_known)
+        written = {
+            (each.owner, each.attribute)
+            for each in state.changes[start:]
+            if isinstance(each, RowsWritten | TableCleared)
+        }
+        for label in sorted(map(".".join, partial & written)):
+            on_error(
+                VersionTooNew(0, f"this release lacks fields of {label}: skip their numbers with a command")
+            )
+        ended = (stored & program.stores.keys()) - (partial - written)
+        names = [owner] if ended == stored else [".".join(name) for name in due if name in ended]
         state.changes += (NumbersSkipped(name, next_number) for name in names)
