@@ -12,7 +12,7 @@ from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal
 from functools import lru_cache, partial
 from inspect import getattr_static
-from types import FunctionType, MemberDescriptorType, NoneType
+from types import FunctionType, GenericAlias, MemberDescriptorType, NoneType
 from typing import Any, Final, TypeAlias
 from uuid import UUID
 
@@ -123,7 +123,8 @@ def _accepted(info: mi.Type, inner: Callable[[mi.Type], _Classes]) -> _Classes:
 def _members(kind: Any) -> dict[int, Any]:
     """The members that decode to themselves, by their `id`. An enum can redefine its values, its lookup and its `==`."""
     with suppress(Exception):
-        read = msgspec.msgpack.decode(msgspec.msgpack.encode(members := list(kind)), type=list[kind])
+        hint: Any = GenericAlias(list, kind)
+        read = msgspec.msgpack.decode(msgspec.msgpack.encode(members := list(kind)), type=hint)
         return {id(one): one for one, back in zip(members, read, strict=True) if one is back and one == back}
     return {}
 

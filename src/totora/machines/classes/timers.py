@@ -210,7 +210,8 @@ class Timers(Replicated):
         if id >= REPEATING_IDS:
             self._schedules.periods.pop(id, None)
         self._chains.pop(id)
-        self._size_bytes -= len(call := self.calls.pop(id, b""))
+        call = self.calls.pop(id, b"")
+        self._size_bytes -= len(call)
         return call
 
     def cancel_calls(self, commands: Container[str]) -> Steps[None]:

@@ -13,6 +13,7 @@ import msgspec
 
 from ...core.version_numbers import program_of
 from ...errors import ConfigurationError
+from ...schema.additions import Surplus
 from ...schema.catalog import Catalog, ObjectTypes
 from ...schema.compatibility import Difference, SchemaComparison, Use
 from ...schema.conflicts import Conflict, Missing
@@ -23,7 +24,7 @@ from ...schema.upgrade import Upgrade
 from ...schema.wide_values import exceeds_floats
 from ..classes.metadata import is_ready_made, lifetime_of, object_name, value_types_of
 from ..classes.migrations import migrations_of
-from ..classes.replicated import Replicated
+from ..classes.replicated import Replicated, is_plain
 from ..values.attributes import PART, Attribute, read_part, state_of
 from ..values.unset_fields import has_added_fields
 from .contents import Edits, attribute_gone, has_data
@@ -87,7 +88,9 @@ def checked(
     for part in parts:
         name, stored, value = read_part(part)
         if stored.startswith(_PREFIX):
-            former, version = _compatible_catalog(stored, own)
+            is_transactional = any(each.is_transactional for each in own.objects.values())
+            may_add = is_transactional and not any(map(is_plain, objects.values()))
+            former, version = _compatible_catalog(stored, own, may_add=may_add)
             edits.version, next_version = version, max(version + 1, own.version)
             adapters = dict(
                 _adapters(former, objects, version, next_version, is_later=former.version > own.version)
@@ -264,9 +267,14 @@ def _catalog_in(text: str) -> tuple[Catalog, int]:
     return Catalog.decode(base64.b64decode(encoded)) or Catalog(), int(version)
 
 
-def _compatible_catalog(text: str, own: Catalog) -> tuple[Catalog, int]:
-    """The catalog and the version of a snapshot. Raises ConfigurationError if its commands or values conflict."""
+def _compatible_catalog(text: str, own: Catalog, *, may_add: bool = False) -> tuple[Catalog, int]:
+    """The catalog and the version of a snapshot. Raises ConfigurationError if its commands or values conflict.
+
+    may_add: the log after it may have a catalog. The data directory and the handshakes then decide about additions.
+    """
     former, version = _catalog_in(text)
+    if may_add and any(Upgrade(former, own, version).snapshot_conflicts()):
+        own = Surplus(own, former, version or 1).rest
     for conflict in Upgrade(former, own, version).snapshot_conflicts():
         raise ConfigurationError(f"the snapshot holds data of another type: {conflict.text}")
     return former, version

@@ -45,7 +45,8 @@ class Part:
 
     def __iter__(self) -> Iterator[Part]:
         """This part and all inside it."""
-        for each in (found := [self]):
+        found: list[Part] = [self]
+        for each in found:
             found += each.inner.values()
         return iter(found)
 
