@@ -15,6 +15,7 @@ from tests.transactions.stock import migrated, node, program
 from totora.aio.system.disk import RealFile
 from totora.machines.classes.tables.attribute import RowAttribute
 from totora.machines.store.containers.rows import CHUNK_MAX
+from totora.machines.store.database import Database
 from totora.machines.values.large_dicts import PIECE_ITEMS
 from totora.storage import snapshot_format
 
@@ -105,6 +106,10 @@ def counts(monkeypatch):
         RowAttribute,
         "restore",
         lambda self, *args, **named: found.update([self.name]) or restore(self, *args, **named),
+    )
+    load = Database.load
+    monkeypatch.setattr(
+        Database, "load", lambda self, name, value: found.update(name[1:]) or load(self, name, value)
     )
     return found
 

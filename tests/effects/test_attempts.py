@@ -12,7 +12,7 @@ from support.processes import Processes
 from support.waiting import HANG_S, eventually_in_thread
 from tests.effects.fatal import Fatal
 from tests.effects.ledger import Ledgers
-from tests.effects.test_overload import run, work
+from tests.effects.mill import run, work
 from totora import Client, CommandInterrupted, ConfigurationError, OutcomeUnknown, Settings
 from totora.aio.host.attempts import CALLS_MAX, ENDS_MAX, SHORT_NOTED_MAX, Attempts
 from totora.aio.system.crash_note import FileNote

@@ -301,7 +301,7 @@ class Cluster:
             case "stopped":
                 await member.node.stop()
             case "quarantined":
-                probe.applier(member.node).gate.refusal = "its state differs"
+                probe.applier(member.node).gate.restrict(refusal="its state differs", is_held=False)
             case "cut off":
                 await self.leader.node.stop()
             case "lagging":

@@ -9,7 +9,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from tests.upgrades.test_calls import Cluster
+from tests.upgrades.callers import Cluster
 from totora import InvalidRequest, VersionTooNew
 
 PROGRAM = """
