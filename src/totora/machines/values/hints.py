@@ -186,6 +186,7 @@ def too_deep(label: str, value: Any) -> str:
     stack: list[Iterator[tuple[str, Any]]] = [iter([(label, value)])]
     while stack:
         step, value = next(stack[-1], ("", None))
+        step = "[...]" if step.startswith(("[", "{")) else step  # Keys are data, which stays out of the log.
         if not step:
             stack.pop()
             if above:
@@ -195,7 +196,7 @@ def too_deep(label: str, value: Any) -> str:
             return f"{outer} and {inner} are one object, which contains itself: refer to it by a key"
         else:
             above[id(value)] = len(steps)
-            steps.append("[...]" if step[0] in "[{" else step)  # Keys are data, which stays out of the log.
+            steps.append(step)
             stack.append(inner_values(value))
     return f"{label} is nested too deeply for a snapshot: keep the items in a dictionary"
 
