@@ -54,9 +54,16 @@ class _Write(msgspec.Struct, array_like=True):
 class Admission:
     """Calls from this node's own release pass without being read."""
 
-    def __init__(self, context: Context, program: Program, releases: Releases) -> None:
+    def __init__(
+        self,
+        context: Context,
+        program: Program,
+        releases: Releases,
+        have_same_types: Callable[[], bool | None],
+    ) -> None:
         self._context, self._raft, self._program = context, context.raft, program
         self.releases, self.own = releases, releases.own
+        self._have_same_types = have_same_types
         self._decoded = lru_cache(INTERFACES_MAX)(Interface.decode)
         self._assumed = lru_cache(INTERFACES_MAX)(self.own.assumed_at)
         self._only = lru_cache(MATCHES_MAX)(Interface.only)
@@ -212,7 +219,15 @@ class Admission:
                         if isinstance(value, bytes):
                             match(value)
                 except Mismatch as found:
+                    if known == own and known not in logged and self._is_deploy_ending(left_ns):
+                        raise Unavailable("the log does not have the type of this value yet") from None
                     raise InvalidRequest(f"{name}: {found}; finish the deploy first") from None
+
+    def _is_deploy_ending(self, left_ns: int) -> bool:
+        """Whether the catalog is about to get the types of this release, or will if a starting member has them."""
+        program, version = self._program, program_of(self._raft.log.summary.machine_version) or 1
+        may_record = program.release.catalog.version <= version and CatalogChanges(program, version).knows_all
+        return may_record and (self._have_same_types() or self.releases.awaits_member(left_ns))
 
     # -- queries
 
