@@ -216,7 +216,7 @@ def skip_numbers(state: LeaderState, next_number: int, on_error: Callable[[Excep
     """Run their hooks like commands. Call it within a new `CurrentCall`. One that needs another release stays due.
 
     The attributes that this release lacks stay due too. The hook of a later one then changes only those, because it could set
-    the others back. An attribute of which it lacks a field stays due unless the hook changes it.
+    the others back. An attribute of which it lacks a field stays due unless it is empty or the hook changes it.
     """
     HERE.call.rows, HERE.call.new_command = state.rows, state.new_transaction
     program = state.program
@@ -252,6 +252,7 @@ def skip_numbers(state: LeaderState, next_number: int, on_error: Callable[[Excep
             on_error(
                 VersionTooNew(0, f"this release lacks fields of {label}: skip their numbers with a command")
             )
-        ended = (stored & program.stores.keys()) - (partial - written)
+        pending = {name for name in partial - written if state.rows[program.stores[name].table].count}
+        ended = (stored & program.stores.keys()) - pending
         names = [owner] if ended == stored else [".".join(name) for name in due if name in ended]
         state.changes += (NumbersSkipped(name, next_number) for name in names)
