@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.upgrades.shop import ATTRIBUTE, LINES, NOTE, OLD, run
+from tests.upgrades.shop import OLD, run
 from tests.upgrades.transactional_edits import changed
 from totora import ConfigurationError, InvalidRequest
 
@@ -57,6 +57,7 @@ def test_wider_value_waits_for_all_members(kind, leader, fields, value):
         with pytest.raises(InvalidRequest, match="only one of the releases allows this value of `count`"):
             await put(cluster, kind, value)
         await cluster.start(with_items(kind, fields), 1, 2)
+        await cluster.lead(1)
         await put(cluster, kind, value)
 
     run(scenario, with_items(kind, "count: int"))
@@ -80,58 +81,3 @@ def test_timer_runs_without_a_withdrawn_parameter():
         assert await cluster.agreed() == "({1: 200}, 11)"
 
     run(scenario)
-
-
-@pytest.mark.parametrize("counter", ["total", "rows[1].cents"])
-def test_counter_in_a_lacked_field_is_skipped_later_or_reported(counter):
-    old = changed(
-        OLD, {ATTRIBUTE: f"{ATTRIBUTE}    def skip_numbers(self, number): self.{counter} = number\n"}
-    )
-    new = changed(
-        old,
-        {
-            LINES: LINES + "    last: int = 0\n",
-            "= number": "= self.rows[1].last = number",
-            '"USED"': "self.rows[1].last",
-        },
-    )
-
-    async def scenario(cluster):
-        await cluster.start(new, 1)
-        await cluster.lead(1)
-        disk = await cluster.restored_disk()
-        await cluster.world.stop_all()
-        cluster.hosts[1].disk = disk
-        await cluster.start(old, 1)
-        await cluster.shop().sell(2)
-        await cluster.shop().double(1)
-        before = await cluster.shop().view()
-        for source in old, new:
-            await cluster.start(source, 1)
-            await cluster.world.sleep(2)
-            assert await cluster.shop().view() == before
-        assert await cluster.shop().is_used() == (counter == "total")
-        assert ("lacks fields of Shop.rows" in str(cluster.world.log)) == (counter != "total")
-
-    run(scenario, old)
-
-
-def test_counters_in_a_table_that_was_restored_empty_are_not_set_back():
-    hook = "    def skip_numbers(self, number):\n        for row in self.rows.values(): row.cents = number\n"
-    old = changed(OLD, {ATTRIBUTE: ATTRIBUTE + hook})
-
-    async def scenario(cluster):
-        await cluster.start(new := changed(old, NOTE), 1)
-        await cluster.lead(1)
-        await cluster.shop().drop(1)
-        disk = await cluster.restored_disk()
-        await cluster.world.stop_all()
-        cluster.hosts[1].disk = disk
-        await cluster.start(old, 1)
-        await cluster.shop().sell(2)
-        for source in old, new:
-            await cluster.start(source, 1)
-            await cluster.world.sleep(2)
-            assert await cluster.shop().view() == "({2: 100}, 12)"
-
-    run(scenario, old)

@@ -216,7 +216,7 @@ def skip_numbers(state: LeaderState, next_number: int, on_error: Callable[[Excep
     """Run their hooks like commands. Call it within a new `CurrentCall`. One that needs another release stays due.
 
     The attributes that this release lacks stay due too. The hook of a later one then changes only those, because it could set
-    the others back. An attribute of which it lacks a field stays due unless it is empty or the hook changes it.
+    the others back.
     """
     HERE.call.rows, HERE.call.new_command = state.rows, state.new_transaction
     program = state.program
@@ -242,17 +242,7 @@ def skip_numbers(state: LeaderState, next_number: int, on_error: Callable[[Excep
             for each in state.changes[start:]
             if not (isinstance(each, RowsWritten | TableCleared) and (each.owner, each.attribute) in done)
         ]
-        partial = stored.intersection(due, state.partly_known)
-        written = {
-            (each.owner, each.attribute)
-            for each in state.changes[start:]
-            if isinstance(each, RowsWritten | TableCleared)
-        }
-        for label in sorted(map(".".join, partial & written)):
-            on_error(
-                VersionTooNew(0, f"this release lacks fields of {label}: skip their numbers with a command")
-            )
-        pending = {name for name in partial - written if state.rows[program.stores[name].table].count}
-        ended = (stored & program.stores.keys()) - pending
-        names = [owner] if ended == stored else [".".join(name) for name in due if name in ended]
+        names = (
+            [owner] if stored <= program.stores.keys() else [".".join(name) for name in due if name in stored]
+        )
         state.changes += (NumbersSkipped(name, next_number) for name in names)

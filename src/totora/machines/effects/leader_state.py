@@ -150,11 +150,6 @@ class LeaderState:
         return {each.label for place in places for each in place.attribute.schema.records}
 
     @property
-    def partly_known(self) -> list[Name]:
-        """The attributes with stored fields that this release lacks."""
-        return list(self._agreement.hidden if self._agreement else ())
-
-    @property
     def is_deploying(self) -> bool:
         """Whether a member is known to have other stored types."""
         return self._agreement is not None and self._agreement.do_members_agree() is False
