@@ -121,7 +121,7 @@ class ObjectsRuntime(MachineRuntime):
             self._job_types.tick()
             self.timers.offer_set_aside()
             if not (self._program.database.catalog or self.context.progress.is_restoring):
-                self.context.gate.review()  # It depends on the peers, also while no entry arrives.
+                self.applier.review_release()  # It depends on the peers, also while no entry arrives.
 
     def _query_time_ns(self) -> int:
         assert self.timers is not None, "the node has started"

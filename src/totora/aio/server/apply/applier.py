@@ -142,9 +142,9 @@ class Applier:
         self._time.start(self._clock, self._around.log, self._run)
         self.migrator.begin()
         self.progress.first_index, self.progress.restored_index = applied_index + 1, applied_index
-        self._review_release()
+        self.review_release()
 
-    def _review_release(self) -> None:
+    def review_release(self) -> None:
         if self.gate.review():
             self._around.log("warning", "release_unusable", why=self.gate.unusable)
 
@@ -225,7 +225,7 @@ class Applier:
         self.migrator.begin()
         if self._observer is not None:
             self._observer.restored()
-        self._review_release()
+        self.review_release()
         self.gate.release()
 
     # -- the log
@@ -262,7 +262,7 @@ class Applier:
         finally:
             self.long_calls.is_applying = False
         if progress.unfinished is None and not progress.suspended:
-            self._review_release()
+            self.review_release()
         if self._has_queries and progress.unfinished is None:
             self.queries.answer()
         self._scheduled = False
