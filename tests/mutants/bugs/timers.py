@@ -166,7 +166,7 @@ BUGS: Final = (
         (
             EventLog.page,
             "after != history.dropped and not first <= after",
-            "after and not history.last - self._limit // 2 <= after",
+            "after and not history.last - self.limit // 2 <= after",
         ),
         ["the latest events are kept"],
         "test_listener_continues_at_another_node",
