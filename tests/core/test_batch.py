@@ -215,3 +215,11 @@ def test_other_payloads_keep_the_header():
     assert batch.with_payloads([b"b", b""]) == Batch.build(
         Kind.ENTRIES, 3, 4, 2, join_payloads([b"b", b""]), **fields
     )
+
+
+@pytest.mark.parametrize("count", [1, 2, 3, 4])
+def test_copy_of_a_batch_ends_at_an_entry(count: int) -> None:
+    payloads = [b"a", b"", b"c"]
+    copy = Batch.build(Kind.ENTRIES, 2, 5, 3, join_payloads(payloads), session=7, sequence=9).upto(4 + count)
+    assert list(map(bytes, copy.each_payload())) == payloads[:count]
+    assert (copy.term, copy.first_index, copy.session, copy.sequence) == (2, 5, 7, 9)

@@ -126,3 +126,22 @@ def test_proposals_that_wait_count_for_their_session() -> None:
         True,
         False,
     ]
+
+
+@pytest.mark.parametrize("renewals", [(True,), (True, True), (False, True), (True, False)])
+def test_only_renewals_may_stand_between_pieces(renewals: tuple[bool, ...]) -> None:
+    c = elected_cluster()
+    offer(c, [b"a"])
+    for number, is_renewal in enumerate(renewals, 2):
+        (other := call(number)).is_renewal = is_renewal
+        c.step(1, other)
+    (answer,) = offer(c, [b"b"], call(1), after=2)
+    assert type(answer) is (fx.Append if all(renewals) else fx.Refused)
+
+
+def test_only_a_repetition_counts_as_appended() -> None:
+    c = elected_cluster()
+    first, second = (call(number, session=7, sequence=number) for number in (1, 2))
+    assert not proposals.is_appended(c.nodes[1].state, first)
+    offer(c, [b"a"], first)
+    assert [proposals.is_appended(c.nodes[1].state, each) for each in (first, second)] == [True, False]
