@@ -26,7 +26,7 @@ __all__ = [
     "rotation_seed",
 ]
 
-QUICK_S: Final = 160.0
+QUICK_S: Final = 130.0
 """The budget of `make test`. Of its limit of 300 s, the rest is for collection, fork servers and slower machines."""
 
 DETECTOR_MAX_S: Final = 3.0
