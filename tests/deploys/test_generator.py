@@ -8,7 +8,7 @@ from tests.deploys import manual, source
 from tests.deploys.deploy import run
 from tests.deploys.edits import EDITS, Edit
 from tests.deploys.model import Failure, Model, compare_indexes
-from tests.deploys.plans import Plan, Release, Step, generate
+from tests.deploys.plans import Plan, Release, Step, generate, generate_additive
 from tests.deploys.shrink import shrink
 
 
@@ -24,7 +24,8 @@ def test_seed_determines_the_plan():
 def test_seeds_use_every_edit_and_step():
     plans = [generate(seed) for seed in range(200)]
     programs = [each for plan in plans for each in plan.programs()]
-    assert {change.kind for each in programs for change in each.changes} >= EDITS.keys()
+    additive = [each for seed in range(50) for each in generate_additive(seed).programs()]
+    assert {change.kind for each in programs + additive for change in each.changes} >= EDITS.keys()
     actions = "call restart kill lag replace crash restore lead snapshot wait finalize"
     assert {step.action for plan in plans for step in plan.steps} == set(actions.split())
     allowed = [manual.allows(each) for each in programs if each.parent]

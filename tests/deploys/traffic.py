@@ -171,6 +171,11 @@ class Traffic:
                 return True
         return False
 
+    def _may_be_duplicate(self, path, value):
+        """The leader's release decides that, and it may have an index that the caller lacks."""
+        programs = map(self.hosts.program, self.hosts.running())
+        return any(self._is_duplicate(each, path, value, surely=False) for each in programs)
+
     async def _save(self, caller, seed):
         """Read a row, change one field, and send the whole row back."""
         key, number = choose(self.model.keys("rows"), seed), choose(range(NUMBER_MAX + 1), seed, "number")
@@ -183,9 +188,7 @@ class Traffic:
         path = "rows", key, "number"
         if writer:
             self.model.write(writer, path, number)
-        is_excused = isinstance(error, NotUnique) and self._is_duplicate(
-            caller.program, path, number, surely=False
-        )
+        is_excused = isinstance(error, NotUnique) and self._may_be_duplicate(path, number)
         return Outcome(f"reads row {key}, and saves it with number={number}", error, is_excused=is_excused)
 
     async def _put(self, caller, slot, seed):
