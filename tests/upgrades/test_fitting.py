@@ -10,6 +10,7 @@ import msgspec
 import pytest
 from msgspec import Meta, Struct
 
+from tests.upgrades.places import PLACES
 from totora.schema.fitting import Fitting, Unfit
 from totora.schema.schema_reader import schema_of
 
@@ -113,13 +114,6 @@ CASES = [
     (MoreFields, Fields, [({"id": 1}, {"id": 1}), ({}, REFUSED), ({"id": 1, "note": ""}, REFUSED)]),
     (OtherLimit, Limit, [(OtherLimit(), Limit(2)), (OtherLimit(1), Limit(1))]),
 ]
-
-PLACES = {
-    "alone": (lambda hint: hint, lambda value: value),
-    "in a list": (lambda hint: list[hint], lambda value: [value]),
-    "in a dictionary": (lambda hint: dict[int, hint], lambda value: {7: value}),
-    "in a tuple or None": (lambda hint: tuple[str, hint] | None, lambda value: ("a", value)),
-}
 
 
 @pytest.mark.parametrize("place", PLACES)

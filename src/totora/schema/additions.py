@@ -10,7 +10,6 @@ from msgspec.structs import replace
 from .catalog import Catalog, ValueType
 from .compatibility import SchemaComparison, Use
 from .conflicts import Conflict
-from .defaults import COMPUTED
 from .schema import Field, Schema
 
 LEASES: Final = "leases"
@@ -49,7 +48,7 @@ def _further_fields(
         if len(now.fields) - len(further) != kept:
             continue
         if not (is_stored and (before.is_closed or old in narrow.hashed_records)):
-            yield old, new, [each for each in further if each.optional and each.default != COMPUTED]
+            yield old, new, [each for each in further if not each.is_needed_from(None)]
 
 
 def with_further_fields(narrow: Schema, wide: Schema) -> Schema:

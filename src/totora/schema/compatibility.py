@@ -11,7 +11,7 @@ from typing import Final
 import msgspec
 
 from .conflicts import Conflict, Missing
-from .defaults import COMPUTED, are_equal, format_default
+from .defaults import are_equal, format_default
 from .schema import Compound, Constant, Field, Kind, Record, Schema, members_of
 from .translation import ToStored
 
@@ -272,7 +272,7 @@ class SchemaComparison:
                 self._record_conflict(partial(self._require, written.kind, read.kind, _joined(path, read)))
                 is_omitted = written.default is None or (writer.omits_defaults and not is_saved)
                 may_lack = written.optional and is_omitted
-            if may_lack and not read.optional:
+            if may_lack and read.is_needed_from(written):
                 self.conflicts.append(Difference(_joined(path, read), "is missing"))
 
     def _probable_renames(self, gone: list[Field], new_fields: list[Field]) -> dict[Field, Field]:
@@ -389,7 +389,7 @@ class SchemaComparison:
             and (now.in_order or field.name in dict(former.removed))
         ):
             raise Difference(path, "replaces a removed field, which stored values still contain")
-        is_constant = field.optional and field.default != COMPUTED
+        is_constant = not field.is_needed_from(None)
         if is_constant and (not self._is_exact or (self._use is Use.MEMBERS and field.since > 1)):
             return
         added = f"added={ {field.attribute: self._next_version} }"

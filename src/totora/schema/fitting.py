@@ -99,10 +99,10 @@ class Fitting:
             return True
         assumed.add((source, target))
         pairs = pairs_of(own, other)
-        return all(each.optional for each in _unpaired(other, pairs)) and all(
+        return not any(each.is_needed_from(None) for each in _unpaired(other, pairs)) and all(
             paired is not None
             and not (own.omits_defaults and field.default)
-            and (paired.optional or not field.optional)
+            and not (field.optional and paired.is_needed_from(field))
             and self._is_within(field.kind, paired.kind, assumed)
             for field, paired in pairs
         )
@@ -161,18 +161,18 @@ class Fitting:
                     raise Unfit(f".{field.attribute}")
                 values.pop(field.name, None)
                 continue
-            if value is None and field.default and (own.omits_defaults or not paired.optional):
+            if value is None and field.default and (own.omits_defaults or paired.is_needed_from(field)):
                 value = self._to_stored(field.kind, field.default)
             try:
                 if value is not None:
                     values[field.name] = self._fit(field.kind, paired.kind, value)
-                elif not paired.optional:
+                elif paired.is_needed_from(field):
                     raise Unfit
             except Unfit as unfit:
                 unfit.path = f".{field.attribute}{unfit.path}"
                 raise
         for field in _unpaired(other, pairs):
-            if not field.optional and field.name not in values:
+            if field.is_needed_from(None) and field.name not in values:
                 raise Unfit(f".{field.name}")
         return values
 

@@ -9,6 +9,7 @@ from typing import Final
 
 import msgspec
 
+from .defaults import COMPUTED
 from .fitting import Fitting, Unfit, has_default
 from .models import UNSET_KEY
 from .schema import Compound, Field, Kind, Record, Schema, members_of
@@ -133,9 +134,10 @@ class Matching(Fitting):
             if written is not None:
                 self.moves |= own.omits_defaults and written.default != read.default
                 self._compare(written.kind, read.kind, _named(other, read))
-            elif not read.optional:
+                continue
+            if read.is_needed_from(None) and not (read.optional and _is_call(other)):
                 self.conflicts.append(_only_one_has(other, read))
-            elif read.name not in dict(own.removed):
+            if read.optional and read.name not in dict(own.removed):
                 self.lacked.add((other.label, read.name))
                 if read.since == 1:
                     self.missing.append(_only_one_has(other, read))
@@ -176,6 +178,8 @@ class Matching(Fitting):
             value = values.pop(written.name, None)
             if value is None and written.default and written.default != read.default:
                 value = self._to_stored(written.kind, written.default)
+            if value is None and _would_compute(own, written, read):
+                raise Mismatch(_only_one_has(other, read))
             try:
                 if value is not None:
                     found[read.name] = self._fit(written.kind, read.kind, value)
@@ -225,6 +229,12 @@ def reads(writer: bytes, reader: bytes, value: bytes) -> bool:
 def _is_call(record: Record) -> bool:
     """The message type of a call is named after the object and the method."""
     return "." in record.label
+
+
+def _would_compute(writer: Record, written: Field, read: Field) -> bool:
+    """Whether the reader would invent a field that a value lacks. Parameters and omitted defaults have no factories."""
+    is_omitted = writer.omits_defaults and written.default == COMPUTED
+    return read.default == COMPUTED and not (is_omitted or _is_call(writer))
 
 
 def _named(record: Record, field: Field) -> str:

@@ -15,6 +15,8 @@ from typing import Final, TypeAlias
 import msgspec
 from msgspec.structs import replace
 
+from .defaults import COMPUTED
+
 Kind: TypeAlias = "str | int | Compound"
 """A type without parameters ("int"), the index of a record in `Schema.records`, or any other type as a `Compound`."""
 
@@ -72,6 +74,15 @@ class Field(msgspec.Struct, frozen=True, array_like=True):
     default: bytes | None = None
     since: int = 1
     key: str = ""
+
+    def is_needed_from(self, written: Field | None) -> bool:
+        """Whether a value is unreadable without this field. written: that of the writer; None: it has none.
+
+        A computed default cannot fill the gap, because each read would give another value. If the writer has one too, it
+        leaves out only a constant that cannot be encoded.
+        """
+        is_computed = self.default == COMPUTED and (written is None or written.default != COMPUTED)
+        return is_computed or not self.optional
 
 
 class Record(msgspec.Struct, frozen=True, omit_defaults=True):

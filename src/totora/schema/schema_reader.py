@@ -13,7 +13,7 @@ from msgspec import inspect as mi
 from msgspec.structs import replace
 
 from ..errors import ConfigurationError
-from .defaults import COMPUTED, default_of
+from .defaults import default_of
 from .evolution import Evolution, evolution_of
 from .schema import Compound, Constant, Field, Kind, Record, Schema, members_of
 from .type_info import (
@@ -183,7 +183,7 @@ def _check_declarations(record: Record, evolution: Evolution) -> None:
         if field.since == 1:
             continue
         added = f"{label}: `{field.attribute}` is added in version {field.since}"
-        if not field.optional or field.default == COMPUTED:
+        if field.is_needed_from(None):
             raise ConfigurationError(f"{added}, so stored values lack it: give it a constant default")
         if record.in_order and any(later.since < field.since for later in fields[position:]):
             raise ConfigurationError(

@@ -256,7 +256,7 @@ class _Check:
         lossy = (each for each in (*agreed.earlier, agreed.schema) if _loses_fields(each, own, version))
         pending = _pending_removals(own, version)
         self._reads: Final = [
-            Fitting(without_removed(of_values(each), values, pending), values)
+            Fitting(without_removed(of_values(each), values, pending), of_values(source))
             for each in lossy
             if not keeps_hidden
         ]
