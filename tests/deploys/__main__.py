@@ -15,6 +15,7 @@ from functools import partial
 from tests.deploys.deploy import run
 from tests.deploys.edits import ADDITIONS, KINDS
 from tests.deploys.plans import generate, generate_additive
+from tests.deploys.shortcuts import cache_type_functions
 from tests.deploys.shrink import shrink
 
 
@@ -89,6 +90,7 @@ def main(arguments=None):
 
 
 if __name__ == "__main__":
+    cache_type_functions()
     gc.freeze()  # Collections would otherwise examine all imported modules again and again.
     gc.set_threshold(50_000)
     sys.exit(main())
