@@ -17,6 +17,7 @@ import click
 from ...aio.past import execute
 from ...aio.points import Point, Wanted
 from ...machines.objects import Objects
+from ...machines.program.records.lacked import lacked_in_values
 from ...machines.program.records.sources import Record, Source, sources_of
 from ...machines.store.containers.pages import page_of
 from ...machines.store.steps import finish
@@ -99,7 +100,7 @@ def export(
                 cluster.require_readable(each)
             if not labels and (others := omitted(whole, cluster, sources)):
                 notes.append(f"not exported: {escape(', '.join(others))}; use totora backup or totora state")
-            notes.extend(lacked_note(cluster.lacked))
+            notes.extend(lacked_note(cluster.lacked, sources, labels))
             async with cluster.export(sources) as (total, pages):
                 return await write(output, Formats(sources, cluster.id, cluster.version), total, pages)
 
@@ -109,11 +110,13 @@ def export(
         notes.append(f"this is the state after {point}")
         if not labels and (others := omitted_state(whole, sources)):
             notes.append(f"not exported: {escape(', '.join(others))}; totora restore --at brings that back")
-        for note in lacked_note(whole.program.usability.lacked):
+        for note in lacked_note(lacked := whole.program.records.lacked(), sources, labels):
             notes.extend(
                 (note, "warning: to bring that data back too, export and import with a release that has it")
             )
         formats = Formats(sources, point.cluster_id, version, point)
+        for each in (each for each in sources if each.name in lacked):
+            formats[each].lacked_in = lacked_in_values(whole.program.database, each, lacked[each.name])
         return await write(output, formats, sum(each.count() for each in sources), _pages(sources))
 
     with _output(file, may_replace=force) as output:

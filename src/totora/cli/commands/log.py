@@ -103,6 +103,7 @@ def log(
         _print_cluster(options, printer, first, last, follow=follow)
     else:
         _print_files(data, printer, first, last)
+    printer.require_known_names()
 
 
 def _print_files(source: Path, printer: EntryPrinter, first: LogIndex | None, last: LogIndex | None) -> None:
@@ -150,6 +151,7 @@ def _print_cluster(
                 show(entry.index, entry.term, entry.value)
                 start = max(start, entry.index + 1)
             if follow:
+                printer.require_known_names()
                 sys.stdout.flush()
                 watch = Watch(backend, client._codec, start)
                 watch.on_batch = printer.effects.add

@@ -24,9 +24,8 @@ EFFECTS_SHOWN_MAX: Final = 20
 
 
 class EntryPrinter:
-    """Raises BadParameter if the objects lack a selected name.
+    """whole: the user's objects, if they are given.
 
-    whole: the user's objects, if they are given.
     owners, commands, key: with one of these, only the calls that match all are printed.
     effects: it needs the batches of the entries.
     """
@@ -40,12 +39,10 @@ class EntryPrinter:
         *,
         as_json: bool,
     ) -> None:
-        if whole is not None:
-            require_known("--object", owners, whole.objects)
-            tags = (tag.rpartition(".") for tag in whole.program.stored.commands)
-            require_known(
-                "--command", commands, {name: None for owner, _, name in tags if is_selected(owner, owners)}
-            )
+        tags = (tag.rpartition(".") for tag in (whole.program.stored.commands if whole else ()))
+        self._names: Final = {(owner, name): None for owner, _, name in tags}
+        """The commands of the objects and of the entries, because another release may have written those."""
+        self._objects: Final = dict.fromkeys(whole.objects if whole else ())
         self._calls: Final = CallReader(whole)
         self.effects: Final = EffectsOfCalls()
         self._format: Final = EffectsFormat(whole, self._calls)
@@ -56,6 +53,13 @@ class EntryPrinter:
         self.needs_calls: Final = bool(whole or owners or commands or self._key)
         """Whether the options are for a log of calls."""
         self._prefix: Final = "\x1b[2m{:>8} {:>5}  \x1b[0m" if is_colorful(sys.stdout) else "{:>8} {:>5}  "
+
+    def require_known_names(self) -> None:
+        """Raises BadParameter if neither the objects nor the entries so far have a selected name."""
+        if self._has_objects:
+            require_known("--object", self._owners, self._objects)
+            known = {name: None for owner, name in self._names if is_selected(owner, self._owners)}
+            require_known("--command", self._commands, known)
 
     def print_text(self, index: LogIndex, term: Term, value: str | bytes) -> None:
         """Print an entry of a log of text or bytes."""
@@ -75,6 +79,8 @@ class EntryPrinter:
                 "this log has no calls of objects: leave out --objects, --object, --command and --key"
             )
         self._has_read_call = True
+        if call is not None and self._has_objects:
+            self._objects[call.object] = self._names[call.object, call.command] = None
         effects = self.effects.of(index)
         if not self._is_selected(call, effects):
             return

@@ -129,8 +129,7 @@ class Cluster:
                 f"the members run the versions {versions} of the program: import when all run the same one"
             )
         if source.attribute is None:  # Only rows keep the fields that a release lacks.
-            labels = {each.label for each in source.schema.records}
-            for name in (each for each in self.lacked if each.partition(".")[0] in labels):
+            for name in self.lacked.get(source.name, ()):
                 raise Failed(
                     f"an import could reset `{name}` in {source.label}: use a release that has this field"
                 )

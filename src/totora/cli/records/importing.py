@@ -97,6 +97,7 @@ class Import:
                 self.counts[outcome] += 1
                 if outcome in (Outcome.ADD, Outcome.CHANGE):
                     await self._require_writable(line)
+                    self._require_complete(line, current)
                     writes.append(self._write_for(line, current))
                 if outcome in (Outcome.ADD, Outcome.CHANGE, Outcome.CONFLICT):
                     yield line, outcome, current
@@ -166,6 +167,16 @@ class Import:
             self._cluster.require_fitting(line.source, line.record[1])
         except Failed as error:
             raise Failed(f"line {line.number:,}: {error}") from error
+
+    def _require_complete(self, line: Line, current: bytes | None) -> None:
+        """Only an existing row keeps the fields that a line lacks, and only while the nodes lack them too."""
+        kept = () if current is None else self._cluster.lacked.get(line.source.name, ())
+        if lost := [name for name in line.lacks if name not in kept]:
+            raise Failed(
+                f"line {line.number:,}: {self.formats[line.source].label(line.record[0])} would return without "
+                f"{escape(', '.join(lost)):.200}: deploy a release that has this data and export again, or remove "
+                '"lacks" from the lines to accept the defaults'
+            )
 
     def _write_for(self, line: Line, current: bytes | None) -> Write:
         write = Write(

@@ -16,6 +16,8 @@ from functools import partial
 from hashlib import blake2b
 from typing import Any, Final, NamedTuple
 
+import msgspec
+
 from ...aio.points import Point
 from ...errors import RaftError
 from ...machines.program.records.sources import NO_KEY, DictSource, Record, SetSource, Source
@@ -39,6 +41,7 @@ class Line(NamedTuple):
     is_from_here: it was exported from the cluster that imports it.
     at: the entry after which it had its value; None: it is no line of the past. is_expired: its time has passed since.
     version: that of the program for which its value is meant; None: the line does not say.
+    lacks: the fields whose values the release of its export has left out.
     """
 
     number: int
@@ -50,6 +53,7 @@ class Line(NamedTuple):
     at: int | None
     is_expired: bool
     version: int | None
+    lacks: list[str]
 
 
 class LineFormat:
@@ -58,13 +62,15 @@ class LineFormat:
     def __init__(self, source: Source, cluster_id: str, version: int, point: Point | None = None) -> None:
         self.source: Final = source
         self._version, self._point = version, point
+        self.lacked_in: Callable[[bytes], list[str]] = lambda _: []
+        """Gives `Line.lacks` for a stored value of the past."""
         self._cluster = _hashed(cluster_id.encode())
         self._place = encode(source.name)
         self._is_set = isinstance(source, SetSource)
         self._has_models = has_models(source.value_hint)
         self._keys = None if source.key_hint is None else source.key_form
         self._head = {"object": source.owner} | ({"attribute": source.attribute} if source.attribute else {})
-        self._fields = {*self._head, "value", "exported", "at", "version"}
+        self._fields = {*self._head, "value", "exported", "at", "version", "lacks"}
         self._fields |= {"key"} if self._keys else {"encoded"} if self._is_set else set()
         self._fields |= {"ttl_s", "expires_at"} if isinstance(source, DictSource) else set()
 
@@ -98,6 +104,8 @@ class LineFormat:
         data["value"] = source.form.to_json(value)
         if self._point is not None:
             data["at"], data["version"] = self._point.entry, self._version
+            if lacks := self.lacked_in(stored):
+                data["lacks"] = lacks
         if ttl_ns and self._point is not None and self._point.time_s:
             data["expires_at"] = min(round(self._point.time_s + ttl_ns / 1e9, 3), TTL_NS_MAX // 10**9)
         elif ttl_ns:
@@ -146,11 +154,16 @@ class LineFormat:
             # Only as a check: a validator may change a value each time, and stored models have passed it already.
             _converted("value", partial(form.unpacked, validate=True), packed)
         at, version = _number(data, "at"), _number(data, "version")
+        lacks = (
+            _converted("lacks", partial(msgspec.convert, type=list[str]), data["lacks"])
+            if data.get("lacks")
+            else []
+        )
         ttl_ns = _ns(data, "ttl_s")
         if end_ns := _ns(data, "expires_at"):
             ttl_ns = max(end_ns - time.time_ns(), 0)
         record, is_expired = (key, stored, ttl_ns), bool(end_ns and not ttl_ns)
-        return Line(number, source, record, digest, exported, is_from_here, at, is_expired, version)
+        return Line(number, source, record, digest, exported, is_from_here, at, is_expired, version, lacks)
 
     def _member(self, text: Any, digest: str) -> bytes | None:
         """The bytes of a member as it was exported; None: there are none, or its value was edited."""

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 
 from ...machines.builtin.leases import Leases
 from ...machines.classes.events import event_logs_of
 from ...machines.objects import Objects
 from ...machines.program.records.sources import Source
 from ...machines.snapshots.contents import is_used
+from ...machines.store.changes import Name
 from ...machines.values.attributes import state_of
 from ..support.text import escape
 from .cluster import Cluster
@@ -25,8 +26,15 @@ def omitted(whole: Objects, cluster: Cluster, exported: Sequence[Source]) -> lis
     return list(dict.fromkeys(found))
 
 
-def lacked_note(names: Sequence[str]) -> Iterator[str]:
-    if names:
+def lacked_note(
+    lacked: Mapping[Name, list[str]], exported: Sequence[Source], labels: Sequence[str]
+) -> Iterator[str]:
+    """The fields of the exported sources, and the objects and attributes that `labels` would select in another release."""
+    found = {name for each in exported for name in lacked.get(each.name, ())}
+    for place, names in lacked.items():
+        if not labels or place[0] in labels:
+            found |= {place[0], ".".join(place)}.intersection(names)
+    if names := sorted(found):
         yield f"not exported, because this release lacks them: {escape(', '.join(names))}; totora backup includes them"
 
 

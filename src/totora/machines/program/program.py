@@ -38,6 +38,7 @@ from ..transactions.indexes.declaration import declarations_in
 from ..values.attributes import state_of
 from ..values.checksums import fingerprint
 from .kept_queues import KeptQueues
+from .records.lacked import lacked_data
 from .records.records import Records
 from .release import Release
 from .signature import Signature
@@ -113,7 +114,7 @@ class Program:
         self.met: tuple[MetType, ...] = ()
         """The types for `Catalog.met` that this node knows."""
         self.usability: Final = Usability(self.release, self.database)
-        self.records.lacked = lambda: self.usability.lacked
+        self.records.lacked = lambda: lacked_data(self.database, self.usability.lacked)
 
     @property
     def interface(self) -> Interface:

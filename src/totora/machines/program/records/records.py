@@ -53,13 +53,13 @@ class Described(msgspec.Struct, frozen=True):
 class Description(msgspec.Struct, frozen=True):
     """version: of the program, in force. latest: that of this node. sources: those that exist in `version`.
 
-    lacked: the stored names that the release of this node lacks.
+    lacked: `lacked_data` for the release of this node.
     """
 
     version: int
     latest: int
     sources: tuple[Described, ...]
-    lacked: tuple[str, ...] = ()
+    lacked: dict[Name, list[str]] = {}
 
 
 class Records(Replicated):
@@ -79,7 +79,7 @@ class Records(Replicated):
         self.exports, self.uploads = Exports(), Uploads()
         self.latest = 1
         self.type_in_force: Callable[[Name], Schema | None] = lambda _: None
-        self.lacked: Callable[[], tuple[str, ...]] = tuple
+        self.lacked: Callable[[], dict[Name, list[str]]] = dict
         self._checksum = 0
         self._sources: dict[Name, Source] | None = None
 
