@@ -40,6 +40,10 @@ class Shop(Transactional):
     def do(self, code: str, given: Card, mail: Mail | None = None) -> None:
         exec(code)
 
+    @command
+    def move(self) -> None:
+        self.rows[3] = msgspec.structs.replace(self.rows.pop(1))
+
     @query
     def get(self, id: int) -> Card | None:
         return self.rows.get(id)
@@ -54,14 +58,14 @@ OLD_NODE, NEW_NODE = 1, 3
 both_leaders = pytest.mark.parametrize("leader", [OLD_NODE, NEW_NODE], ids=["old", "new"])
 
 
-def run(scenario, leader):
+def run(scenario, leader, source=OLD):
     """Rows 1 and 2 have a note. The scenario gets the cluster, and the shops of both releases."""
     cluster = Shops()
 
     async def main(_):
-        await cluster.start(OLD, 1, 2, 3)
+        await cluster.start(source, 1, 2, 3)
         await cluster.lead(OLD_NODE)
-        await cluster.start(NEW, NEW_NODE)
+        await cluster.start(source.replace("#note", "note"), NEW_NODE)
         old, new = cluster.shop(OLD_NODE), cluster.shop(NEW_NODE)
         for id in 1, 2:
             await new.save(id, new.Card(1, "kept"))
@@ -204,3 +208,60 @@ def test_import_drops_no_field_of_a_release_that_has_not_led():
             await records.write(1, (("Shop", "rows"),), (change,), True)
 
     run_shop(scenario)
+
+
+def test_timer_that_an_old_leader_refuses_waits_without_entries():
+    async def scenario(cluster, old, _):
+        await cluster.start(OLD, NEW_NODE)
+        await old.do("Context(self).after(1, self.move)", old.Card(0))
+        await cluster.world.sleep(20)
+        node = cluster.hosts[OLD_NODE].running
+        index = await node.read_index()
+        await cluster.world.sleep(30)
+        assert (await node.read_index(), node.status().timers_set_aside) == (index, 1)
+        await cluster.start(NEW, NEW_NODE)
+        await cluster.world.sleep(10)
+        assert (await cluster.shop(NEW_NODE).get(3)).note == "kept"
+
+    run(scenario, OLD_NODE)
+
+
+def test_timer_that_no_release_can_run_fails_with_a_remedy():
+    async def scenario(cluster, old, new):
+        code = "del self.rows[1]; self.rows[3] = given"
+        await old.do(f"Context(self).after(1, self.do, {code!r}, given)", old.Card(0))
+        await cluster.world.sleep(3)
+        assert "call its command yourself" in cluster.statuses()[0].failed_timers
+        assert (await new.get(1)).note == "kept"
+
+    run(scenario, NEW_NODE)
+
+
+NAMESAKE = """
+Other = msgspec.defstruct("Card", [("note", str, "")])
+
+class Shop(Transactional):
+    others: Table[int, Other]
+
+    @command
+    def both(self, card: Card, other: Other, is_later: bool = False) -> None:
+        if is_later:
+            Context(self).after(0, self.both, card, other)
+        else:
+            self.rows[1], self.others[1] = card, other
+
+    @query
+    def other(self) -> str:
+        return self.others[1].note
+"""
+
+
+@both_leaders
+def test_field_is_not_lacked_in_another_class_of_the_same_name(leader):
+    async def scenario(cluster, old, new):
+        for note, is_later in ("a", False), ("b", False), ("c", True), ("", False):
+            await old.both(old.Card(2), old.Other(note), is_later)
+            await cluster.world.sleep(1)
+            assert (await new.other(), await new.get(1)) == (note, new.Card(2, "kept"))
+
+    run(scenario, leader, OLD.replace("class Shop(Transactional):", NAMESAKE) + "Shop.Other = Other")

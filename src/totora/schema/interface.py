@@ -104,6 +104,12 @@ class CallMatch:
         if own.is_command:
             self.arguments = Matching(written, own.arguments.at(version), purpose)
             self.lacked = {each for each in self.arguments.lacked if each[0] != self.name}
+            for label, field in sorted(
+                self.lacked & self.arguments.given
+            ):  # Its value would count as a default.
+                raise Mismatch(
+                    f"the caller has `{field}` in only one of two classes that are named {label} here"
+                )
         else:
             self.arguments = Matching(written, own.arguments, Purpose.CALL)
 

@@ -43,6 +43,7 @@ class Matching(Fitting):
     conflicts: why values cannot be read. risks: why some cannot, such as those with an unmarked new member of an enum.
     lacked: the reader's fields that the writer does not have, by the name of their class and their stored name.
     missing: those among them that no mark explains. extra: the writer's fields that the reader does not have.
+    given: the reader's fields that the writer has, like `lacked`. A field is in both if a name stands for two classes.
     moves: whether a reader would misread the unconverted bytes.
     """
 
@@ -52,6 +53,7 @@ class Matching(Fitting):
         self.conflicts: Final[list[str]] = []
         self.risks: Final[list[str]] = []
         self.lacked: Final[set[tuple[str, str]]] = set()
+        self.given: Final[set[tuple[str, str]]] = set()
         self.missing: Final[list[str]] = []
         self.extra: Final[list[str]] = []
         self.moves = False
@@ -132,6 +134,7 @@ class Matching(Fitting):
         for position, (written, read) in enumerate(zip(sources, other.fields, strict=True)):
             self.moves |= own.in_order and own.fields[position : position + 1] not in ((), (written,))
             if written is not None:
+                self.given.add((other.label, read.name))
                 self.moves |= own.omits_defaults and written.default != read.default
                 self._compare(written.kind, read.kind, _named(other, read))
                 continue

@@ -170,6 +170,8 @@ class TimerRunner:
             for id, problem in problems.items():
                 found[id] = None
                 local.time.failed(command, ConfigurationError(problem))
+        if refused := self._program.refused_timers:
+            found.update((id, None) for id, _ in due if refused.pop(id, None) == calls[id])
         for id in found:
             self.timers.set_aside(id)
             self._examples[types.written(id, name_of_call(self.timers.calls[id]))] = id

@@ -89,7 +89,7 @@ class Agreement:
             if place in self._agreed
             and (fields := _hidden(self._own[place], self._agreed[place], self._version))
         }
-        """The stored fields that this program lacks, like `Matching.lacked`. `HiddenFields` keeps their values."""
+        """The classes of which this program lacks stored fields. `HiddenFields` keeps their values."""
         self._parts: Final[dict[tuple[Name, frozenset[tuple[str, str]]], Parts]] = {}
         self.adopt_version()
         for place in () if self._has_catalog else self._own:
@@ -328,16 +328,12 @@ def _of_values(place: Name, agreed: Agreed, schema: Schema) -> Schema:
     return schema if agreed.has_rows or place[1] == VALUES else event_schema(schema)
 
 
-def _hidden(own: Schema, agreed: Agreed, version: int) -> set[tuple[str, str]]:
+def _hidden(own: Schema, agreed: Agreed, version: int) -> set[str]:
     """Empty if the rows may have other unknown fields too. `_Check` then refuses to change those rows."""
     if _pending_removals(own, version) or any(_loses_fields(each, own, version) for each in agreed.earlier):
         return set()
     found, records = SchemaComparison(agreed.schema, own, Use.STATE), agreed.schema.records
-    return {
-        (own.records[new].label, name)
-        for old, new in found.compared
-        for name in found.dropped.get(records[old], ())
-    }
+    return {own.records[new].label for old, new in found.compared if found.dropped.get(records[old])}
 
 
 def is_only_read(draft: Draft, old: bytes | None, new: bytes) -> bool:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from ...errors import InvalidRequest
+from ...errors import InvalidRequest, VersionTooNew
 from ...schema.interface import CallMatch
 from ...schema.matching import Mismatch
 from ...schema.models import encode
@@ -10,6 +10,10 @@ from ...schema.models import encode
 
 class CallerRefused(InvalidRequest):
     """Another release could make the same call, so its idempotency key stays unused."""
+
+
+class LeaderRefused(VersionTooNew):
+    """The call could lose a field that the leader lacks, so a timer waits for another release."""
 
 
 def result_for(caller: CallMatch, result: object) -> bytes:

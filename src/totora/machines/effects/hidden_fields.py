@@ -13,7 +13,6 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from ...errors import VersionTooNew
 from ...schema.fitting import Fitting, Unfit
 from ...schema.matching import Mismatch, Purpose, matching_of
 from ...schema.models import encode
@@ -25,7 +24,7 @@ from ..transactions.draft import Draft, Encoded, RowStore
 from ..values.parts import Part, Parts
 from ..values.written.check import Checks, failure_of
 from .agreement import is_only_read
-from .callers import CallerRefused, reset_text
+from .callers import CallerRefused, LeaderRefused, reset_text
 
 
 class TracedDraft(Draft):
@@ -94,7 +93,7 @@ class HiddenFields:
         return part.value
 
     def complete(self, encoded: list[tuple[Draft, Encoded]]) -> None:
-        """Add the values to the rows, events and jobs. Raises VersionTooNew or CallerRefused."""
+        """Add the values to the rows, events and jobs. Raises LeaderRefused or CallerRefused."""
         self._given.update((each.label, *item) for each in self.arguments for item in each.used.items())
         encoded = [each for each in encoded if self._parts_of(each[0].store).is_needed]
         for draft, rows in encoded:
@@ -124,7 +123,7 @@ class HiddenFields:
                     raise _refusal(source, min(lost), place)
 
     def require_complete_jobs(self) -> None:
-        """A worker takes each default in a job for a value, and may save it. Raises VersionTooNew or CallerRefused."""
+        """A worker takes each default in a job for a value, and may save it. Raises LeaderRefused or CallerRefused."""
         passed = {each.label for each in self.arguments}
         for change, job in self.messages:
             for part, name in self._unknown(job):
@@ -251,4 +250,4 @@ def _moved(source: Part, target: Part, name: str, place: str) -> bytes:
 
 def _refusal(part: Part, name: str, place: str) -> Exception:
     text = reset_text(part.name_of(name), place)
-    return VersionTooNew(0, text) if name in part.hidden else CallerRefused(text)
+    return LeaderRefused(0, text) if name in part.hidden else CallerRefused(text)

@@ -107,7 +107,7 @@ class LeaderState:
     ) -> None:
         """Store only values of the agreed types from now on. See `Agreement`."""
         self._agreement = Agreement(self.program, version, do_members_agree, self.rows, first)
-        self._hidden = self._hidden.union(*self._agreement.hidden.values())
+        self._hidden |= {(label, "") for labels in self._agreement.hidden.values() for label in labels}
 
     def take_types(self) -> list[TypeAgreed]:
         """The changes of the agreed types that are due without a command. The caller must append them."""
@@ -132,7 +132,7 @@ class LeaderState:
 
     @property
     def lacked(self) -> frozenset[tuple[str, str]]:
-        """The fields that this program or the current caller lacks."""
+        """The fields that this program or the current caller lacks, for `Parts`."""
         return self._hidden | self.caller.lacked if self.caller else self._hidden
 
     def hidden_fields(self) -> HiddenFields | None:

@@ -29,7 +29,7 @@ from ..program.records.records import RECORDS
 from ..store.changes import Change, KeyUsed, TimerFired
 from ..store.effects import EVERYWHERE, Effects, checked_item
 from ..transactions.running import HERE, Moment
-from .callers import CallerRefused, result_for
+from .callers import CallerRefused, LeaderRefused, result_for
 from .imports import record_import, record_piece
 from .leader_state import LeaderState
 
@@ -214,8 +214,11 @@ class Recorder:
             return Raised(0, "", f"{self._name} raised {type(error).__name__}, which cannot be encoded")
 
     def _as_exception(self, error: BaseException) -> Exception:
-        if isinstance(error, CallerRefused):  # Clients of earlier releases lack that class.
-            return InvalidRequest(str(error))
+        if isinstance(error, CallerRefused):  # Clients of earlier releases lack both classes.
+            remedy = "; a retry of this timer lacks it too, so call its command yourself"
+            return InvalidRequest(str(error) + remedy * self.state.is_timer)
+        if isinstance(error, LeaderRefused):
+            return VersionTooNew(0, error.why).with_traceback(error.__traceback__)
         if isinstance(error, Exception):
             return error
         return RuntimeError(f"{self._name} raised {type(error).__name__}").with_traceback(error.__traceback__)
@@ -352,6 +355,9 @@ class Recorder:
             except (VersionTooNew, TimerSuspected) as error:
                 delay_ns = SUSPENDED_NS if isinstance(error, TimerSuspected) else POSTPONE_NS
                 state.postpone_timer(id, now_ns + delay_ns, call)
+                # The next run of a repeating timer may concern other rows.
+                if isinstance(error, LeaderRefused) and id < REPEATING_IDS:
+                    self._program.refused_timers[id] = call
                 raise
         return Effects(state.changes)
 

@@ -67,6 +67,8 @@ class Program:
         common += Since(library_version(Rule.IMPORTS), self.records).replicated
         self.schedules: Final = Schedules()
         common += Since(library_version(Rule.SCHEDULES), self.schedules).replicated
+        self.refused_timers: Final[dict[int, bytes]] = {}
+        """The calls that this release has postponed because it lacks a field. They are set aside when they are due again."""
         self.timer_types: Final = TimerTypes()
         common += Since(library_version(Rule.SET_ASIDE), self.timer_types).replicated
         self.objects, self.listed = _by_name([*replicas, *common]), _by_name(replicas)

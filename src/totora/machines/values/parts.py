@@ -76,7 +76,8 @@ class Part:
 class Parts(Rewriter):
     """own: the type in this program. stored: that of the bytes, which may have further fields.
 
-    lacked: the fields that this program or a caller lacks, like `Matching.lacked`.
+    lacked: the fields that a caller lacks, like `Matching.lacked`. Those that this program lacks follow from the types, so
+        they have an empty name. Another class of the same name may have such a field.
     """
 
     def __init__(self, own: Schema, stored: Schema, lacked: Collection[tuple[str, str]]) -> None:
