@@ -417,3 +417,21 @@ def test_withdrawn_priority_does_not_count():
     for _ in range(100):
         c.advance(100)
     assert c.leaders() == [1]
+
+
+def test_unusable_server_ignores_a_transfer_from_a_leader_that_does_not_know_it():
+    c = preferring({3: 9})
+    c.step(3, ev.UsabilityChanged(3, is_unusable=True))
+    for _ in range(100):
+        c.advance(100)
+    assert c.leaders() == [1]
+
+
+def test_unusable_servers_elect_one_of_them_if_no_other_is_left():
+    c = preferring({})
+    for id in 2, 3:
+        c.step(id, ev.UsabilityChanged(id, is_unusable=True))
+    c.crash(1)
+    c.advance(100)
+    assert not c.leaders()
+    assert c.until_leader(within_ms=10_000) in (2, 3)

@@ -63,7 +63,6 @@ def test_node_steps_aside_while_a_value_does_not_fit_its_release():
         assert "Shop.rows[1]" in cluster.hosts[3].running.status().unusable
         with pytest.raises(Unavailable):
             await cluster.shop(3).view()
-        await cluster.lead(3)
         await cluster.shop().drop(1)
         assert await cluster.agreed() == "({}, 11)"
 

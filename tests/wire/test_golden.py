@@ -128,7 +128,7 @@ MESSAGES: Final = {
     "InterfaceReport": ("0d0000000d00000053d105e09255c409696e74657266616365"),
     "RequestClock": ("0b0000000b000000969438e69250cf000000012a05f200"),
     "ClockAnswer": ("14000000140000005509ca559351cf000000012a05f200cf18fae27693b40000"),
-    "HealthReport": ("0a0000000a00000087b549a1950e05ce11e1a300c2c3"),
+    "HealthReport": ("0b0000000b0000002675f74d960e05ce11e1a300c2c3c2"),
     "RepairState": ("0400000004000000930ab726933c5902"),
     "Acknowledge": ("0300000003000000a582c836923a59"),
     "Acknowledged": (
@@ -219,6 +219,7 @@ BEFORE_MACHINE_VERSIONS: Final = {
 }
 
 EARLIER: Final = {
+    "HealthReport": "0a0000000a00000087b549a1950e05ce11e1a300c2c3",
     "Propose": "210000002100000081b4ca0d9a0463cd1234050206cf000000012a05f200c40b03000000000000006f6e650803",
     "ProposeAccepted": "070000000700000072b6f91596160401630904",
     "CommandsDone": (
@@ -362,7 +363,7 @@ def test_missing_later_fields_are_accepted() -> None:
     assert receive(bytes.fromhex(EARLIER["ReadRanges"])) == [ReadRanges(97, 5_000_000_000, (1, 10, 12, 12))]
     (begin,) = receive(bytes.fromhex("0d0000000d000000920c2ea2942d58cf000000012a05f200c2"))
     assert begin == BeginBackup(88, 5_000_000_000, wants_progress=False)
-    for name in "CommandsDone", "Propose", "ProposeAccepted":
+    for name in "CommandsDone", "HealthReport", "Propose", "ProposeAccepted":
         (sample,) = (sample for sample in SAMPLES if named(sample) == name)
         assert receive(bytes.fromhex(EARLIER[name])) == [sample]
     for name, decode in (("Hello", decode_hello), ("Welcome", decode_answer)):

@@ -45,6 +45,8 @@ def transfer_requested(state: State, event: TransferRequested) -> None:
         state.emit(TransferRefused(event.key, f"node {target} is no voter"))
     elif target not in state.linked:
         state.emit(TransferRefused(event.key, f"node {target} cannot be reached"))
+    elif target in state.unusable:
+        state.emit(TransferRefused(event.key, f"the release of node {target} cannot use the stored data"))
     elif has_in_flight is not None and has_in_flight.target != target:
         state.emit(TransferRefused(event.key, f"node {has_in_flight.target} is taking over"))
     elif has_in_flight is not None:
@@ -102,9 +104,10 @@ def _begin(state: State, leader: Leader, transfer: Transfer) -> None:
 
 
 def _best(state: State, leader: Leader) -> NodeId | None:
-    """Return the reachable voter that has the most entries. None: no other voter is reachable."""
+    """Return the reachable, usable voter that has the most entries. None: there is no other one."""
     voters = [peer for peer in leader.progress if peer in state.linked and peer in state.configuration.voters]
-    return max(voters, key=lambda peer: leader.progress[peer].match_index, default=None)
+    usable = (peer for peer in voters if peer not in state.unusable)
+    return max(usable, key=lambda peer: leader.progress[peer].match_index, default=None)
 
 
 def advance_transfer(state: State, leader: Leader, peer: NodeId) -> None:

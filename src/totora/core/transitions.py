@@ -29,7 +29,7 @@ def follow_leader(state: State, leader_id: NodeId, term: Term) -> Follower:
     if leader_id not in state.linked:
         return _follow_lost_leader(state, leader_id, term)
     if isinstance(role, Follower) and term == state.current_term and role.leader_id == leader_id:
-        role.heard_ns, role.leader_lost = state.now, False
+        role.heard_ns, role.leader_lost, role.deferral = state.now, False, None
         role.deadline_ns = state.election_deadline()
         return role
     return follow(state, term, leader_id)

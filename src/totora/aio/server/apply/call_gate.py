@@ -40,6 +40,7 @@ class CallGate:
         self._is_held = False
         self.unusable: str | None = None
         """Why this release cannot use the state. The node refuses calls then, but goes on applying entries."""
+        self.on_unusable: Callable[[bool], object] = lambda _: None
         self.quarantine: str | None = None
 
     def review(self) -> bool:
@@ -47,6 +48,7 @@ class CallGate:
         before, self.unusable = self.unusable, self._local.why_unusable()
         if before != self.unusable:
             self.restrict(refusal=self.quarantine, is_held=self._is_held)
+            self.on_unusable(self.unusable is not None)
         return before is None and self.unusable is not None
 
     def restrict(self, *, refusal: str | None, is_held: bool) -> None:

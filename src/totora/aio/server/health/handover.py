@@ -79,6 +79,14 @@ class Handover:
         """The delay of this node as a leader. It is reported during the penalty, because leading may be its cause."""
         self._excused_until_ns = 0
         """Until then, the recent delays include those during a long command. They would recur at any leader."""
+        self._reports_always = bool(settings.priority)
+        """Each leader must know its priority, and whether it is still unusable."""
+
+    def note_usability(self, is_unusable: bool) -> None:
+        self._engine.note_usability(self._raft.id, is_unusable=is_unusable)
+        self._reports_always = True
+        for peer in sorted(self._raft.state.linked):
+            self._report_to(peer)
 
     def received(self, peer: NodeId, report: HealthReport) -> None:
         self._reports[peer] = report
@@ -90,7 +98,7 @@ class Handover:
         if self._executor is not None and self._executor.running_ns >= SECOND_NS:
             self._excused_until_ns = self._clock.now_ns() + WINDOW * SECOND_NS
         if not isinstance(role, Leader):
-            if self._settings.priority and role.leader_id is not None:
+            if self._reports_always and role.leader_id is not None:
                 self._report_to(role.leader_id)
         elif (why := self._why(role)) and self._clock.now_ns() >= self._retry.until_ns:
             for peer in role.progress:
@@ -141,7 +149,8 @@ class Handover:
             0 if is_wrong or self._yields() or penalty_ns or self._delays.slow else self._settings.priority
         )
         delay_ns = max(self._delays.worst_ns, penalty_ns)
-        self._send(peer, HealthReport(priority, delay_ns, self._is_quarantined, wants_answer))
+        is_unusable = self._raft.id in self._raft.state.unusable
+        self._send(peer, HealthReport(priority, delay_ns, self._is_quarantined, wants_answer, is_unusable))
 
     def _successor(self, leader: Leader, why: str) -> NodeId | None:
         """Of the voters that would lead better, a fast one with the most entries."""

@@ -99,7 +99,7 @@ class Releases:
         leader, now = self._raft.role, self._clock.now_ns()
         if not isinstance(leader, Leader):
             return True
-        voters = self._raft.configuration.voters & leader.progress.keys()
+        voters = (self._raft.configuration.voters & leader.progress.keys()) - self._raft.state.unusable
         fit = [peer for peer in peers if peer in voters and self._turns.get(peer, (0, 0, 0))[2] <= now]
         if fit and leader.transfer is None and now >= self._retry_ns:
             self._retry_timeouts = min(2 * self._retry_timeouts, RETRY_TIMEOUTS_MAX)

@@ -1,0 +1,76 @@
+"""A node whose release cannot use the data leads only to pass on its log, and never executes or answers a call."""
+
+import asyncio
+
+import pytest
+
+from tests.upgrades.shop import LINES, OLD, run
+from tests.upgrades.transactional_edits import changed
+from totora import RaftError, Unavailable
+
+pytestmark = pytest.mark.ci
+
+LOOSE = changed(OLD, {'"USE"': "self.total += 100"})
+STRICT = changed(
+    LOOSE,
+    {LINES: LINES + "    def __post_init__(self): assert self.cents < 150\n", "total += 1": "total -= 1"},
+)
+"""The total shows whether this release has executed a command or a timer."""
+
+
+async def make_third_unusable(cluster):
+    await cluster.start(STRICT, 3)
+    await cluster.lead(1)
+    await cluster.shop().double(1)
+    await cluster.world.until(lambda: cluster.hosts[3].running.status().unusable)
+    await cluster.world.sleep(0.1)
+    cluster.world.log.clear()
+
+
+def leaders(cluster):
+    return [fields["node"] for *_, event, fields in cluster.world.log if event == "became_leader"]
+
+
+def test_it_leaves_elections_and_transfers_to_the_others_until_it_can_use_the_data():
+    async def scenario(cluster):
+        await make_third_unusable(cluster)
+        for is_killed in False, True, True, True, True, True:
+            leader = await cluster.world.elected()
+            if is_killed:
+                leader.kill()
+            await leader.stop()
+            await cluster.world.elected_among(3 - leader.id, 3)
+            assert 3 not in leaders(cluster)
+            await cluster.start(LOOSE, leader.id)
+            await cluster.world.sleep(2)
+        with pytest.raises(RaftError, match="node 3 cannot use the stored data"):
+            await cluster.lead(3)
+        await cluster.shop().drop(1)
+        await cluster.lead(3)
+        assert leaders(cluster)[-1] == 3
+
+    run(scenario, LOOSE)
+
+
+@pytest.mark.parametrize("is_killed", [True, False], ids=["leader killed", "leader cut off"])
+def test_it_passes_on_entries_that_only_it_has_and_executes_nothing(is_killed):
+    async def scenario(cluster):
+        await make_third_unusable(cluster)
+        await cluster.hosts[2].stop()
+        await cluster.shop().use_later()
+        if is_killed:
+            cluster.hosts[1].kill()
+        else:
+            cluster.world.isolate(1)
+        await cluster.start(LOOSE, 2)
+        await cluster.world.until(lambda: leaders(cluster))
+        sale = asyncio.ensure_future(cluster.shop(2).sell(2))
+        for call in cluster.shop(3).view, cluster.shop(3).use:
+            with pytest.raises(Unavailable, match="cannot use the stored data"):
+                await call()
+        await sale
+        await cluster.world.sleep(6)
+        assert await cluster.shop(2).view() == "({1: 200, 2: 100}, 112)"
+        assert leaders(cluster) == [3, 2]
+
+    run(scenario, LOOSE)
