@@ -17,6 +17,7 @@ PROGRAM = f"""
 import itertools, pathlib, sys, time
 from dataclasses import dataclass
 from totora import Client, Context, Service, Settings, Table, Transactional, command, evolved, query
+from totora.core.rules import RULES
 from totora.objects import Queue
 
 @evolved(added=dict(note=2))
@@ -24,6 +25,13 @@ from totora.objects import Queue
 class Order:
     number: int
     note: str = ""
+
+@dataclass
+class Mail:
+    number: int
+    text: str = ""
+
+shared = Queue(Mail, "shared")
 
 class Shop(Transactional):
     orders: Table[str, Order]
@@ -47,15 +55,18 @@ class Shop(Transactional):
 shop, queues = Shop(), dict(old=Queue(Order, "old"), new=Queue(Order, "new"))
 settings = Settings(election_min_s=4, election_max_s=6, request_timeout_s={HANG_S})
 if __name__ == "shop":
-    service = Service(shop, *queues.values(), settings=settings)
+    service = Service(shop, shared, *queues.values(), settings=settings)
 else:
     progress = pathlib.Path(sys.argv[2])
-    with Client(sys.argv[1], objects=[shop, *queues.values()], settings=settings), progress.open("ab", 0) as file:
+    assert (RULES == 7) == (progress.name == "old")
+    with Client(sys.argv[1], objects=[shop, shared, *queues.values()], settings=settings), progress.open("ab", 0) as file:
         for number in itertools.count(1):
             name, order = progress.name, Order(number, "fragile" * (number % 2))
             for _ in range(2):
                 assert shop.save.using(key=name + str(number)).wait(name, order) == (order, number)
             assert shop.get.wait(name) == order
+            put = shared.put.using(key=str(number))  # The other client sends the same call.
+            assert put.wait(Mail(number)) == number
             while True:  # A job may be delivered twice.
                 task = queues[name].take.wait()
                 task.done.wait()
@@ -107,6 +118,7 @@ def test_rolling_upgrade_serves_old_and_new_clients(leader_first, tmp_path):
         for id in nodes:
             start(id, old)
         until_all("version 2 is in force", lambda each: each.upgrade.version_in_force == 2)
+        until_all("the nodes run 0.5.0", lambda each: each.upgrade.rules == 7)
         for name, *paths in ("old", old), ("new",):
             (tmp_path / name).touch()
             run(name, ["-m", "shop", listed, str(tmp_path / name)], *paths)

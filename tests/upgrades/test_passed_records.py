@@ -5,7 +5,7 @@ import pytest
 
 from tests.upgrades.shop import ADDITIONS, LINES, Shops, using
 from tests.upgrades.shop import run as run_shop
-from totora import ConfigurationError, InvalidRequest, VersionTooNew
+from totora import ConfigurationError, InvalidRequest, KeyReused, VersionTooNew
 from totora.machines.classes.metadata import group_of
 from totora.machines.store.changes import RecordChange
 
@@ -265,3 +265,25 @@ def test_field_is_not_lacked_in_another_class_of_the_same_name(leader):
             assert (await new.other(), await new.get(1)) == (note, new.Card(2, "kept"))
 
     run(scenario, leader, OLD.replace("class Shop(Transactional):", NAMESAKE) + "Shop.Other = Other")
+
+
+@both_leaders
+def test_delayed_job_gets_all_fields_of_its_row(leader):
+    async def scenario(cluster, old, new):
+        await old.do("cards.put.direct(self.rows[1], delay_s=1)", old.Card(0))
+        assert (await cluster.objects[NEW_NODE][1].take(timeout_s=5)).value == new.Card(1, "kept")
+
+    run(scenario, leader)
+
+
+@pytest.mark.parametrize("order", [(OLD_NODE, NEW_NODE), (NEW_NODE, OLD_NODE)])
+def test_put_with_a_key_is_repeated_by_the_other_release(order):
+    async def scenario(cluster, _, new):
+        for position, name in (1, "Card"), (2, "Mail"):
+            puts = {id: cluster.objects[id][position].put.using(key=name) for id in order}
+            assert [await puts[id](getattr(cluster.shop(id), name)(1)) for id in order] == [1, 1]
+            for other in (2,), (1, "note"):
+                with pytest.raises(KeyReused):
+                    await puts[NEW_NODE](getattr(new, name)(*other))
+
+    run(scenario, NEW_NODE)

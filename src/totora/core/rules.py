@@ -124,6 +124,8 @@ class Rule(IntEnum):
     """Once the log requires these rules, it can hold a catalog. Only the leader's changes alter stored bytes then."""
     PASSING_RENEWALS = 8
     """Once the log requires these rules, renewals of leases between the pieces of effects do not make those void."""
+    RETRIES_AFTER_ADDITIONS = 8
+    """An idempotency key keeps a third digest of its call, which leaves out all defaults."""
     LARGE_IMPORTS = 8
     """An import can send records that exceed an entry in pieces."""
 

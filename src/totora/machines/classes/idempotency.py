@@ -72,15 +72,22 @@ class Keys(Replicated):
 
     @command
     @in_steps
-    def once(self, key: str, fingerprint: bytes, call: bytes, digest: bytes = b"") -> Steps[KeptOutcome]:
+    def once(
+        self, key: str, fingerprint: bytes, call: bytes, digest: bytes = b"", third: bytes = b""
+    ) -> Steps[KeptOutcome]:
         """Execute a call, unless the key is known. Raises KeyReused if it is known for another call.
 
-        digest: release 0.3.0 neither sends nor reads it.
+        digest: release 0.3.0 neither sends nor reads it. third: the same for 0.5.0. See `values.fingerprints`.
         """
         moment, outer = require_moment("an idempotency key"), sys.exception()
-        given, fingerprint = fingerprint, full_fingerprint(key, fingerprint, digest, moment.batch.rules)
+        given, fingerprint = (
+            fingerprint,
+            full_fingerprint(key, fingerprint, digest, third, moment.batch.rules),
+        )
         if fingerprint != given:
-            group_of(self).depend_on(Rule.UNORDERED_RETRIES)
+            group_of(self).depend_on(
+                Rule.UNORDERED_RETRIES if fingerprint == given + digest else Rule.RETRIES_AFTER_ADDITIONS
+            )
         if key in self.keys:
             return self._repeated(key, fingerprint, lambda: name_of_call(call), moment.batch.rules)
         steps = group_of(self).stored.execute(call)
@@ -183,19 +190,22 @@ class Keys(Replicated):
         self._size_bytes -= len(self.outcomes.popleft()[1])
 
 
-def full_fingerprint(key: str, fingerprint: bytes, digest: bytes, rules: int) -> bytes:
+def full_fingerprint(key: str, fingerprint: bytes, digest: bytes, third: bytes, rules: int) -> bytes:
     """The fingerprint as `Keys.keys` has it. Raises InvalidRequest for an invalid key or fingerprint."""
     require_key(key)
     if len(fingerprint) > FINGERPRINT_BYTES_MAX:
         raise InvalidRequest(f"a fingerprint has at most {FINGERPRINT_BYTES_MAX} bytes")
     has_digest = rules >= Rule.UNORDERED_RETRIES and len(fingerprint) == len(digest) == FINGERPRINT_BYTES
+    if rules >= Rule.RETRIES_AFTER_ADDITIONS and len(third) == FINGERPRINT_BYTES:
+        digest += third
     return fingerprint + digest if has_digest else fingerprint
 
 
 def _overlap(first: bytes, retry: bytes) -> bool:
     """Whether two calls share a fingerprint or a digest."""
-    known = first[:FINGERPRINT_BYTES], first[FINGERPRINT_BYTES:]
-    return any(part and part in known for part in (retry[:FINGERPRINT_BYTES], retry[FINGERPRINT_BYTES:]))
+    size = FINGERPRINT_BYTES
+    known, given = ({each[at : at + size] for at in range(0, len(each), size)} for each in (first, retry))
+    return bool(known & given)
 
 
 def id_of_type(schema: bytes) -> bytes:
@@ -217,6 +227,7 @@ class _Once(msgspec.Struct, array_like=True, tag=f"{KEYS}.once"):
     fingerprint: bytes
     call: bytes
     digest: bytes = b""
+    third: bytes = b""
 
 
 _DECODE_ONCE: Final = msgspec.msgpack.Decoder(_Once).decode

@@ -174,10 +174,9 @@ class StoredCalls:
 
     def identity(self, call: bytes) -> bytes:
         """Equal for the calls that an idempotency key takes as the same, also in later releases."""
-        fingerprint, digest = self.fingerprints(self.decoded_timer(call), "")
-        return name_of_call(call).encode() + (digest or fingerprint)
+        return name_of_call(call).encode() + self.fingerprints(self.decoded_timer(call), "")[-1]
 
-    def fingerprints(self, message: Any, key: str) -> tuple[bytes, bytes]:
+    def fingerprints(self, message: Any, key: str) -> list[bytes]:
         """See `Fingerprints.of_call`."""
         kind = type(message)
         if kind not in self._fingerprints:

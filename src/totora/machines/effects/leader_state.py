@@ -346,8 +346,8 @@ class CheckedTransaction(RecordedTransaction):
         """Take messages apart now, because the command may change their objects afterwards."""
         super().add(change, effect, values)
         if self._fields and isinstance(change, TimerSet | TimerRepeats):
-            part = self._parts_of_call(name_of_call(change.call)).of(change.call, self._sent)
-            self._fields.timers.append((change, part))
+            if (parts := self._parts_of_call(name_of_call(change.call))).is_needed:
+                self._fields.timers.append((change, parts.of(change.call, self._sent)))
         elif self._fields and isinstance(change, EventEmitted | JobAdded):
             if isinstance(change, JobAdded):
                 parts, data = self._state.parts((change.queue, VALUES)), change.value

@@ -294,7 +294,9 @@ class Recorder:
             self.state.counters[id(replica.queue if isinstance(replica, Delays) else replica)].last += 1
 
     def _once(self, once: Any) -> Effects | None:
-        fingerprint = full_fingerprint(once.key, once.fingerprint, once.digest, self._moment.batch.rules)
+        fingerprint = full_fingerprint(
+            once.key, once.fingerprint, once.digest, once.third, self._moment.batch.rules
+        )
         state, stored = self.state, self._program.stored
         try:
             role = self._role(once.call)

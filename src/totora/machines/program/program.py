@@ -185,8 +185,8 @@ class Program:
 
     def _with_key(self, key: str, command: Any, call: bytes) -> Any:
         once = Keys.once.messages[f"{KEYS}.once"]
-        fingerprint, digest = self.stored.fingerprints(command, key)
-        return once(str.__str__(key), fingerprint, call, digest)
+        fingerprint, *digests = self.stored.fingerprints(command, key)
+        return once(str.__str__(key), fingerprint, call, *digests)
 
     def _classes(self) -> list[type]:
         """The user's classes: those of the objects, and of the values in their states and commands."""

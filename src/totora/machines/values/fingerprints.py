@@ -1,9 +1,9 @@
 """The digests by which a retry with an idempotency key is recognised. They are equal in every process and program version.
 
-A call has two. Its *fingerprint* is that of release 0.3.0, which never changes, because keys outlive an upgrade and clients of
-both releases may send the same call. It depends on the order of items in some places: in the values of ready-made objects, and
-in and around keys that are sets or records. Its *digest* depends on no order. A retry matches if either is known.
-Where both would be equal, the digest leaves out all defaults instead, so that it also matches after an unmarked addition.
+A call has up to three. Its *fingerprint* is that of release 0.3.0, which never changes, because keys outlive an upgrade and
+clients of both releases may send the same call. It depends on the order of items in some places: in the values of ready-made
+objects, and in and around keys that are sets or records. Its *digest* depends on no order. The third also leaves out all
+defaults, so that it stays after an unmarked addition. A retry matches if any of them is known.
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from enum import Enum
 from hashlib import blake2b
+from itertools import groupby
 from typing import Any, Final, Self
 
 import msgspec
@@ -32,14 +33,14 @@ FINGERPRINT_BYTES: Final = 16
 class KeyWithValues(str):
     """An idempotency key for a command whose arguments of type `bytes` are encoded values, as in `Dict.put`.
 
-    values: the `Fingerprints.canonical` form of each. Only the caller has it, because a set is encoded like a list.
+    values: the `Fingerprints.canonical` forms of each. Only the caller has them, because a set is encoded like a list.
     """
 
     __slots__ = ("values",)
 
-    values: Sequence[bytes]
+    values: Sequence[tuple[bytes, bytes]]
 
-    def __new__(cls, key: str, values: Sequence[bytes]) -> Self:
+    def __new__(cls, key: str, values: Sequence[tuple[bytes, bytes]]) -> Self:
         self = super().__new__(cls, str.__str__(key))
         self.values = values
         return self
@@ -54,20 +55,21 @@ class Fingerprints:
         )
         self._forms: Final = [ToStored(schema, each, is_strict=True) for each in sorted(schema.versions)]
 
-    def of_call(self, message: Any, key: str) -> tuple[bytes, bytes]:
-        """The fingerprint of a call, and its digest; that is empty if they are equal."""
-        fingerprint = _hashed(self._encoded(in_order(message)))
+    def of_call(self, message: Any, key: str) -> list[bytes]:
+        """The digests of a call in that order, without those that equal the one before."""
         if isinstance(key, KeyWithValues):
-            values = iter(key.values)
-            message = with_fields(message, lambda field: next(values) if type(field) is bytes else field)
-        digest = _hashed(self._encoded(ordered := _sorted(message)))
-        if digest == fingerprint and self._without_defaults.is_needed:
-            digest = _hashed(_normalized(self._without_defaults(encode(ordered))))
-        return fingerprint, b"" if digest == fingerprint else digest
+            forms = [
+                self._encoded(_with_values(message, each))
+                for each in dict.fromkeys(zip(*key.values, strict=True))
+            ]
+        else:
+            forms = list(self.canonical(message))
+        return [_hashed(each) for each, _ in groupby((self._encoded(in_order(message)), *forms))]
 
-    def canonical(self, value: Any) -> bytes:
-        """An encoding that does not depend on the order of any set or dictionary."""
-        return self._encoded(_sorted(value))
+    def canonical(self, value: Any) -> tuple[bytes, bytes]:
+        """An encoding that does not depend on the order of any set or dictionary, and the same without defaults."""
+        whole, shorten = self._encoded(ordered := _sorted(value)), self._without_defaults
+        return whole, _normalized(shorten(encode(ordered))) if shorten.is_needed else whole
 
     def _encoded(self, value: Any) -> bytes:
         encoded = encode(value)
@@ -76,6 +78,11 @@ class Fingerprints:
                 encoded = to_stored(encoded)
                 break
         return _normalized(encoded)
+
+
+def _with_values(message: Any, values: Sequence[bytes]) -> Any:
+    rest = iter(values)
+    return _sorted(with_fields(message, lambda field: next(rest) if type(field) is bytes else field))
 
 
 def _normalized(encoded: bytes) -> bytes:
