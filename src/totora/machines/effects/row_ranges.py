@@ -35,8 +35,7 @@ def next_ranges(
         fill = program.usability.index_filler(name)
         keys: list[Any] = []
         rows: list[bytes] = []
-        spans = rows_of[store.table].spans(store.table.key_at(start))
-        for key, row in (item for span in spans for item in zip(*span, strict=True)):
+        for key, row in rows_of[store.table].items(store.table.key_at(start)):
             if count >= ROWS_MAX or size_bytes >= BYTES_MAX:
                 stop = _ENCODE([key])
                 break

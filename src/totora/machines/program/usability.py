@@ -315,4 +315,4 @@ class _Reader:
 
 
 def _rows(table: StoredTable, keys: Iterable[Any] | None) -> Iterator[tuple[Any, bytes | None]]:
-    return table.items() if keys is None else ((key, table.rows.get(key)) for key in keys)
+    return table.rows.items() if keys is None else ((key, table.rows.get(key)) for key in keys)

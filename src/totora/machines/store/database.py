@@ -65,14 +65,11 @@ class StoredTable:
         keys = GenericAlias(list, (key_class or int,))
         self.decode_keys: Callable[[Any], list[Any]] = msgspec.msgpack.Decoder(keys).decode
 
-    def items(self) -> Iterator[tuple[Any, bytes]]:
-        return (item for span in self.rows.spans() for item in zip(*span, strict=True))
-
     def whole(self) -> bytes:
         """The attribute as one value, which is a dictionary for a table."""
         if not self.is_table:
             return self.rows.get(ONLY_KEY) or _ENCODE({})
-        items = dict(self.items())
+        items = dict(self.rows.items())
         return part_of(b"", list(items), list(items.values()))
 
     def load(self, value: bytes | msgspec.Raw) -> None:
@@ -264,7 +261,7 @@ class Database:
         else:
             table = self.tables[name]
             rewrite = WithoutRemovedFields(schema.parameter(1) if table.is_table else schema)
-            for key, row in table.items():
+            for key, row in table.rows.items():
                 table.rows.put(key, rewrite(row))
                 yield 1
         self.changed(name, ())
@@ -329,8 +326,7 @@ def lost_in_conversion(what: str) -> ConfigurationError:
 
 def _replace(table: StoredTable, change: RowRange) -> bool:
     theirs = dict(zip(table.decode_keys(change.keys), msgspec.msgpack.decode(change.rows), strict=True))
-    spans = table.rows.spans(table.key_at(change.start), table.key_at(change.stop))
-    mine = {key: row for span in spans for key, row in zip(*span, strict=True)}
+    mine = dict(table.rows.items(table.key_at(change.start), table.key_at(change.stop)))
     if mine == theirs:
         return False
     for key in mine:

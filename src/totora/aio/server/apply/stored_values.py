@@ -286,8 +286,7 @@ def _values_in(replica: Replicated) -> _Values:
 def _equal_rows_in(objects: Objects, name: Name, store: Store) -> _Values:
     """Other rows have checksums of their values, which a restore compares."""
     if objects.database.equal_rows.extents.get(name) == ALL:
-        for keys, rows in store.rows.spans():
-            yield from (("key", key, store.codec.prepared(row)) for key, row in zip(keys, rows, strict=True))
+        yield from (("key", key, store.codec.prepared(row)) for key, row in store.rows.items())
 
 
 def _events_in(replica: Replicated, log: EventLog) -> _Values:

@@ -110,7 +110,7 @@ class RowAttribute(Attribute):
         """Rewrite the rows, so that this class gives them the meaning that they have now."""
         if (reading := store.codec.reading) is not None:
             rows = store.rows.copy()
-            for portion in portions(item for span in store.rows.spans() for item in zip(*span, strict=True)):
+            for portion in portions(store.rows.items()):
                 for key, row in portion:
                     rows.put(key, reading(row))
                 yield len(portion)
@@ -192,14 +192,13 @@ class RowAttribute(Attribute):
     def require_readable(self, replica: object) -> None:
         """Decode all rows, because another type has written them. Raises ConfigurationError."""
         store = stores_of(replica)[self.name]
-        for keys, rows in store.rows.spans():
-            for key, row in zip(keys, rows, strict=True):
-                try:
-                    store.codec.decode(row)
-                except MemoryError:
-                    raise
-                except Exception as error:  # `__post_init__` may raise anything.
-                    raise self._unreadable(store.name_of(key), error) from error
+        for key, row in store.rows.items():
+            try:
+                store.codec.decode(row)
+            except MemoryError:
+                raise
+            except Exception as error:  # `__post_init__` may raise anything.
+                raise self._unreadable(store.name_of(key), error) from error
 
     def _unreadable(self, name: str, error: Exception) -> ConfigurationError:
         return ConfigurationError(

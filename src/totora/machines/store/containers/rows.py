@@ -187,6 +187,11 @@ class Rows:
                 self._chunks = [chunk]
             self.count += len(chunk.keys)
 
+    def items(self, start: Any = None, stop: Any = None) -> Iterator[tuple[Any, bytes]]:
+        """Each key of `spans` with its row."""
+        for span in self.spans(start, stop):
+            yield from zip(*span, strict=True)
+
     def spans(
         self, start: Any = None, stop: Any = None, *, reverse: bool = False, limit: int = maxsize
     ) -> Iterator[Span]:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from itertools import compress
 from operator import attrgetter
 from typing import Any, Final
@@ -94,11 +93,3 @@ def entries_of(rows: Rows) -> Entries:
 def index_in(rows: Rows, index: Definition) -> Rows:
     """The entries of one index."""
     return entries_of(rows).indexes[index.position]
-
-
-def each_entry(
-    entries: Rows, start: bytes, stop: bytes, *, reverse: bool = False
-) -> Iterator[tuple[bytes, Any]]:
-    """The entries in a range, each with the key of its row."""
-    for span in entries.spans(start, stop, reverse=reverse):
-        yield from zip(*span, strict=True)

@@ -14,7 +14,7 @@ from ....errors import NotUnique
 from ...store.containers.rows import Rows
 from ..draft import Draft, Encoded
 from .definitions import Definition
-from .entries import each_entry, entries_of, index_in
+from .entries import entries_of, index_in
 from .ordering import END
 
 
@@ -52,7 +52,7 @@ def require_unique(before: Rows, draft: Draft, encoded: Encoded, waiting: Collec
             if head in claimed:
                 raise not_unique(index, claimed[head], key)
             claimed[head] = key
-            for _, owner in each_entry(index_in(before, index), head, head + END):
+            for _, owner in index_in(before, index).items(head, head + END):
                 if heads[owner] == head if owner in heads else draft.has(owner):
                     raise not_unique(index, owner, key)
 
@@ -64,7 +64,7 @@ def _head(index: Definition, fields: Any) -> bytes | None:
 def require_no_new_duplicates(before: Rows, after: Rows) -> None:
     """Like `require_unique`, for two versions of a table that may differ in all rows."""
     for index, head, keys in duplicates_in(after):
-        former = {key for _, key in each_entry(index_in(before, index), head, head + END)}
+        former = {key for _, key in index_in(before, index).items(head, head + END)}
         for key in keys:
             if key not in former:
                 raise not_unique(index, keys[key == keys[0]], key)
@@ -77,7 +77,7 @@ def duplicates_in(rows: Rows) -> Iterator[tuple[Definition, bytes, list[Any]]]:
     definitions = entries_of(rows).definitions
     head_of = _head_finder(definitions.pack_key)
     for index in definitions.unique:
-        for head, group in groupby(each_entry(index_in(rows, index), b"", END), head_of):
+        for head, group in groupby(index_in(rows, index).items(b"", END), head_of):
             keys = [key for _, key in group]
             if len(keys) > 1 and _head(index, definitions.fields_in(rows.get(keys[0]))) is not None:
                 yield index, head, keys
