@@ -142,7 +142,7 @@ def _print_cluster(
             if follow:
                 start = max(start, await client.read_index() + 1)
             backend = client._backend()
-            await printer.effects.begin_at(backend, first or 1, None)
+            await printer.effects.begin_at(backend, first or 1)
             pages = Pages(client._backend, client._codec, first, None)
             pages.on_batch = printer.effects.add
             async for entry in Steps(pages.read):

@@ -75,13 +75,7 @@ def status(options: ClusterOptions, explain: bool, check: bool) -> None:
     nodes, as_json = options.nodes, options.as_json
     found: Statuses = ask(options, lambda client: client.statuses(timeout_s=options.timeout_s))
     if explain:
-        problems = [
-            *describe_margins(found),
-            *describe_release(found),
-            *describe_additions(found),
-            *diagnose(found, nodes),
-            *describe_calls(found),
-        ]
+        problems = _sentences(found, nodes)
         leader = leader_of(found)
         lines = problems if leader is None else [summarize(leader), *problems]
         print(to_json({"sentences": lines}) if as_json else "\n".join(map(escape, lines)))
@@ -97,6 +91,16 @@ def status(options: ClusterOptions, explain: bool, check: bool) -> None:
         raise Failed("no node answers")
     if check and (problems := diagnose(found, nodes)):
         raise Failed(problems[0] if len(problems) == 1 else f"{len(problems)} problems, first: {problems[0]}")
+
+
+def _sentences(found: Statuses, nodes: Mapping[NodeId, Address]) -> list[str]:
+    return [
+        *describe_margins(found),
+        *describe_release(found),
+        *describe_additions(found),
+        *diagnose(found, nodes),
+        *describe_calls(found),
+    ]
 
 
 def _as_json(id: NodeId, address: Address, status: NodeStatus | RaftError, spare: int | None) -> str:
@@ -116,8 +120,7 @@ def report(
     width: the width of the terminal. None: the output is not a terminal.
     """
     rows = [_row(id, nodes[id], status) | {"version": _version(id, found)} for id, status in found.items()]
-    release = describe_release(found)
-    columns = _fitting_columns(rows, width, has_versions=bool(release))
+    columns = _fitting_columns(rows, width, has_versions=bool(describe_release(found)))
     lines = table(
         columns,
         [[row[name] for name in columns] for row in rows],
@@ -125,13 +128,7 @@ def report(
         right=COLUMNS[3:],
         colorful=colorful,
     )
-    problems = [
-        *describe_margins(found),
-        *release,
-        *describe_additions(found),
-        *diagnose(found, nodes),
-        *describe_calls(found),
-    ]
+    problems = _sentences(found, nodes)
     if problems:
         lines.append("")
     for problem in map(escape, problems):

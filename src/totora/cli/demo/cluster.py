@@ -47,10 +47,6 @@ class NodeProcess:
         self._watching = asyncio.ensure_future(self._watch())
 
     @property
-    def pid(self) -> int:
-        return self._process.pid
-
-    @property
     def running(self) -> bool:
         return self._process.returncode is None and not self._watching.done()
 

@@ -37,13 +37,13 @@ class EffectsOfCalls:
         """None: every node executes this call of the latest batch, or the log no longer has its effects."""
         return None if self._effects is None else self._effects[index - self._last_index - 1]
 
-    async def begin_at(self, log: Backend, index: LogIndex, timeout_s: float | None) -> None:
+    async def begin_at(self, log: Backend, index: LogIndex) -> None:
         """Read the earlier batches of a cluster on which the calls from this index on depend."""
         earlier: list[Batch] = []
         calls = 0
         while index > 1 and calls <= GROUP_MAX:
             try:
-                (batch, *_), _ = await log.load_page(index - 1, index - 1, timeout_s)
+                (batch, *_), _ = await log.load_page(index - 1, index - 1, None)
             except (Compacted, OutOfRange):
                 return
             if batch.rules < Rule.EFFECTS or batch.kind not in (Kind.ENTRIES, Kind.EFFECTS):

@@ -67,7 +67,7 @@ class LaterChanges:
                 f"--until needs an entry after {self.at:,}, the point of the file, and up to {end:,}"
             )
         if self.index == self.at <= end:
-            await self._effects.begin_at(log, start := self.at, None)
+            await self._effects.begin_at(log, start := self.at)
         while start <= end:
             try:
                 batches, _ = await log.load_page(start, end, None)

@@ -56,7 +56,7 @@ class _MigratedState(LeaderState):
 class MigrationRecorder:
     """Create it when all commands of the log are applied. Another thread may then call `record`, once.
 
-    before, now: the version in force, and the new one. next_number: see `Group`.
+    before, now: the version in force, and the new one.
     name: that of the migration that is running, for other threads.
     """
 
@@ -67,7 +67,6 @@ class MigrationRecorder:
         before: int,
         now: int,
         do_members_agree: Callable[[], bool | None],
-        next_number: int = 0,
     ) -> None:
         self._program, self._before, self._now = program, before, now
         self._state: Final = _MigratedState(program, rules)
@@ -81,7 +80,8 @@ class MigrationRecorder:
                 None  # It gets the rows in portions, between which a unique index may have duplicates.
             )
         due = CatalogChanges(program, now).due(have_types=bool(do_members_agree()), have_tables=False)
-        self._first, self._next_number = list(due) if program.database.catalog else [], next_number
+        self._first = list(due) if program.database.catalog else []
+        self._next_number: Final = program.group.next_number
         self._unindexed: Final = {
             program.stores[name]: list(each.unindexed)
             for name, each in program.usability.findings.items()

@@ -55,12 +55,7 @@ class LeaderMigration:
         self._is_wanted, self._failed, self._succeeded = is_wanted, failed, succeeded
         now_ns, local, progress = context.clock.now_ns(), context.local, context.progress
         self._recorder: Final = MigrationRecorder(
-            objects.program,
-            batch.rules,
-            local.time.version,
-            batch.machine_version,
-            do_members_agree,
-            objects.group.next_number,
+            objects.program, batch.rules, local.time.version, batch.machine_version, do_members_agree
         )
         self._moment: Final = Moment(batch, context.engine.log_age_ns(now_ns) or 0, MIGRATION_DRAWS)
         self._restore_count: Final = progress.restore_count

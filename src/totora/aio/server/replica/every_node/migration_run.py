@@ -9,8 +9,8 @@ from typing import Final
 from .....core.batch import Batch
 from .....core.version_numbers import program_of
 from .....errors import LocalFailure
-from .....machines.classes.metadata import is_ready_made
 from .....machines.classes.migrations import MigrationFailed, timed_out
+from .....machines.classes.replicated import is_plain
 from .....machines.store.steps import Steps
 from ....api.execution import Execution
 from ....host.naming import Activity
@@ -124,8 +124,7 @@ class MigrationRun:
         transaction = self._call.current.transaction
         if transaction is None or transaction.group is None:
             return False
-        objects = transaction.group.objects.values()
-        return all(each.__totora_transactional__ or is_ready_made(type(each)) for each in objects)
+        return not any(map(is_plain, transaction.group.objects.values()))
 
     def _activity(self) -> Activity:
         return Activity(
