@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import weakref
-from contextlib import suppress
 from typing import Any, Final
 
 from ...storage.file_names import ATTEMPTS
@@ -17,8 +16,10 @@ class _WrittenThrough(bytearray):
 
     def __setitem__(self, where: Any, content: Any, /) -> None:
         super().__setitem__(where, content)
-        with suppress(OSError):  # The node works without it.
+        try:
             os.pwrite(self.file, self, 0)
+        except OSError:  # The node works without it.
+            return
 
 
 class FileNote:

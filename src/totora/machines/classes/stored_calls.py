@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from functools import lru_cache
 from typing import Any, Final
 
 import msgspec
@@ -156,8 +157,7 @@ class StoredCalls:
         self._require_available(self.commands[name], may_be_removed=False)
 
     def _require_available(self, kind: CallType, *, may_be_removed: bool) -> None:
-        rules = require_moment("a stored call").batch.rules
-        if not includes(joined(self._version, library_version(rules)), kind.since):
+        if not _is_in_force(kind.since, self._version, require_moment("a stored call").batch.rules):
             raise VersionTooNew(program_of(kind.since), "it is not in force", library_of(kind.since))
         if not may_be_removed and 0 < kind.removed <= program_of(self._version):
             raise InvalidRequest(
@@ -184,6 +184,12 @@ class StoredCalls:
             may_grow = command is not None and command.replica.__totora_transactional__
             self._fingerprints[kind] = Fingerprints(self._codec_of(kind)[0].schema, may_grow=may_grow)
         return self._fingerprints[kind].of_call(message, key)
+
+
+@lru_cache(maxsize=256)
+def _is_in_force(since: int, version: int, rules: int) -> bool:
+    """It is cached, because each timer and each call with an idempotency key asks."""
+    return includes(joined(version, library_version(rules)), since)
 
 
 def name_of_command(command: Any) -> str:

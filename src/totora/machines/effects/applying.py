@@ -65,6 +65,11 @@ class EffectsApplier:
         if len(changes) == 1 and type(changes[0]) is RowsWritten:  # The usual command.
             self._write(changes[0])
             return _outcome_of(effects)
+        if len(changes) == 2 and type(changes[0]) is TimerFired and type(changes[1]) is RowsWritten:
+            self._fire(changes[0])  # The same command, called by a timer.
+            self._write(changes[1])
+            self._program.timers.end_firing()
+            return _outcome_of(effects)
         if changes and type(changes[0]) is RecordsImported:
             return advance(apply_import(self._program, changes[0], changes[1:], self._apply_all))
         return advance(self._steps(effects))
@@ -115,9 +120,7 @@ class EffectsApplier:
             case RowsWritten():
                 return self._write(change)
             case TimerFired():
-                call = timers.begin_firing(change.id)
-                if not change.is_executed:
-                    self._execute_timer(call)
+                self._fire(change)
             case TimeRead():
                 timers.reach_time(change.now_ns, change.age_ns)
             case JobAdded():
@@ -144,6 +147,11 @@ class EffectsApplier:
             case _:
                 raise AssertionError("it decides the outcome of a call, or may need several steps")
         return 1
+
+    def _fire(self, change: TimerFired) -> None:
+        call = self._program.timers.begin_firing(change.id)
+        if not change.is_executed:
+            self._execute_timer(call)
 
     def _execute_timer(self, call: bytes) -> None:
         """A call of totora's own objects may fail, equally on all nodes. It has no caller, and its error is logged already."""
