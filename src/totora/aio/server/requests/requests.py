@@ -2,7 +2,7 @@
 
     Node, state machine, `serving` -> Requests -> Engine
 
-Requests of one iteration of the event loop are sent together. Effects are carried out by `runtime`.
+Requests are sent in groups (`flushing`). Effects are carried out by `runtime`.
 """
 
 from __future__ import annotations
@@ -57,6 +57,7 @@ from ..replica.replica import Replica
 from ..replica.restoring import index_of
 from ..replica.snapshots import Snapshots
 from .admission import Admission
+from .flushing import Flusher
 from .running_queries import RunningQueries
 
 POLL_S_MAX: Final = 10.0
@@ -129,7 +130,7 @@ class Requests:
         self._timeout_ns = node.settings.request_timeout_ns
         self.clock = clock = node.ports.clock
         self._watchers = watchers
-        self._flush_scheduled = False
+        self._flusher: Final = Flusher(clock, self._reads, partial(lifecycle.guard, engine.flush))
         self._queries_bytes = 0
         self.running_queries: Final = RunningQueries(clock)
 
@@ -145,7 +146,7 @@ class Requests:
         if not self._lifecycle.is_open:
             self._lifecycle.check_open()
         self._engine.proposals.submit(payloads, condition, self.deadline_ns(timeout_s), resolve)
-        self._flush_soon()
+        self._flusher.flush_soon()
 
     def open_group(
         self, need_bytes: int, limit_bytes: int, timeout_s: float | None, resolve: ResolvePart
@@ -154,7 +155,7 @@ class Requests:
             self._lifecycle.check_open()
         deadline_ns = self.deadline_ns(timeout_s)
         group = self._engine.proposals.open_group(need_bytes, limit_bytes, deadline_ns, resolve)
-        self._flush_soon()
+        self._flusher.flush_soon()
         return group
 
     def open_reads(
@@ -163,7 +164,7 @@ class Requests:
         if not self._lifecycle.is_open:
             self._lifecycle.check_open()
         group = self._reads.open(self.deadline_ns(timeout_s), resolve, level)
-        self._flush_soon()
+        self._flusher.flush_soon()
         return group
 
     async def read_index(self, timeout_s: float | None) -> LogIndex:
@@ -185,7 +186,7 @@ class Requests:
         if not self._lifecycle.is_open:
             self._lifecycle.check_open()
         self._engine.read_index(deadline_ns, confirmed, level)
-        self._flush_soon()
+        self._flusher.collect()
 
     # -- of the state machine
 
@@ -195,7 +196,7 @@ class Requests:
     def renew(self, payload: bytes, timeout_s: float, resolve: Resolve) -> None:
         self._lifecycle.check_open()
         self._engine.renewals.submit((payload,), None, self.deadline_ns(timeout_s), resolve)
-        self._flush_soon()
+        self._flusher.flush_soon()
 
     def await_results(self, index: LogIndex, count: int, deadline_ns: int, deliver: Deliver) -> None:
         (self._gate or self._machine()).await_results(index, count, deadline_ns, deliver)
@@ -282,7 +283,7 @@ class Requests:
     def await_more(self) -> None:
         """A request waits for entries that others append. This node should learn of the next commits at once."""
         self._engine.await_commit()
-        self._flush_soon()
+        self._flusher.collect()
 
     def transfer(self, target: NodeId | None, timeout_s: float | None) -> asyncio.Future[NodeId]:
         """Transfer leadership. The result is the new leader."""
@@ -320,7 +321,7 @@ class Requests:
         if not self._lifecycle.is_open:
             self._lifecycle.check_open()
         self._engine.change(change, self.deadline_ns(timeout_s), partial(self._report_members, resolve))
-        self._flush_soon()
+        self._flusher.flush_soon()
 
     def _report_members(
         self, resolve: Callable[[Membership | RaftError], None], outcome: LogIndex | RaftError
@@ -491,6 +492,7 @@ class Requests:
 
         self.ask_machine(decoded, timeout_s, answered, level, caller)
         self._queries_bytes += size_bytes
+        self._flusher.came_from(client)
 
     def accepted_for(self, client: Client, message: ProposeAccepted) -> None:
         """An entry of a client is committed. The client also wants the result of the state machine."""
@@ -543,7 +545,8 @@ class Requests:
                 return
         self._lifecycle.guard(self._engine.client_message, client, message)
         if self._engine.has_arrivals:
-            self._flush_soon()
+            self._flusher.collect()
+            self._flusher.came_from(client)
 
     def _redirect(self, client: Client, request_id: int, *, is_appended: bool) -> None:
         """Have a client send its commands to another node, because the results of this one are wrong."""
@@ -611,15 +614,3 @@ class Requests:
 
     def deadline_ns(self, timeout_s: float | None) -> int:
         return self.clock.now_ns() + (self._timeout_ns if timeout_s is None else timeout_ns_of(timeout_s))
-
-    def _flush_soon(self) -> None:
-        """Send the requests of this iteration of the event loop together."""
-        if not self._flush_scheduled:
-            self._flush_scheduled = True
-            self.clock.call_soon(self._flush)
-
-    def _flush(self) -> None:
-        if self._reads.opened:
-            self._reads.hand_over()
-        self._flush_scheduled = False
-        self._lifecycle.guard(self._engine.flush)
