@@ -18,7 +18,6 @@ from ..machines.objects import Objects
 from ..machines.saving.logged import usability_in
 from ..machines.snapshots.stored_types import conflicts_in
 from ..machines.values.hints import format_type
-from ..schema.additions import shared_parts
 from ..schema.catalog import Catalog
 from ..schema.conflicts import Conflict, Missing
 from ..schema.evolution import own_evolution
@@ -80,12 +79,10 @@ def find_conflicts(
                 conflicts += conflicts_in(
                     parts_of_machine(read()), whole.objects, own, former, upgrade.next_version
                 )
-            else:
-                if not whole.program.plain_classes:
-                    conflicts = list(
-                        Upgrade(*shared_parts(former, own, program_of(version) or 1), version).conflicts()
-                    )
+            elif whole.program.plain_classes:
                 conflicts += logged.conflicts()
+            else:
+                conflicts = logged.conflicts_at_start(former, own, version)
     # A node starts with an unmarked conversion.
     if all([each.keyword for each in conflict.missing] == ["converted"] for conflict in conflicts):
         return None

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from ...core.version_numbers import program_of
 from ...schema.additions import Surplus, replaced_additions, shared_parts
 from ...schema.catalog import VALUES, Catalog
-from ...schema.compatibility import Difference, SchemaComparison, Use
+from ...schema.compatibility import Difference, SchemaComparison, Use, paired_fields
 from ...schema.conflicts import Conflict, Missing
 from ...schema.reading import lost_first_default
 from ...schema.schema import Schema
@@ -115,7 +115,11 @@ def conflicts(catalog: Catalog, agreed: Mapping[Name, Agreed], release: Release)
         found += replaced_additions(catalog, release.catalog)
         required = catalog.required or catalog
         lacked = Surplus(required, release.catalog, version).names
-        if lacked:
+        # A record that lacks a required field and has an added one is a part of only the whole catalog.
+        if (
+            lacked
+            or Surplus(catalog, release.catalog, version).names - Surplus(catalog, required, version).names
+        ):
             found += Upgrade(
                 required, Surplus(release.catalog, required, version).rest, version
             ).removal_conflicts(lacked)
@@ -224,10 +228,9 @@ def _losses(
     own = place.attribute.schema
     if not place.has_form_of(agreed):
         yield Difference("", f"was {agreed.schema} and is now {own}, which is stored in another way")
-    if agreed.required is not None:
-        yield from _undeclared(
-            SchemaComparison(agreed.required, own, Use.STATE, next_version, in_force=version)
-        )
+    for record, _, required in paired_fields(agreed.required, agreed.schema) if agreed.required else ():
+        if loss := comparison.dropped.get(record, {}).get(required.name):
+            yield loss
     yield from (each for lost in comparison.lost.values() for each in lost.values() if each.missing)
     yield from _lost_default(own, agreed)
     for old, new in sorted(comparison.compared):

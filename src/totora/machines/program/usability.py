@@ -13,7 +13,9 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from ...core.batch import Batch
+from ...core.version_numbers import program_of
 from ...errors import InvalidRequest
+from ...schema.additions import shared_parts
 from ...schema.catalog import VALUES, Catalog
 from ...schema.compatibility import SchemaComparison, Use
 from ...schema.conflicts import Conflict
@@ -21,6 +23,7 @@ from ...schema.fitting import Fitting, Unfit, shared_part
 from ...schema.models import encode
 from ...schema.schema import Schema
 from ...schema.translation import ToStored
+from ...schema.upgrade import Upgrade
 from ..snapshots.agreed_values import reading_of, values_of
 from ..store.changes import (
     CatalogAgreed,
@@ -227,16 +230,34 @@ class Usability:
                 finish(database.change(change))
                 finish(self.follow(change))
 
-    def corrects(self, former: Catalog | None) -> bool:
-        """Whether this release fits the catalog, while the former program of its data directory does not."""
-        if former is None or (logged := self.catalog) is None:
-            return False
-        commands = {name: each for name, each in former.commands.items() if not each.is_builtin}
-        return any(changed_types(logged, replace(former, commands=commands))) and not self.conflicts()
+    def corrected(self, former: Catalog) -> Catalog:
+        """The catalog of a data directory, with the types of the log if its last program never had those of its cluster."""
+        logged, ready_made = self.catalog, _ready_made(former).commands
+        others = {name: each for name, each in former.commands.items() if name not in ready_made}
+        if logged is None or not any(changed_types(logged, replace(former, commands=others))):
+            return former
+        return replace(former, commands=ready_made | logged.commands, objects=former.objects | logged.objects)
+
+    def conflicts_at_start(self, former: Catalog, own: Catalog, version: int) -> list[Conflict]:
+        """`conflicts`, and those in what only the catalog of the data directory has. version: the one in force.
+
+        That is the ready-made objects, and the commands of a version that has no catalog in the log yet.
+        """
+        assert self.catalog is not None, "the log decides"
+        former, own = shared_parts(self.corrected(former), own, program_of(version) or 1)
+        if self.catalog.version >= program_of(version):
+            former, own = _ready_made(former), _ready_made(own)
+        return [*self.conflicts(), *Upgrade(former, own, version).conflicts()]
 
     @property
     def catalog(self) -> Catalog | None:
         return self._database.catalog
+
+
+def _ready_made(catalog: Catalog) -> Catalog:
+    return replace(
+        catalog, commands={name: each for name, each in catalog.commands.items() if each.is_builtin}
+    )
 
 
 class _Reader:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import errno
 import socket
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack
 from dataclasses import dataclass, field, replace
 from functools import partial
@@ -18,13 +18,15 @@ from ....config import SNAPSHOT_BYTES, UDP_BATCH_BYTES_MAX, Settings
 from ....core.configuration import Configuration, Member
 from ....core.log import Recovered
 from ....core.summary import Snapshot
+from ....core.version_numbers import program_of
 from ....core.versions import known_here, require_known
 from ....errors import ConfigurationError
+from ....machines.program.usability import Usability
 from ....ports import Ports
 from ....schema.entry_types import NodeTypes
 from ....storage.audit import AuditFile
 from ....storage.checkpoints import CheckpointFiles, state_of
-from ....storage.identity import open_directory, require_same_list
+from ....storage.identity import DataDirectory, open_directory, require_same_list
 from ....storage.memory import MemoryDisk, MemoryStore
 from ....storage.snapshots import SnapshotFiles
 from ....storage.store import LogStore
@@ -151,30 +153,26 @@ def open_store(
         stack.callback(store.close)
         recovered = store.recover(kept)
         snapshots.log_needs_bytes = checkpoints.log_needs_bytes = store.missing_bytes
+        version = recovered.summary.machine_version
+        if program_of(version) > program_of(entries.types.version):
+            directory.check_commands(0, may_add=True)  # If a mark was deleted, this names the remedy.
         _require_compatible(recovered, settings, entries.types.version)
         must_decode = directory.must_decode
         if must_decode:
             require_decodable(ports.disk.path, store, recovered, entries)
         usable = list(checkpoints.usable(recovered, lambda damage: warnings.append(str(damage))))
-        try:
-            directory.check_commands(recovered.summary.machine_version)
-        except ConfigurationError:
-            saved = [recovered.snapshot, *(each.checkpoint for each in usable[:1])]
-            base = max(saved, key=index_of)
-            pieces = (
-                iter(())
-                if base is None
-                else snapshots.parts(base)
-                if base is saved[0]
-                else state_of(checkpoints.parts(base))
-            )
+
+        def logged_types() -> Usability | None:
+            base = max([recovered.snapshot, *(each.checkpoint for each in usable[:1])], key=index_of)
+            pieces: Iterator[bytes] = iter(())
+            if base is not None:
+                pieces = (
+                    snapshots.parts(base) if base is recovered.snapshot else state_of(checkpoints.parts(base))
+                )
             later = batches_after(store, index_of(base), recovered)
-            logged = None if restore is None else restore.values.logged_types(parts_of_machine(pieces), later)
-            if logged is None:
-                raise
-            if logged.corrects(entries.stored):
-                directory.forget_types()
-            directory.check_commands(recovered.summary.machine_version, may_add=settings.execute_on != "all")
+            return None if restore is None else restore.values.logged_types(parts_of_machine(pieces), later)
+
+        _check_types(directory, version, settings, logged_types)
         origin = Origin()
         if restore is not None:
             restorer = Restorer(restore, recovered.snapshot, snapshots, checkpoints)
@@ -195,7 +193,7 @@ def open_store(
             require_same_list(ports.disk.path, directory.identity, configuration)
         values = StoredValues() if restore is None else restore.values
         directory.begin(
-            recovered.summary.machine_version,
+            version,
             values.checksums,
             partial(values.completed, summary=recovered.summary, execute_on=settings.execute_on),
         )
@@ -221,6 +219,24 @@ def open_store(
         warnings,
         origin,
     )
+
+
+def _check_types(
+    directory: DataDirectory, version: int, settings: Settings, logged_types: Callable[[], Usability | None]
+) -> None:
+    """A catalog in the log overrules that of the directory. It is only read if the latter objects. Raises ConfigurationError."""
+    try:
+        directory.check_commands(version)
+    except ConfigurationError:
+        path, types, former = directory.disk.path, directory.types, directory.identity.catalog
+        if former is None or (logged := logged_types()) is None:
+            raise
+        types.require_executable(path, version)
+        for conflict in logged.conflicts_at_start(former, types.catalog, version):
+            raise ConfigurationError(f"{path} holds data of another type: {conflict.text}") from None
+        directory.correct_types(logged.corrected(former))
+        if settings.execute_on == "all":  # Its additions need marks.
+            directory.check_commands(version)
 
 
 def _open_volatile(ports: Ports, configuration: Configuration, entries: EntryCodec[Any]) -> Opened:
