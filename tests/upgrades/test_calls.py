@@ -369,15 +369,18 @@ def test_first_job_that_an_old_worker_cannot_decode_is_set_aside(edit):
     Cluster().run(scenario, old)
 
 
-def test_dict_keeps_a_field_that_no_member_has():
+def test_dict_without_a_catalog_keeps_a_field_that_no_member_has():
+    old = edited("Dict(Order", "Dict(Receipt", "Shop.Order =", "Shop.Receipt = Receipt\nShop.Order =")
+
     async def scenario(cluster):
-        shop, cache, _ = await cluster.client(edited("# fields", "note: str = ''"), 2)
-        await cache.put("a", shop.Order(1, "fragile"))
+        new = edited("paid: int = 0", "paid: int = 0; note: str = ''", source=old)
+        shop, cache, _ = await cluster.client(new, 2)
+        await cache.put("a", shop.Receipt(1, "fragile"))
         old_cache = cluster.objects[3][1]
-        with pytest.raises(InvalidRequest, match=r"Order\.note"):
+        with pytest.raises(InvalidRequest, match=r"Receipt\.note"):
             await old_cache.put("a", await old_cache.get("a"))
 
-    Cluster().run(scenario)
+    Cluster("Replicated").run(scenario, old)
 
 
 @pytest.mark.ci

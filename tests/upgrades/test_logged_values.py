@@ -54,7 +54,7 @@ def test_wider_value_waits_for_all_members(kind, leader, fields, value):
         await cluster.start(with_items(kind, fields), 3)
         await cluster.lead(leader)
         await put(cluster, kind, 1)
-        with pytest.raises(InvalidRequest, match="only one of the releases allows this value of `count`"):
+        with pytest.raises(InvalidRequest, match=r"items\.count cannot be stored"):
             await put(cluster, kind, value)
         await cluster.start(with_items(kind, fields), 1, 2)
         await cluster.lead(1)

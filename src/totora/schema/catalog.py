@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import zlib
-from collections.abc import Iterable, Mapping
-from typing import Final, NamedTuple
+from collections.abc import Mapping
+from typing import Final
 
 import msgspec
 from msgspec.structs import replace
@@ -15,7 +15,6 @@ from .compatibility import SchemaComparison, Use
 from .schema import Schema
 
 CATALOG_BYTES_MAX: Final = 16 << 20
-MET_BYTES_MAX: Final = 1 << 20
 
 VALUE_TYPES_MAX: Final = 64
 """The number of value types that are remembered for one object: the first, and the latest ones."""
@@ -93,14 +92,6 @@ class ValueType(msgspec.Struct, frozen=True, omit_defaults=True):
         return Use.MEMBERS if self.is_set or (self.is_compared and former.is_compared) else Use.VALUES
 
 
-class MetType(NamedTuple):
-    """See `Catalog.met`. The schema stays encoded, because that of a client may be invalid."""
-
-    owner: str
-    digest: bytes
-    schema: bytes
-
-
 class ObjectTypes(msgspec.Struct, frozen=True, omit_defaults=True):
     """The types of one replicated object.
 
@@ -153,8 +144,6 @@ class Catalog(msgspec.Struct, frozen=True, omit_defaults=True):
     withdrawn: the additions that it removes by their names, each with the version.
     required: only in the log: the catalog with which its version came into force, if that was another one. No release may
         lack a part of it.
-    met: only in the log: further types that members or clients have had for the values of a `Dict`, whose fields a `put` must
-        not reset. They refuse no release, because any client can add one.
     """
 
     commands: dict[str, Command] = msgspec.field(default_factory=dict)
@@ -166,18 +155,6 @@ class Catalog(msgspec.Struct, frozen=True, omit_defaults=True):
     releases: dict[int, Release] = msgspec.field(default_factory=dict)
     withdrawn: dict[str, int] = msgspec.field(default_factory=dict)
     required: Catalog | None = None
-    met: tuple[MetType, ...] = ()
-
-    def with_met(self, types: Iterable[MetType]) -> Catalog:
-        """With those of these types that it lacks, as far as they fit."""
-        known = {(name, each.schema.digest) for name in self.objects for each in self.objects[name].values}
-        met, room = list[MetType](), MET_BYTES_MAX
-        for each in *self.met, *types:
-            if each.owner in self.objects and each[:2] not in known and len(each.schema) <= room:
-                known.add(each[:2])
-                met.append(each)
-                room -= len(each.schema)
-        return replace(self, met=tuple(met))
 
     def objects_in(self, version: int) -> dict[str, ObjectTypes]:
         """The objects, without those that a later version adds."""

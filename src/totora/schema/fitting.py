@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Container
 from contextlib import suppress
 from functools import cache, reduce
 from itertools import cycle
@@ -204,6 +205,23 @@ def shared_part(former: Schema, now: Schema) -> Schema:
     records = (
         replace(
             record, fields=tuple(each for each in record.fields if each.name not in dropped.get(record, ()))
+        )
+        for record in former.records
+    )
+    return Schema(former.kind, tuple(records))
+
+
+def without_removed(former: Schema, now: Schema, kept: Container[str] = ()) -> Schema:
+    """The former type without the fields that the new one declares as removed, except for those in `kept`."""
+    dropped = SchemaComparison(former, now, Use.STATE).dropped
+    records = (
+        replace(
+            record,
+            fields=tuple(
+                each
+                for each in record.fields
+                if each.name in kept or dropped.get(record, {}).get(each.name, True)
+            ),
         )
         for record in former.records
     )

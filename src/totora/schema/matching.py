@@ -13,7 +13,7 @@ from .defaults import COMPUTED
 from .fitting import Fitting, Unfit, has_default
 from .models import UNSET_KEY
 from .schema import Compound, Field, Kind, Record, Schema, members_of
-from .translation import ARRAYS, MAPS, array_of
+from .translation import array_of
 
 _ITEMS: Final = msgspec.msgpack.Decoder(list[msgspec.Raw]).decode
 _UNTYPED: Final = frozenset(("any", "custom"))
@@ -202,15 +202,6 @@ class Matching(Fitting):
         """A mark promises that the default of a field means what the previous release does."""
         is_data = self._purpose is Purpose.STORED
         return (is_data or field.since > 1) and (value is None or has_default(field, value))
-
-
-class Unconverted(Matching):
-    """For a reader that gets the bytes of the writer, so that 1.0 is no `int`."""
-
-    def _fit(self, source: Kind, target: Kind, data: bytes) -> bytes:
-        if (fitted := super()._fit(source, target, data)) != data and data[0] not in (*ARRAYS, *MAPS):
-            raise Unfit
-        return fitted
 
 
 @lru_cache(maxsize=256)

@@ -110,7 +110,7 @@ class ObjectsRuntime(MachineRuntime):
     def _add_types(self, values: dict[str, Schema]) -> None:
         """Workers need a type before its first job, so it cannot wait for the next tick."""
         assert self.admission is not None, "the node meets other releases"
-        self.admission.add_types(values)
+        self.admission.puts.add_types(values)
         self._job_types.compare(values)
         if self.timers is not None:
             self.context.clock.call_soon(lambda: self.context.guard(self._job_types.tick))

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from typing import Any, Final
 
@@ -12,7 +12,7 @@ from ...core.version_numbers import includes, program_of
 from ...errors import InvalidRequest, VersionTooNew
 from ...schema.catalog import VALUES
 from ...schema.compatibility import SchemaComparison, Use
-from ...schema.fitting import Fitting, Unfit
+from ...schema.fitting import Fitting, Unfit, without_removed
 from ...schema.interface import ANY
 from ...schema.models import encode
 from ...schema.reading import LEFT_OUT, Reading, with_first_defaults
@@ -27,6 +27,7 @@ from ..store.containers.rows import Rows
 from ..store.database import Version
 from ..transactions.draft import Draft, Encoded
 from ..values.parts import Parts
+from .put_values import PutFitting
 
 EARLIER_MAX: Final = 16
 """See `Agreed.earlier`. The latest ones are kept."""
@@ -63,7 +64,7 @@ class Agreement:
         self._latest: Final = program_of(program.signature.version)
         self.do_members_agree, self._rows = do_members_agree, rows
         self._stores: Final = program.stores
-        self._own: Final = dict(schemas_of(program))
+        self._own: Final = dict(schemas_of(program, has_catalog=program.database.catalog is not None))
         self._present: Final = list(_places_at(program, version))
         self._agreed: Final = dict(program.database.agreed)
         self._agreed.update(
@@ -166,6 +167,17 @@ class Agreement:
                 change.event = self._message((change.owner, change.stream), change.event)
             elif type(change) is JobAdded:
                 change.value = self._message((change.queue, VALUES), change.value)
+
+    def imported(self, place: Name, values: list[bytes], *, is_set: bool) -> list[bytes]:
+        """The same for values of a `Dict` or `Set`."""
+
+        def fit(_: _Check) -> list[bytes]:
+            try:
+                return list(map(PutFitting(self._own[place], self._agreed[place].schema, is_set), values))
+            except Unfit as unfit:
+                raise _NotAgreed(f"{place[0]}{unfit.path} cannot be stored with this value") from None
+
+        return self._fitted(place, fit) or values
 
     def _message(self, place: Name, data: bytes) -> bytes:
         return self._fitted(place, lambda check: check.value(data, ".".join(filter(None, place)))) or data
@@ -347,10 +359,11 @@ def is_only_read(draft: Draft, old: bytes | None, new: bytes) -> bool:
         return False
 
 
-def schemas_of(program: Program) -> Iterator[tuple[Name, Schema]]:
+def schemas_of(program: Program, *, has_catalog: bool = False) -> Iterator[tuple[Name, Schema]]:
+    """Those that get an agreed type. Without a catalog, dictionaries and sets have none."""
     for name, types in program.signature.objects.items():
         yield from (((name, stored), schema) for stored, schema in types.attributes.items())
-        yield from (((name, VALUES), each.schema) for each in types.values if each.is_compared)
+        yield from (((name, VALUES), each.schema) for each in types.values if each.is_compared or has_catalog)
 
 
 def _places_at(program: Program, version: int) -> Iterator[Name]:
@@ -418,20 +431,3 @@ def _loses_fields(former: Schema, now: Schema, version: int) -> bool:
     return any(
         loss is not None or name in pending for fields in dropped.values() for name, loss in fields.items()
     )
-
-
-def without_removed(former: Schema, now: Schema, kept: Container[str] = ()) -> Schema:
-    """The former type without the fields that the new one declares as removed, except for those in `kept`."""
-    dropped = SchemaComparison(former, now, Use.STATE).dropped
-    records = (
-        replace(
-            record,
-            fields=tuple(
-                each
-                for each in record.fields
-                if each.name in kept or dropped.get(record, {}).get(each.name, True)
-            ),
-        )
-        for record in former.records
-    )
-    return Schema(former.kind, tuple(records))

@@ -10,7 +10,7 @@ import msgspec
 
 from ...core.rules import Rule
 from ...errors import ConfigurationError
-from ...schema.fitting import Fitting, Unfit
+from ...schema.fitting import Fitting, Unfit, without_removed
 from ...schema.schema import Schema
 from ...wire.results import RecordedFailure, Results, TypedResult, listed
 from ..builtin.queues import Job, Queue
@@ -42,7 +42,6 @@ from ..store.effects import Effects, RangeItem, RowRange, decode_items
 from ..store.steps import Steps, advance, drain, finish
 from ..transactions.local_failures import is_local
 from ..values.attributes import state_of
-from .agreement import without_removed
 from .imports import apply_import
 
 _ENCODE: Final = msgspec.msgpack.Encoder().encode

@@ -50,7 +50,9 @@ class CatalogChanges:
         self._version: Final = program_of(version) or 1
         self._release: Final = program.release.catalog_at(self._version)
         self._present: Final = self._release.objects
-        self._own: Final = {name: schema for name, schema in schemas_of(program) if name[0] in self._present}
+        self._own: Final = {
+            name: schema for name, schema in schemas_of(program, has_catalog=True) if name[0] in self._present
+        }
 
     def begin_copy(self) -> Iterator[Change]:
         """The first step to a catalog. All members must have this release."""
@@ -93,6 +95,10 @@ class CatalogChanges:
             now = before = agreed.get(name)
             if is_new_version or (may_add and before is None):
                 now, adds = self._adopted(name, is_required=is_new_version), True
+            elif have_types and name in self._program.too_narrow:
+                now = self.widened(name)
+            elif any(each.is_set for each in self._present[name[0]].values):
+                continue  # A release that lacks a field could not tell the members apart.
             elif may_add and before is not None and (now := _with_additions(before, schema)) != before:
                 adds = True
             if now is None or (now := self._for_leader(name, now, may_split=have_tables)) == before:
@@ -112,8 +118,17 @@ class CatalogChanges:
             keeps_required = self._release.needs_marks and not is_new_version
             required = (catalog.required or catalog) if keeps_required else None
             yield CatalogAgreed(replace(self._catalog(), required=required).encode())
-        elif (completed := catalog.with_met(self._program.met)).met != catalog.met:
-            yield CatalogAgreed(completed.encode())
+
+    def widened(self, name: Name) -> Agreed | None:
+        """The agreed type for a value that needs this release, once all members have it. None: it must stay as it is."""
+        catalog = self._database.catalog
+        if catalog is None or name not in self._own or self._version < self._release.version:
+            return None
+        return (
+            self._adopted(name, is_required=False)
+            if catalog.version < self._version or self.knows_all
+            else None
+        )
 
     def _may_add(self, catalog: Catalog) -> bool:
         return catalog.version == self._version >= self._release.version and self.knows_all
@@ -178,7 +193,7 @@ class CatalogChanges:
             name: replace(each, values=each.after(former.objects.get(name, each)).values)
             for name, each in own.objects.items()
         }
-        return replace(own, objects=objects, version=self._version).with_met(former.met)
+        return replace(own, objects=objects, version=self._version)
 
 
 def _with_additions(agreed: Agreed, own: Schema) -> Agreed:

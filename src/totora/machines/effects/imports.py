@@ -10,21 +10,28 @@ from collections.abc import Callable, Sequence
 from typing import Any, Final
 
 import msgspec
+from msgspec.structs import replace
 
 from ...config import ENTRY_BYTES_MAX
+from ...core.version_numbers import program_of
 from ...errors import CommandFailed, EntryTooLarge, InvalidRequest
+from ...schema.catalog import VALUES
 from ...schema.matching import reads
 from ..program.program import Program
 from ..program.records.records import compare
-from ..program.records.sources import RowSource, Source
+from ..program.records.sources import RowSource, SetSource, Source
 from ..store.changes import Change, Name, QueriesWoken, RecordChange, RecordsImported
 from ..store.steps import Steps, finish
 from ..transactions.draft import Draft
 from ..transactions.local_failures import is_local
 from ..transactions.running import require_moment
+from .callers import reset_text
 from .leader_state import LeaderState
+from .put_values import lacked_fields
 
 _DECODE_WRITE: Final = msgspec.msgpack.Decoder(tuple[int, list[Name], list[RecordChange], bool]).decode
+
+_DEPLOYING: Final = "the members may have different fields: import when all run the same release"
 
 
 def record_piece(state: LeaderState, id: bytes, offset: int, data: bytes, is_last: bool) -> list[int] | None:
@@ -58,11 +65,13 @@ def record_import(
         (rows if is_row else others).append((position, change))
         if not is_row and (size_bytes := max(len(change.key), len(change.value))) > ENTRY_BYTES_MAX:
             raise EntryTooLarge(size_bytes, ENTRY_BYTES_MAX, "a record of a ready-made object")
-    if not rows and not is_in_pieces:
+    fitted = _fitted_values(state, version, names, others, is_forced)
+    others = [(position, fitted.get(position, each)) for position, each in others]
+    if not (rows or fitted or is_in_pieces):
         return None
     sources = program.records.sources_for(names, rows)
     if state.is_deploying and any(_may_differ(program, sources[each.source], each.value) for _, each in rows):
-        raise InvalidRequest("the members may have different fields: import when all run the same release")
+        raise InvalidRequest(_DEPLOYING)
     conflicts, accepted = finish(compare(sources, rows, version, is_forced))
     written: dict[RowSource, dict[Any, bytes]] = {}
     for source, record in accepted:
@@ -82,6 +91,44 @@ def record_import(
         state.changes.insert(0, RecordsImported(version, list(names), others, is_forced, conflicts))
         state.is_uncertain = not conflicts
     return conflicts
+
+
+def _fitted_values(
+    state: LeaderState,
+    version: int,
+    names: Sequence[Name],
+    changes: list[tuple[int, RecordChange]],
+    is_forced: bool,
+) -> dict[int, RecordChange]:
+    """By position, the records of each `Dict` and `Set` whose agreed type is not that of this release, in the agreed form."""
+    program, fitted = state.program, dict[int, RecordChange]()
+    for index, source in (
+        program.records.sources_for(names, changes).items() if program.database.catalog else ()
+    ):
+        if (agreed := program.database.agreed.get(place := (source.owner, VALUES))) is None:
+            continue
+        found = {position: each for position, each in changes if each.source == index}
+        values, own = [each.value for each in found.values()], program.interface.values[source.owner]
+        if state.is_deploying and any(
+            _may_differ(program, source, each) or not _decodes(source, each) for each in values
+        ):
+            raise InvalidRequest(_DEPLOYING)
+        if own.digest == agreed.schema.digest:
+            continue
+        if is_forced or any(each.expected is not None for each in found.values()):
+            for field in sorted(lacked_fields(own, agreed.schema, program_of(version) or 1)):
+                raise InvalidRequest(reset_text(".".join(field), source.owner))
+        values = state.imported(place, values, is_set=isinstance(source, SetSource))
+        fitted.update((at, replace(found[at], value=each)) for at, each in zip(found, values, strict=True))
+    return fitted
+
+
+def _decodes(source: Source, value: bytes) -> bool:
+    try:
+        source.decode(value)
+    except ValueError:
+        return False
+    return True
 
 
 def _may_differ(program: Program, source: Source, value: bytes) -> bool:

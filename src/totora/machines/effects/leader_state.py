@@ -154,6 +154,10 @@ class LeaderState:
         """Whether a member is known to have other stored types."""
         return self._agreement is not None and self._agreement.do_members_agree() is False
 
+    def imported(self, place: Name, values: list[bytes], *, is_set: bool) -> list[bytes]:
+        assert self._agreement is not None, "the types are checked"
+        return self._agreement.imported(place, values, is_set=is_set)
+
     def parts(self, place: Name) -> Parts:
         assert self._agreement is not None, "the types are checked"
         return self._agreement.parts(place, self.lacked)

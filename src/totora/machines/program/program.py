@@ -10,7 +10,7 @@ from typing import Any, Final
 from ...core.rules import Rule
 from ...core.version_numbers import joined, library_version, program_of
 from ...errors import ConfigurationError
-from ...schema.catalog import Catalog, Command, MetType
+from ...schema.catalog import Catalog, Command
 from ...schema.interface import Interface
 from ...schema.type_info import classes_in
 from ...schema.value_forms import Form
@@ -113,8 +113,8 @@ class Program:
         self.group.stored, self.group.version = self.stored, self.signature.version
         self.release: Final = Release(self.objects, self.catalog())
         self.kept: Final = KeptQueues(self.release, self.group, self.listed, self.run, self.stored)
-        self.met: tuple[MetType, ...] = ()
-        """The types for `Catalog.met` that this node knows."""
+        self.too_narrow = frozenset[tuple[str, str]]()
+        """The dictionaries and sets for which a put has needed the wider type of this release."""
         self.usability: Final = Usability(self.release, self.database)
         self.records.lacked = lambda: lacked_data(self.database, self.usability.lacked)
 

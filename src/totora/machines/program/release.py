@@ -12,7 +12,7 @@ from zlib import crc32
 from msgspec.structs import replace
 
 from ...core.version_numbers import program_of
-from ...schema.additions import Surplus, replaced_additions, shared_parts
+from ...schema.additions import Surplus, queues_in, replaced_additions, shared_parts
 from ...schema.catalog import VALUES, Catalog
 from ...schema.compatibility import Difference, SchemaComparison, Use, paired_fields
 from ...schema.conflicts import Conflict, Missing
@@ -138,6 +138,8 @@ def conflicts(catalog: Catalog, agreed: Mapping[Name, Agreed], release: Release)
         added.add(f"version {present.version}")
     remedy = f"keep the former type, and fill a new field or attribute in a @migration({next_version})"
     for name, each in agreed.items():
+        if name[1] == VALUES:
+            found += _unread_values(name[0], each.schema, catalog, release.catalog)
         if name[1] == VALUES or name[0] not in release.objects:
             continue
         if (place := release.places.get(name)) is None:
@@ -163,6 +165,20 @@ def conflicts(catalog: Catalog, agreed: Mapping[Name, Agreed], release: Release)
         why = "it cannot lack {}, because it adds {}".format(*names)
         found += (lacking[0]._replace(text=f"{lacking[0].text}; {why}"), *lacking[1:])
     return list(dict.fromkeys(found))
+
+
+def _unread_values(owner: str, agreed: Schema, logged: Catalog, own: Catalog) -> Iterator[Conflict]:
+    """No migration rewrites a `Dict` or `Set`, so its type never narrows. A job waits for a worker that can read it."""
+    if owner in queues_in(logged) or owner not in own.objects:
+        return
+    for now in own.objects[owner].values:
+        comparison = SchemaComparison(agreed, now.schema, Use.STATE, logged.version + 1)
+        found = narrowed(agreed, now.schema)
+        for old, new in sorted(comparison.compared):
+            if now.is_set or now.schema.records[new].is_closed or old in agreed.hashed_records:
+                found += filter(None, comparison.dropped.get(agreed.records[old], {}).values())
+        remedy = "keep the wider type, or copy the values to an object with another name"
+        yield from (each.conflict(f"the values of {owner!r}", remedy) for each in found)
 
 
 def _missing_removal(label: str, logged: Catalog, own: Catalog, next_version: int) -> str:

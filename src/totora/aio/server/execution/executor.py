@@ -128,6 +128,9 @@ class Executor:
         """The number of calls that are not appended yet, including the one that runs."""
         return self._waiting.calls
 
+    def unappended(self) -> list[Proposed]:
+        return [each.proposal for each in self._parts] + [each.rest for each in (*self._taken, *self._queued)]
+
     def outcomes_at(self, index: LogIndex, term: Term) -> list[object] | None:
         """The outcomes of a committed batch, if this leader knows them before it has applied it, and may tell them."""
         if self._gate.refusal is not None or self._gate.calls.is_held:

@@ -58,7 +58,7 @@ class RangeWriter:
         """The `_epoch` in which this node has begun a copy."""
         self._skipped_in: tuple[int, ...] | None = None
         self._agreed: object = None
-        self._met: object = None
+        self._narrow: object = None
         self._version = 0
         self._due: dict[tuple[bool, ...], bool] = {}
         """For those types and that version: whether changes are due, by what all members have."""
@@ -105,9 +105,9 @@ class RangeWriter:
     # -- with a catalog
 
     def _are_changes_due(self) -> bool:
-        version, met = self._raft.log.summary.machine_version, self._objects.program.met
-        if self._agreed is not self._database.agreed or self._version != version or self._met is not met:
-            self._agreed, self._version, self._met, self._due = self._database.agreed, version, met, {}
+        version, narrow = self._raft.log.summary.machine_version, self._objects.program.too_narrow
+        if self._agreed is not self._database.agreed or self._version != version or self._narrow != narrow:
+            self._agreed, self._version, self._narrow, self._due = self._database.agreed, version, narrow, {}
         if self._has_changes((self._is_in_force,) * 2) and self._has_changes(self._shared()):
             return True
         return bool(self._objects.group.next_number) and self._must_skip()

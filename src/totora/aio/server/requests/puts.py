@@ -1,0 +1,262 @@
+"""`Puts`: the leader's checks of the values that callers encode for a `Dict`, `Set` or `Queue` (docs/design/calls.md).
+
+With a catalog, a `Dict` or `Set` gets only values of its agreed type, like a table. A job may have any type, because it waits for
+a worker that can read it.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import suppress
+from functools import cache, lru_cache
+from typing import Any, Final
+
+from msgspec import Struct, msgpack
+from msgspec.structs import astuple
+
+from ....core.batch import HEADER_BYTES, UNCOMMITTED_BYTES_MAX, Kind, split_payloads
+from ....core.version_numbers import PROGRAM_VERSION_MAX, program_of
+from ....errors import InvalidRequest, Unavailable
+from ....machines.builtin.dictionary import Dictionary
+from ....machines.builtin.plain import Members
+from ....machines.classes.idempotency import inner_call
+from ....machines.classes.metadata import value_types_of
+from ....machines.effects.callers import reset_text
+from ....machines.effects.catalog_changes import CatalogChanges
+from ....machines.effects.put_values import PutFitting, lacked_fields
+from ....machines.program.program import Program
+from ....machines.values.parts import Parts
+from ....schema.catalog import VALUE_TYPES_MAX, VALUES
+from ....schema.fitting import Unfit
+from ....schema.interface import Interface, owner_of
+from ....schema.matching import Matching, Purpose, reads
+from ....schema.schema import Schema
+from ....wire.entries import EntryCodec
+from ...api.execution import marked
+from ..replica.context import Context
+from .releases import Releases
+
+COMPARISONS_MAX: Final = 256
+"""The size of each cache."""
+
+
+class _Add(Struct, array_like=True):
+    name: str
+    value: bytes
+
+
+class _Put(Struct, array_like=True):
+    name: str
+    key: str
+    value: bytes
+
+
+class _Swap(Struct, array_like=True):
+    name: str
+    key: str
+    old: bytes | None
+    value: bytes | None
+
+
+_CALLS: Final[dict[str, type[_Add | _Put | _Swap]]] = {"add": _Add, "put": _Put, "swap": _Swap}
+"""The first arguments of the calls that store a value."""
+
+_INVALID: Final = ValueError, TypeError, LookupError, RecursionError
+"""What an invalid call or description raises."""
+
+_NOT_LOGGED: Final = "the log does not have the type of this value yet"
+_NOT_APPLIED: Final = "it has not applied the latest entries yet"
+
+
+class Puts:
+    """met: for each `Dict` of records, the types of all releases that this node has met. They count only without a catalog."""
+
+    def __init__(
+        self,
+        context: Context,
+        program: Program,
+        releases: Releases,
+        have_same_types: Callable[[], bool | None],
+    ) -> None:
+        self._context, self._raft, self._program = context, context.raft, program
+        self._releases, self._own, self._have_same_types = releases, releases.own.values, have_same_types
+        self._matching = lru_cache(COMPARISONS_MAX)(Matching)
+        self._fitting = lru_cache(COMPARISONS_MAX)(PutFitting)
+        self._lacked = lru_cache(COMPARISONS_MAX)(lacked_fields)
+        self._codec = cache(self._new_codec)
+        self._owners: Final = {
+            name for name in self._own if isinstance(program.objects[name], Dictionary | Members)
+        }
+        self.met: Final = {
+            name: deque([each], maxlen=VALUE_TYPES_MAX)
+            for name, each in self._own.items()
+            if each.records and isinstance(program.objects[name], Dictionary)
+        }
+        self._compared: object = None
+        self._logged: dict[str, list[Schema]] = {}
+        self._agreed: dict[str, Schema] = {}
+        self._lacks_fields = self._differs = self._will_declare = False
+
+    def add_types(self, values: Mapping[str, Schema]) -> None:
+        """Values may have been stored with these types."""
+        for name, types in self.met.items():
+            if name in values and values[name] not in types:
+                with suppress(*_INVALID):
+                    self._lacks_fields |= bool(
+                        self._lacked(self._own[name], values[name], PROGRAM_VERSION_MAX)
+                    )
+                    types.append(values[name])
+
+    def review(self, body: bytes) -> bool:
+        """Call it before `checked`. Returns whether these calls need that even if they are of this node's release."""
+        database, own = self._program.database, self._own
+        if database.agreed is not self._compared:
+            self._compared, catalog = database.agreed, database.catalog
+            objects = catalog.objects if catalog else {}
+            self._logged = {name: [each.schema for each in one.values] for name, one in objects.items()}
+            self._agreed = {
+                name: each.schema
+                for name in self._owners
+                if catalog and (each := database.agreed.get((name, VALUES)))
+            }
+            self.add_types(self._agreed)
+            is_new = any(each not in self._logged.get(name, [each]) for name, each in own.items())
+            self._will_declare = bool(
+                is_new and catalog and CatalogChanges(self._program, catalog.version).adds_names
+            )
+            self._differs = is_new or any(
+                each.digest != own[name].digest for name, each in self._agreed.items()
+            )
+        differs = self._differs if self._logged else self._lacks_fields
+        if not (differs or (self._owners and self._is_behind)):
+            return False
+        return any(f"{name}.".encode() in body for name in own)
+
+    @property
+    def _is_behind(self) -> bool:
+        """Whether the entries of earlier leaders may have other agreed types."""
+        context = self._context
+        is_behind = context.progress.is_restoring or context.local.time.term < self._raft.current_term
+        return is_behind and context.engine.executor is not None and context.engine.executor.is_active
+
+    @property
+    def _version(self) -> int:
+        return program_of(self._raft.log.summary.machine_version) or 1
+
+    def checked(self, name: str, call: bytes, caller: Interface, left_ns: int) -> bytes:
+        """A call as it is to be appended. Raises Unavailable, InvalidRequest."""
+        owner, method = owner_of(name), name.rpartition(".")[2]
+        if (known := caller.values.get(owner)) is None or method not in _CALLS:
+            return call
+        if owner in self._owners and self._is_behind:
+            raise Unavailable(_NOT_APPLIED)
+        self._await_additions(owner, known, left_ns)
+        if owner not in self._owners:
+            return call
+        try:
+            put = msgpack.decode(call, type=_CALLS[method])
+            if owner in self.met and not isinstance(put, _Add):
+                self._require_kept(owner, put.key, known)
+            # A new object has no agreed type directly after its version has come into force.
+            if known == (agreed := self._agreed.get(owner, self._own[owner])) or not self._logged:
+                return call
+            if put.value is not None:
+                put.value = self._fitted(owner, known, agreed, put.value, left_ns)
+            if isinstance(put, _Swap) and put.old and put.old != self._stored(owner, put.key):
+                with suppress(Unfit):
+                    put.old = self._fit(owner, known, agreed, put.old)
+            first = astuple(put)
+            return msgpack.encode((*first, *msgpack.decode(call)[len(first) :]))
+        except InvalidRequest:
+            raise
+        except _INVALID as error:
+            raise InvalidRequest(f"{name} does not match its description: {error!r:.200}") from None
+
+    # -- the agreed type
+
+    def _await_additions(self, owner: str, known: Schema, left_ns: int) -> None:
+        """A member with further fields must lead and record them first. Raises Unavailable."""
+        logged, catalog = self._logged.get(owner), self._program.database.catalog
+        if not (logged and catalog) or known in logged:
+            return
+        own, releases = self._own.get(owner), self._releases
+        peers = [id for id, each in releases.others.items() if each.values.get(owner) == known]
+        if known != own and not peers:
+            if releases.awaits_member(left_ns):
+                raise Unavailable("a member with the type of this value may be starting")
+        elif self._matching(known, logged[-1], Purpose.STORED).extra:
+            is_due = self._will_declare and catalog.version == self._version
+            if is_due if known == own else own in logged and releases.hand_over(peers):
+                raise Unavailable(_NOT_LOGGED)
+
+    def _fit(self, owner: str, known: Schema, agreed: Schema, value: bytes) -> bytes:
+        return self._fitting(known, agreed, isinstance(self._program.objects[owner], Members))(value)
+
+    def _fitted(self, owner: str, known: Schema, agreed: Schema, value: bytes, left_ns: int) -> bytes:
+        try:
+            return self._fit(owner, known, agreed, value)
+        except Unfit as unfit:
+            path = unfit.path
+        if agreed.digest == self._own[owner].digest and self._reads(owner, value):
+            return value
+        program, place = self._program, (owner, VALUES)
+        if (wider := CatalogChanges(program, self._version).widened(place)) is not None:
+            with suppress(Unfit):
+                self._fit(owner, known, wider.schema, value)
+                if have_types := self._have_same_types():
+                    program.too_narrow |= {place}
+                if have_types or self._releases.awaits_member(left_ns):
+                    raise Unavailable(_NOT_LOGGED)
+        raise InvalidRequest(
+            f"{owner}{path[:200]} cannot be stored with this value until all members run a release that allows it, and "
+            "its version is in force"
+        )
+
+    def _reads(self, owner: str, value: bytes) -> bool:
+        """Whether this release decodes all of a value. A client may describe it in another way, such as `dict` for a record."""
+        try:
+            with marked():
+                self._codec(owner).decode(value)
+        except ValueError:
+            return False
+        return reads(own := msgpack.encode(self._own[owner]), own, value)
+
+    def _new_codec(self, owner: str) -> EntryCodec[Any]:
+        return EntryCodec(value_types_of(self._program.objects[owner]).hint)
+
+    # -- fields that a caller lacks
+
+    def _require_kept(self, owner: str, key: str, known: Schema) -> None:
+        """Raises InvalidRequest if a call would replace a value of which its caller knows only a part."""
+        agreed = self._agreed.get(owner)
+        for stored in self.met[owner] if agreed is None else (agreed,):
+            lacked = self._lacked(known, stored, PROGRAM_VERSION_MAX if agreed is None else self._version)
+            for value in (self._stored(owner, key), *self._pending(owner, key)) if lacked else ():
+                used: list[str] = []
+                with suppress(*_INVALID):  # The value may have any type.
+                    parts = Parts(stored, stored, lacked).of(value) if value else ()
+                    used += (part.name_of(field) for part in parts for field in part.used)
+                if used:
+                    raise InvalidRequest(reset_text(used[0], f"{owner}[{key[:100]!r}]"))
+
+    def _stored(self, owner: str, key: str) -> bytes | None:
+        dictionary = self._program.objects[owner]
+        item = dictionary.items.get(key) if isinstance(dictionary, Dictionary) else None
+        return None if item is None else item.value
+
+    def _pending(self, owner: str, key: str) -> Iterator[bytes | None]:
+        """The values for this key in the calls that are admitted, but not applied. Raises Unavailable."""
+        log, applied = self._raft.log, self._context.progress.applied_index
+        batches = (applied < log.last_index and log.batches_from(applied + 1, UNCOMMITTED_BYTES_MAX)) or []
+        if (batches[-1].last_index if batches else applied) < log.last_index:
+            raise Unavailable(_NOT_APPLIED)
+        bodies = [(each.data[HEADER_BYTES:], each.count) for each in batches if each.kind == Kind.ENTRIES]
+        bodies += ((each.body, each.count) for each in self._context.engine.unappended())
+        for method in "put", "swap":
+            start = msgpack.encode((f"{owner}.{method}", key))[1:]
+            for body, count in bodies:
+                for entry in split_payloads(memoryview(body), count) if start in body else ():
+                    with suppress(*_INVALID):
+                        if (call := inner_call(bytes(entry))).startswith(start, 1):
+                            yield msgpack.decode(call, type=_CALLS[method]).value

@@ -1,0 +1,43 @@
+"""`PutFitting`: gives a value that a caller has encoded for a `Dict` or `Set` the form of the agreed type."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from msgspec.structs import replace
+
+from ...schema.compatibility import SchemaComparison, Use
+from ...schema.fitting import Fitting, Unfit, without_removed
+from ...schema.matching import Matching, Purpose
+from ...schema.schema import Kind, Schema
+from ...schema.translation import ARRAYS, MAPS
+
+
+class PutFitting(Fitting):
+    """Raises Unfit. It changes as little as possible, because `swap` compares bytes, and nothing in a member of a set."""
+
+    def __init__(self, written: Schema, agreed: Schema, is_set: bool) -> None:
+        names = {field.name for each in written.records for field in each.fields}
+        removed = {name for each in agreed.records for name, _ in each.removed}
+        source = without_removed(written, agreed, kept=names - removed)
+        if not SchemaComparison(written, agreed, Use.STATE).defaults:
+            source = Schema(
+                source.kind, tuple(replace(each, omits_defaults=False) for each in source.records)
+            )
+        super().__init__(source, agreed)
+        self._is_set: Final = is_set
+
+    def _fit(self, source: Kind, target: Kind, data: bytes) -> bytes:
+        fitted = super()._fit(source, target, data)
+        if fitted != data and (self._is_set or data[0] not in (*ARRAYS, *MAPS)):  # 1.0 is no `int`.
+            raise Unfit
+        return fitted
+
+
+def lacked_fields(known: Schema, stored: Schema, version: int) -> set[tuple[str, str]]:
+    """Like `Matching.lacked`. A field also counts while its removal is not in force."""
+    records = (
+        replace(each, removed=tuple(one for one in each.removed if one[1] <= version))
+        for each in known.records
+    )
+    return Matching(Schema(known.kind, tuple(records)), stored, Purpose.STORED).lacked
