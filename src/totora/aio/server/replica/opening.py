@@ -20,12 +20,13 @@ from ....core.log import Recovered
 from ....core.summary import Snapshot
 from ....core.version_numbers import program_of
 from ....core.versions import known_here, require_known
-from ....errors import ConfigurationError
+from ....errors import ConfigurationError, StorageError
 from ....machines.program.usability import Usability
 from ....ports import Ports
+from ....schema.catalog import Catalog
 from ....schema.entry_types import NodeTypes
 from ....storage.audit import AuditFile
-from ....storage.checkpoints import CheckpointFiles, state_of
+from ....storage.checkpoints import CheckpointFiles, Labelled, state_of
 from ....storage.identity import DataDirectory, open_directory, require_same_list
 from ....storage.memory import MemoryDisk, MemoryStore
 from ....storage.snapshots import SnapshotFiles
@@ -132,66 +133,21 @@ def open_store(
     if ports.disk is None:
         return _open_volatile(ports, configuration, entries)
     directory = open_directory(ports.disk, ports.random, node_id, configuration, entries.types)
-    snapshots, checkpoints = SnapshotFiles(ports.disk), CheckpointFiles(ports.disk)
     with ExitStack() as stack:
         stack.callback(directory.release)
         entries.stored = directory.identity.catalog
-        snapshots.open()
-        checkpoints.open()
-        audit = AuditFile(ports.disk)
-        warnings = [str(damage) for damage in (*snapshots.damaged, *checkpoints.damaged)]
-        kept = snapshots.newest(lambda damage: warnings.append(str(damage)))
-        store = WriteAheadLog(
-            ports.disk,
-            ports.random,
-            store_id=directory.store_id,
-            configuration=directory.identity.configuration,
-            segment_bytes=settings.segment_bytes,
-            may_create=directory.identity.incarnation == 0,
-            threshold=settings.threshold,
-        )
-        stack.callback(store.close)
-        recovered = store.recover(kept)
-        snapshots.log_needs_bytes = checkpoints.log_needs_bytes = store.missing_bytes
-        version = recovered.summary.machine_version
-        if program_of(version) > program_of(entries.types.version):
-            directory.check_commands(0, may_add=True)  # If a mark was deleted, this names the remedy.
-        _require_compatible(recovered, settings, entries.types.version)
-        must_decode = directory.must_decode
+        files = _Files(directory, ports, settings, stack)
+        recovered, must_decode = files.recovered, directory.must_decode
+        _require_compatible(directory, recovered, settings)
         if must_decode:
-            require_decodable(ports.disk.path, store, recovered, entries)
-        usable = list(checkpoints.usable(recovered, lambda damage: warnings.append(str(damage))))
-
-        def logged_types() -> Usability | None:
-            base = max([recovered.snapshot, *(each.checkpoint for each in usable[:1])], key=index_of)
-            pieces: Iterator[bytes] = iter(())
-            if base is not None:
-                pieces = (
-                    snapshots.parts(base) if base is recovered.snapshot else state_of(checkpoints.parts(base))
-                )
-            later = batches_after(store, index_of(base), recovered)
-            return None if restore is None else restore.values.logged_types(parts_of_machine(pieces), later)
-
-        _check_types(directory, version, settings, logged_types)
-        origin = Origin()
-        if restore is not None:
-            restorer = Restorer(restore, recovered.snapshot, snapshots, checkpoints)
-            origin = restorer.restore_newest(usable, entries.stored)
-            later = batches_after(store, index_of(origin.checkpoint or recovered.snapshot), recovered)
-            restore.values.require_usable(ports.disk.path, entries.stored, later)
-            if origin.label is None:
-                label = checkpoints.overtaken_label(
-                    recovered.base_index, lambda damage: warnings.append(str(damage))
-                )
-                origin = origin._replace(label=label)
-            if restore.has_snapshots:
-                origin = with_audit(origin, audit.stored, recovered, snapshots.found(), checkpoints.found())
-        if (newest := origin.skipped or origin.checkpoint) is not None:  # It contains only committed entries.
-            recovered.commit_index = max(recovered.commit_index, newest.last_included_index)
-            recovered.summary.settle(recovered.commit_index)
+            require_decodable(ports.disk.path, files.store, recovered, entries)
+        usable = list(files.checkpoints.usable(recovered, files.warn))
+        values = StoredValues() if restore is None else restore.values
+        version = recovered.summary.machine_version
+        _check_types(directory, version, settings, partial(files.logged_types, values, usable))
+        origin = Origin() if restore is None else files.restore(restore, usable, entries.stored)
         if recovered.summary.configuration.cluster_id is None:
             require_same_list(ports.disk.path, directory.identity, configuration)
-        values = StoredValues() if restore is None else restore.values
         directory.begin(
             version,
             values.checksums,
@@ -202,23 +158,78 @@ def open_store(
     identity = directory.identity
     recovered.was_added = identity.was_added
     return Opened(
-        store,
+        files.store,
         recovered,
         directory.store_id,
         identity.incarnation,
         False,
         identity.configuration,
         close,
-        snapshots,
-        checkpoints,
-        audit,
+        files.snapshots,
+        files.checkpoints,
+        files.audit,
         directory.node_types,
         directory.take_fingerprint,
         directory.record_removal,
         must_decode and recovered.last_index == 0,
-        warnings,
+        files.warnings,
         origin,
     )
+
+
+class _Files:
+    """Opens the saved states of a directory, and recovers its log. stack: closes the log."""
+
+    def __init__(self, directory: DataDirectory, ports: Ports, settings: Settings, stack: ExitStack) -> None:
+        self._disk = disk = directory.disk
+        self.snapshots, self.checkpoints = SnapshotFiles(disk), CheckpointFiles(disk)
+        self.snapshots.open()
+        self.checkpoints.open()
+        self.audit = AuditFile(disk)
+        self.warnings = [str(damage) for damage in (*self.snapshots.damaged, *self.checkpoints.damaged)]
+        kept = self.snapshots.newest(self.warn)
+        self.store = WriteAheadLog(
+            disk,
+            ports.random,
+            store_id=directory.store_id,
+            configuration=directory.identity.configuration,
+            segment_bytes=settings.segment_bytes,
+            may_create=directory.identity.incarnation == 0,
+            threshold=settings.threshold,
+        )
+        stack.callback(self.store.close)
+        self.recovered = self.store.recover(kept)
+        self.snapshots.log_needs_bytes = self.checkpoints.log_needs_bytes = self.store.missing_bytes
+
+    def warn(self, damage: StorageError) -> None:
+        self.warnings.append(str(damage))
+
+    def logged_types(self, values: StoredValues, usable: list[Labelled]) -> Usability | None:
+        """The types at the end of the log, see `StoredValues.logged_types`. usable: the checkpoints, newest first."""
+        snapshot = self.recovered.snapshot
+        base = max([snapshot, *(each.checkpoint for each in usable[:1])], key=index_of)
+        pieces: Iterator[bytes] = iter(())
+        if base is not None:
+            pieces = (
+                self.snapshots.parts(base) if base is snapshot else state_of(self.checkpoints.parts(base))
+            )
+        later = batches_after(self.store, index_of(base), self.recovered)
+        return values.logged_types(parts_of_machine(pieces), later)
+
+    def restore(self, machine: Restore, usable: list[Labelled], former: Catalog | None) -> Origin:
+        """Restore the newest state, and check that the program can use the log after it. See `Restorer.restore_newest`."""
+        recovered, snapshots, checkpoints = self.recovered, self.snapshots, self.checkpoints
+        origin = Restorer(machine, recovered.snapshot, snapshots, checkpoints).restore_newest(usable, former)
+        later = batches_after(self.store, index_of(origin.checkpoint or recovered.snapshot), recovered)
+        machine.values.require_usable(self._disk.path, former, later)
+        if origin.label is None:
+            origin = origin._replace(label=checkpoints.overtaken_label(recovered.base_index, self.warn))
+        if machine.has_snapshots:
+            origin = with_audit(origin, self.audit.stored, recovered, snapshots.found(), checkpoints.found())
+        if (newest := origin.skipped or origin.checkpoint) is not None:  # It contains only committed entries.
+            recovered.commit_index = max(recovered.commit_index, newest.last_included_index)
+            recovered.summary.settle(recovered.commit_index)
+        return origin
 
 
 def _check_types(
@@ -269,9 +280,12 @@ def cannot_listen(bind: Address, error: OSError) -> ConfigurationError:
     return ConfigurationError(f"cannot listen on {format_address(bind)}: {error.strerror or error}{advice}")
 
 
-def _require_compatible(recovered: Recovered, settings: Settings, machine_version: int) -> None:
+def _require_compatible(directory: DataDirectory, recovered: Recovered, settings: Settings) -> None:
     """Raises ConfigurationError if the log has batches that are too large for the transport, or commands of a later version."""
-    require_known(recovered.summary.machine_version, known_here(machine_version))
+    version, own = recovered.summary.machine_version, directory.types.version
+    if program_of(version) > program_of(own):
+        directory.check_commands(0, may_add=True)  # If a mark was deleted, this names the remedy.
+    require_known(version, known_here(own))
     if settings.transport == "udp" and recovered.largest_batch_bytes > UDP_BATCH_BYTES_MAX:
         raise ConfigurationError(
             f"the log holds a batch of {recovered.largest_batch_bytes:,} bytes, udp carries "
