@@ -7,7 +7,6 @@ from itertools import chain, starmap
 from typing import Any, Final, Protocol, TypeAlias
 
 from ...errors import ConfigurationError, InvalidRequest
-from ...schema.schema import Schema
 from ..store.containers.rows import Rows
 from ..store.database import StoredTable
 from ..values.written.check import Checks
@@ -28,9 +27,6 @@ _NOT_ENCODED_YET: Final = b""
 
 class Codec(Protocol):
     """The encoding of the rows of one attribute (`values.row_codec.RowCodec`)."""
-
-    @property
-    def schema(self) -> Schema: ...
 
     @property
     def decode(self) -> Callable[[bytes], Any]: ...

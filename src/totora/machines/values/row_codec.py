@@ -52,7 +52,7 @@ class RowCodec:
     def __init__(self, hint: Any) -> None:
         comparison = Comparison(hint)
         self._layout: Final = comparison.layout
-        self.schema = schema = schema_of(hint, allows_custom=True)
+        schema = schema_of(hint, allows_custom=True)
         self._to_stored = to_stored = ToStored(schema)
         from_stored, decode = FromStored(schema), reader_of(hint)
         self.from_stored: Final = from_stored

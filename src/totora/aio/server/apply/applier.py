@@ -103,9 +103,7 @@ class Applier:
         self.calls = calls = Calls(lambda name: self.warn("wake_missed", object=name))
         self.long_calls: Final = LongCalls(local, self._clock, lambda: progress.applied_index)
         on_end, readable_index = self._report_if_slow, progress.readable_index
-        host = Host(
-            self._clock, around.guard, around.log, readable_index, self.wake, on_end, around.read_time
-        )
+        host = Host(self._clock, around.log, readable_index, self.wake, on_end, around.read_time)
         self._threaded: Final = None if around.new_threaded is None else around.new_threaded(calls, host)
         self.queries: Final = QueryScheduler(
             local, calls, self._threaded, host, self._slice_steps, SLICE_NS, self.long_calls

@@ -168,7 +168,6 @@ class Host:
     """
 
     clock: Clock
-    guard: Callable[[Callable[[], None]], None]
     log: Callable[..., None]
     readable_index: Callable[[], LogIndex]
     wake: Callable[[], None]

@@ -9,16 +9,13 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
-from ....config import Settings
 from ....core.messages import HealthReport, Message
 from ....core.roles import Leader
 from ....core.rules import Rule
-from ....ports import Clock
-from ....session.engine import Engine
 from ....types import NUMBER_MAX, NodeId
-from ...host.supervisor import Supervisor
 from ..execution.executor import Executor
 from ..replica.divergence import Auditor
+from ..replica.node_context import NodeContext
 from .delays import SECOND_NS, SLOW_NS, WINDOW, Delays
 
 SPEEDUP_MIN: Final = 4
@@ -52,25 +49,21 @@ class Handover:
 
     def __init__(
         self,
-        engine: Engine,
+        node: NodeContext,
         delays: Delays,
         auditor: Auditor | None,
         executor: Executor | None,
-        supervisor: Supervisor,
-        settings: Settings,
-        clock: Clock,
         send: Callable[[NodeId, Message], object],
-        log: Callable[..., None],
         yields: Callable[[], bool],
     ) -> None:
         self._yields = yields
-        self._engine, self._raft = engine, engine.raft
+        self._engine, self._raft = node.engine, node.engine.raft
         self._delays = delays
-        self._auditor, self._executor, self._supervisor = auditor, executor, supervisor
-        self._settings = settings
-        self._clock = clock
+        self._auditor, self._executor, self._supervisor = auditor, executor, node.supervisor
+        self._settings = settings = node.settings
+        self._clock = node.ports.clock
         self._send = send
-        self._log = log
+        self._log = node.log
         self._reports: dict[NodeId, HealthReport] = {}
         """Those that have arrived since the last tick."""
         self._retry = _Backoff(2 * settings.election_min_ns, 60 * settings.election_min_ns)
