@@ -110,6 +110,10 @@ def use_saving(program, edit):
     return replace(program, saves=True), None
 
 
+def use_sending(program, edit):
+    return replace(program, saves=True, sends=True), None
+
+
 # -- additions
 
 
@@ -337,3 +341,4 @@ PARTS = {
     "use saving": use_saving,
 }
 EDITS = PARTS | {kind: function for kind, (function, _) in (KINDS | ADDITIONS).items()}
+EDITS["use sending"] = use_sending

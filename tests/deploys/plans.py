@@ -89,6 +89,8 @@ def generate_additive(seed, kinds=tuple(ADDITIONS)):
 
 
 class _Generator:
+    is_additive = False
+
     def __init__(self, seed, kinds):
         self.seed = seed
         self.rng = rng = random.Random(seed)
@@ -120,9 +122,10 @@ class _Generator:
             "stale" in self.marks
         )
         first += filter(None, ((KINDS | ADDITIONS)[each][1] for each in self.kinds))
-        self.releases.append(
-            Release(None, tuple(Edit(each, next(self.edit_seeds)) for each in dict.fromkeys(first)))
-        )
+        edits = tuple(Edit(each, next(self.edit_seeds)) for each in dict.fromkeys(first))
+        # This draws no random number, so the seeds that have found faults keep their plans.
+        sends = self.seed % 7 in (1, 5) and not self.is_additive
+        self.release(None, edits + (Edit("use sending", 0),) * sends)
         self.calls(rng.choice((0, 0, 3, 6)))
         current = 0
         for _ in range(rng.choice((1, 1, 2, 3) if self.size > 1 else (3, 5))):
@@ -200,6 +203,8 @@ class _Generator:
 
 
 class _AdditiveGenerator(_Generator):
+    is_additive = True
+
     def __init__(self, seed, kinds):
         super().__init__(seed, kinds)
         self.kinds += self.rng.choices(kinds, k=2)

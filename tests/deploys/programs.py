@@ -71,7 +71,7 @@ class Program:
     indexes: the ID of a field, and "index" or "unique".
     migrations: the ID of the field that each one fills, and its version.
     post_init: what `Row.__post_init__` does with `number`: "checks", "rejects" or "clamps".
-    saves: whether a command takes a `Row`.
+    saves: whether a command takes a `Row`. sends: whether callers also pass it rows that they have not read.
     """
 
     style: str
@@ -87,6 +87,7 @@ class Program:
     migrations: tuple[tuple[str, int], ...] = ()
     post_init: str | None = None
     saves: bool = False
+    sends: bool = False
 
     def of(self, *owners):
         return [each for each in self.slots if each.owner in owners and not each.removed]

@@ -45,6 +45,8 @@ class Traffic:
         options = {"write": None, "write again": None}
         if caller.program.saves and self.model.keys("rows"):
             options["save"] = options["save again"] = lambda: self._save(caller, seed)
+        if caller.program.sends:
+            options["send"] = options["send again"] = lambda: self._send_row(caller, seed)
         for slot in caller.program.of("Shop", "Service"):
             if slot.kind in PUT_BY_CALLERS:
                 options[slot.id] = lambda slot=slot: self._put(caller, slot, seed)
@@ -190,6 +192,17 @@ class Traffic:
             self.model.write(writer, path, number)
         is_excused = isinstance(error, NotUnique) and self._may_be_duplicate(path, number)
         return Outcome(f"reads row {key}, and saves it with number={number}", error, is_excused=is_excused)
+
+    async def _send_row(self, caller, seed):
+        """Send a whole row with any values, under a new or an existing key."""
+        program, key = caller.program, choose(KEYS, seed, "key")
+        value = program.value(program.slot("rows"), seed) | {"number": choose(range(NUMBER_MAX + 1), seed)}
+        text, path = self._text([None] * len(self.programs)), ("rows", key)
+        writer, _, error = await self._execute(lambda: caller.shop.save(text, key, caller.built(value)))
+        if writer:
+            self.model.write(program, path, value)
+        is_excused = isinstance(error, NotUnique) and self._may_be_duplicate(path, value)
+        return Outcome(f"sends {path} = {value}", error, is_excused=is_excused)
 
     async def _put(self, caller, slot, seed):
         target, path = caller.objects.get(slot.id, caller.shop), (slot.id, self.number)

@@ -10,9 +10,8 @@ from typing import Final
 
 import msgspec
 
-from ..core.version_numbers import PROGRAM_VERSION_MAX
 from ..errors import ProtocolError
-from .matching import Matching, Mismatch, Purpose
+from .matching import ALL_VERSIONS, InForce, Matching, Mismatch, Purpose
 from .schema import Schema
 
 INTERFACE_BYTES_MAX: Final = 4 << 20
@@ -70,7 +69,7 @@ class Interface(msgspec.Struct, frozen=True, array_like=True, dict=True, eq=Fals
 class CallMatch:
     """How the release of a node understands one call of a caller. Raises Mismatch if it cannot, whatever the arguments are.
 
-    version: that of the program in force, with which commands are decoded.
+    in_force: commands are decoded with its version. A timer was accepted earlier, so it may use all additions.
     arguments, result: convert them; None: both releases have the same type.
     lacked: the fields that the caller's records lack, see `Matching`.
     """
@@ -80,7 +79,7 @@ class CallMatch:
         name: str,
         caller: Interface,
         node: Interface,
-        version: int = PROGRAM_VERSION_MAX,
+        in_force: InForce = ALL_VERSIONS,
         purpose: Purpose = Purpose.CALL,
     ) -> None:
         theirs, own = caller.calls.get(name), node.calls.get(name)
@@ -94,15 +93,16 @@ class CallMatch:
         try:
             # Without a description, a surplus of arguments is all that can be found.
             if own.arguments != ANY and (theirs is None or theirs.arguments != own.arguments):
-                self._match_arguments((theirs or own).arguments, own, version, purpose)
+                self._match_arguments((theirs or own).arguments, own, in_force, purpose)
             if theirs is not None and theirs.result not in (own.result, ANY):
                 self._match_result(own.result, theirs.result)
         except (LookupError, ValueError, RecursionError) as error:
             raise Mismatch(f"the description of the call is invalid: {error}") from None
 
-    def _match_arguments(self, written: Schema, own: CallTypes, version: int, purpose: Purpose) -> None:
+    def _match_arguments(self, written: Schema, own: CallTypes, in_force: InForce, purpose: Purpose) -> None:
         if own.is_command:
-            self.arguments = Matching(written, own.arguments.at(version), purpose)
+            read = own.arguments.at(in_force.version) if purpose is Purpose.CALL else own.arguments
+            self.arguments = Matching(written, read, purpose, in_force)
             self.lacked = {each for each in self.arguments.lacked if each[0] != self.name}
             for label, field in sorted(
                 self.lacked & self.arguments.given

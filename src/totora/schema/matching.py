@@ -5,10 +5,11 @@ from __future__ import annotations
 import enum
 from functools import lru_cache
 from itertools import cycle
-from typing import Final
+from typing import Final, NamedTuple
 
 import msgspec
 
+from ..core.version_numbers import PROGRAM_VERSION_MAX
 from .defaults import COMPUTED
 from .fitting import Fitting, Unfit, has_default
 from .models import UNSET_KEY
@@ -35,6 +36,22 @@ class Purpose(enum.Enum):
     """All. But the writer must have those that the reader expects."""
 
 
+class InForce(NamedTuple):
+    """version: a field that a later one removes still counts, because the previous release reads it and may return.
+
+    fields: the stored ones, each with the name of its class. Their defaults are what a row without them means.
+    """
+
+    version: int = PROGRAM_VERSION_MAX
+    fields: frozenset[tuple[str, Field]] = frozenset()
+
+    def removed(self, *records: Record) -> set[str]:
+        return {name for each in records for name, since in each.removed if since <= self.version}
+
+
+ALL_VERSIONS: Final = InForce()
+
+
 class Matching(Fitting):
     """Converts values from the stored form of the writer to that of the reader. Raises Mismatch.
 
@@ -47,9 +64,11 @@ class Matching(Fitting):
     moves: whether a reader would misread the unconverted bytes.
     """
 
-    def __init__(self, writer: Schema, reader: Schema, purpose: Purpose) -> None:
+    def __init__(
+        self, writer: Schema, reader: Schema, purpose: Purpose, in_force: InForce = ALL_VERSIONS
+    ) -> None:
         super().__init__(writer, reader)
-        self._purpose: Final = purpose
+        self._purpose, self._in_force = purpose, in_force
         self.conflicts: Final[list[str]] = []
         self.risks: Final[list[str]] = []
         self.lacked: Final[set[tuple[str, str]]] = set()
@@ -140,7 +159,7 @@ class Matching(Fitting):
                 continue
             if read.is_needed_from(None) and not (read.optional and _is_call(other)):
                 self.conflicts.append(_only_one_has(other, read))
-            if read.optional and read.name not in dict(own.removed):
+            if read.optional and read.name not in self._in_force.removed(own):
                 self.lacked.add((other.label, read.name))
                 if read.since == 1:
                     self.missing.append(_only_one_has(other, read))
@@ -159,7 +178,7 @@ class Matching(Fitting):
 
     def _positional(self, own: Record, other: Record, data: bytes) -> bytes:
         items, start = list(map(bytes, _ITEMS(data))), int(own.tag is not None)
-        if len(items) > start + len(own.fields) and not own.removed:
+        if len(items) > start + len(own.fields) and not self._in_force.removed(own):
             raise Mismatch(f"{own.label} has more parameters or fields in one release than in the other")
         names = (field.name for field in own.fields)
         values = self._fields(own, other, dict(zip(names, items[start:], strict=False)))
@@ -190,13 +209,26 @@ class Matching(Fitting):
                 unfit.path = f".{read.attribute}{unfit.path}"
                 raise
         if self._purpose is not Purpose.RESULT:
-            removed = dict(own.removed + other.removed)
+            removed = self._in_force.removed(own, other)
             for field in (each for each in own.fields if each not in sources and each.name not in removed):
-                if not self._may_ignore(field, values.pop(field.name, None)):
+                value = values.pop(field.name, None)
+                if since := dict(other.removed).get(field.name):
+                    if not self._is_implied(own, field, value or field.default):
+                        raise Mismatch(
+                            f"{_named(own, field)} must keep its value until version {since} is in force"
+                        )
+                elif not self._may_ignore(field, value):
                     raise Mismatch(_only_one_has(own, field))
-            for name in values.keys() - removed.keys():  # The writer has not described itself.
+            for name in values.keys() - removed:  # The writer has not described itself.
                 raise Mismatch(_only_one_has(own, Field(name, "any")))
         return found
+
+    def _is_implied(self, record: Record, field: Field, value: bytes | None) -> bool:
+        """Whether the writer's release reads this value where the field is left out. Rows have the first default."""
+        stored = (
+            each for label, each in self._in_force.fields if (label, each.name) == (record.label, field.name)
+        )
+        return not value or all(has_default(each, value) for each in (field, *stored))
 
     def _may_ignore(self, field: Field, value: bytes | None) -> bool:
         """A mark promises that the default of a field means what the previous release does."""

@@ -12,7 +12,7 @@ import msgspec
 from msgspec.structs import replace
 
 from ...schema.interface import CallMatch, CallTypes, Interface
-from ...schema.matching import Mismatch, Purpose, reads
+from ...schema.matching import ALL_VERSIONS, InForce, Mismatch, Purpose, reads
 from ...schema.schema import Schema
 from ..store.changes import TimerTyped
 from .metadata import group_of, name_of_call
@@ -94,17 +94,22 @@ class TimerTypes(Replicated):
         name = name_of_call(call)
         if not (written := written or self.written(id, name)) and name not in reader.calls:
             return call, None  # No release is known that could return, so it fails.
-        match = _match(name, written, reader)
+        match = self._match(name, written, reader)
         if match.arguments is None:
             return call, None
         if written and not reads(written, written, call):  # It was set while every node executed commands.
-            match = _match(name, b"", reader)
+            match = self._match(name, b"", reader)
         return call if match.arguments is None else match.arguments(call), match
+
+    def _match(self, name: str, written: bytes, reader: Interface) -> CallMatch:
+        database = group_of(self).database
+        catalog = database.catalog
+        return _match(name, written, reader, database.in_force(catalog.version) if catalog else ALL_VERSIONS)
 
     def is_unchanged(self, id: int, command: str, reader: Interface) -> bool:
         """Whether a release has the type that wrote a timer. It then understands the call, whatever its arguments are."""
         try:
-            return _match(command, self.written(id, command), reader).arguments is None
+            return self._match(command, self.written(id, command), reader).arguments is None
         except Mismatch:
             return False
 
@@ -117,6 +122,6 @@ class TimerTypes(Replicated):
 
 
 @lru_cache(maxsize=256)
-def _match(name: str, written: bytes, reader: Interface) -> CallMatch:
+def _match(name: str, written: bytes, reader: Interface, in_force: InForce) -> CallMatch:
     calls = {name: CallTypes(True, msgspec.msgpack.decode(written, type=Schema))} if written else {}
-    return CallMatch(name, Interface(calls, {}), reader, purpose=Purpose.STORED)
+    return CallMatch(name, Interface(calls, {}), reader, in_force, Purpose.STORED)

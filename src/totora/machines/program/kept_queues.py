@@ -103,7 +103,8 @@ class KeptQueues:
         for name, version in sorted(now.withdrawn.items()):
             if version > before.version and name.rpartition(".")[0] in now.commands:
                 self._group.objects[TIMER_TYPES].discard(name, version)
-                self._group.objects[TIMERS].end_set_aside()
+        if now.version > before.version:
+            self._group.objects[TIMERS].end_set_aside()
         self.show()
         if self._group.next_number:
             for each in self._ready_made(addable_objects(now) - before.objects.keys()):

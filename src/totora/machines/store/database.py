@@ -17,6 +17,7 @@ import msgspec
 
 from ...errors import ConfigurationError
 from ...schema.catalog import VALUES, Catalog
+from ...schema.matching import ALL_VERSIONS, InForce
 from ...schema.schema import Compound, Kind, Schema
 from ...schema.translation import WithoutRemovedFields, keys_and_values
 from .changes import (
@@ -103,6 +104,7 @@ class Database:
     def __init__(self, views: Mapping[Name, StoredTable]) -> None:
         self.views: Final = views
         self.equal_rows: Final = EqualRows()
+        self._in_force: tuple[object, InForce] = None, ALL_VERSIONS
         self.reset()
 
     def reset(self) -> None:
@@ -130,6 +132,17 @@ class Database:
     def version(self) -> Version:
         """Its cost depends only on the number of tables, because it shares all chunks that nobody changes."""
         return {table: table.rows.copy() for table in self.views.values()}
+
+    def in_force(self, version: int) -> InForce:
+        """For matching calls in this version of the program. It is cached, because each call of another release asks."""
+        agreed, (source, found) = self.agreed, self._in_force
+        if source is not agreed or found.version != version:
+            records = (record for each in list(agreed.values()) for record in each.schema.records)
+            found = InForce(
+                version, frozenset((each.label, field) for each in records for field in each.fields)
+            )
+            self._in_force = agreed, found
+        return found
 
     def encoded(self) -> Iterator[tuple[Name, EncodedParts | StreamParts]]:
         """All stored values, for a snapshot."""

@@ -152,7 +152,8 @@ class Admission:
         self, node: Interface, name: str, call: bytes, caller: Interface
     ) -> tuple[bytes, CallMatch] | Mismatch:
         try:
-            match = self._match(name, caller, node, program_of(self._raft.log.summary.machine_version) or 1)
+            version = program_of(self._raft.log.summary.machine_version) or 1
+            match = self._match(name, caller, node, self._program.database.in_force(version))
             if node.calls[name].is_command and not self._runs_once:
                 self._require_certain(match)
             return call if match.arguments is None else match.arguments(call), match
