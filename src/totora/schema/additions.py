@@ -10,7 +10,8 @@ from msgspec.structs import replace
 from .catalog import Catalog, ValueType
 from .compatibility import SchemaComparison, Use
 from .conflicts import Conflict
-from .schema import Field, Schema
+from .schema import Compound, Field, Record, Schema
+from .translation import Rewriter, is_default
 
 LEASES: Final = "leases"
 """The name of the object that contains all leases of a state machine."""
@@ -60,6 +61,37 @@ def with_further_fields(narrow: Schema, wide: Schema) -> Schema:
         return narrow
     merged = narrow.with_fields(added, wide)
     return wide if merged.digest == wide.digest else merged
+
+
+class _CutDefaults(Rewriter):
+    """A default that is a record stays the same if it gains a field with that field's default.
+
+    cut: the records of the schema without their additions.
+    """
+
+    def __init__(self, schema: Schema, cut: list[Record]) -> None:
+        self._cut: Final = {id(wide): each for wide, each in zip(schema.records, cut, strict=True)}
+        super().__init__(schema)
+
+    def _selects(self, kind: Record | Compound | str) -> bool:
+        return isinstance(kind, Record) and self._cut[id(kind)] != kind
+
+    def _edit(self, record: Record, values: dict[str, bytes]) -> dict[str, bytes]:
+        for field in record.fields:
+            if (key := field.name if record.in_order else field.key or field.name) not in values:
+                continue
+            if field in self._cut[id(record)].fields:
+                values[key] = self.rewrite(field.kind, values[key])
+            elif is_default(field, values[key]):
+                del values[key]
+        return values
+
+    def of(self, record: Record) -> Record:
+        fields = (
+            replace(each, default=each.default and self.rewrite(each.kind, each.default))
+            for each in record.fields
+        )
+        return replace(record, fields=tuple(fields))
 
 
 class Surplus:
@@ -115,7 +147,7 @@ class Surplus:
             cut = [each for each in fields if each.since <= self._version]
             names.update(f"{record.label}.{each.name}" for each in cut if each.name not in removed)
             records[new] = replace(record, fields=tuple(each for each in record.fields if each not in cut))
-        return Schema(wide.kind, tuple(records))
+        return Schema(wide.kind, tuple(map(_CutDefaults(wide, records).of, records)))
 
 
 def shared_parts(former: Catalog, now: Catalog, version: int) -> tuple[Catalog, Catalog]:

@@ -89,7 +89,9 @@ class HiddenFields:
     def decode(self, store: RowStore, key: Any, row: bytes) -> Any:
         value, data = store.codec.decode(row), store.codec.prepared(row)
         part = self._rows[store, key] = self._parts_of(store).of(data, value, watches=True)
-        self.read.update((id(each.value), each) for each in part if each.value is not None)
+        self.read.update(
+            (id(each.value), each) for each in part if not (each.value is None or each.is_shared)
+        )
         return part.value
 
     def complete(self, encoded: list[tuple[Draft, Encoded]]) -> None:
@@ -103,7 +105,7 @@ class HiddenFields:
             ]
         # A message does not count as keeping a record, because a row may still have got a copy in its place.
         stored, updated = self._stored.copy(), self._updated.copy()
-        self._in_rows.update((id(each.value), each) for each in updated.values())
+        self._in_rows.update((id(each.value), each) for each in updated.values() if not each.is_shared)
         for change, part in self.messages:
             if isinstance(change, JobAdded):
                 change.value = self._completed(part, None, change.queue)

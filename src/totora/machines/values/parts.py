@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping
 from collections.abc import Set as AbstractSet
+from functools import lru_cache
 from itertools import chain, cycle
 from typing import Any, Final
 
@@ -13,6 +14,7 @@ from ...schema.fitting import has_default, member_for, pairs_of
 from ...schema.models import UNSET_KEY
 from ...schema.schema import Compound, Field, Kind, Record, Schema
 from ...schema.translation import ARRAYS, MAPS, Rewriter, ToStored, array_of, keys_and_values
+from ...schema.type_info import types_in
 from .builder import set_field
 from .watched_dict import WatchedDict
 from .written.check import encode_written
@@ -31,12 +33,13 @@ class Part:
     lacked: the fields that a release lacks. hidden: the names of those that this program lacks.
     used: the values of the lacked fields, except for defaults.
     is_deleted: a command has deleted its key.
+    is_shared: its object is the default of a field, so unrelated records have it too.
     """
 
     def __init__(self, parts: Parts, value: Any, data: bytes) -> None:
         self.parts, self.value, self.data = parts, value, data
         self.record: Record | None = None
-        self.label, self.is_deleted = "", False
+        self.label, self.is_deleted, self.is_shared = "", False, False
         self.items: dict[Any, bytes] = {}
         self.inner: Final[dict[Any, Part]] = {}
         self.lacked: Final[dict[str, Field]] = {}
@@ -112,6 +115,9 @@ class Parts(Rewriter):
         for slot, key, item, *kinds in items:
             if self._is_affected(kinds[0]):
                 inner = part.inner[slot] = self._part(kinds[0], kinds[1], part.items[slot], item, watches)
+                if part.record is not None and item is _defaults_of(value.__class__).get(key):
+                    for each in inner:
+                        each.is_shared = True
                 if inner.value is not item:
                     _replace(value, key, inner)
         if watches and type(value) is dict and part.record is None and any(each.used for each in part):
@@ -133,7 +139,10 @@ class Parts(Rewriter):
             if field.name in part.items and not has_default(field, part.items[field.name]):
                 part.used[field.name] = part.items[field.name]
         for field, wide in pairs_of(own, stored):
-            if (name := (wide if wide and hidden else field).name) in part.items:
+            name = (wide if wide and hidden else field).name
+            if own.omits_defaults and field.default and self._is_affected(field.kind):
+                part.items.setdefault(name, self._to_stored(field.kind, field.default))
+            if name in part.items:
                 key = field.attribute
                 item = value.get(key) if isinstance(value, dict) else getattr(value, key, None)
                 yield name, key, item, field.kind, wide.kind if wide else "any"
@@ -154,6 +163,11 @@ class Parts(Rewriter):
             has_key = is_map and at % 2
             part.items[slot := items[at - 1] if has_key and items[at - 1] not in part.items else at] = data
             yield slot, values[at - 1] if has_key else at, item, kind, wide
+
+
+@lru_cache(maxsize=256)
+def _defaults_of(kind: Any) -> dict[str, object]:
+    return {field.name: field.default for info in types_in(kind)[:1] for field in getattr(info, "fields", ())}
 
 
 def _replace(parent: Any, key: Any, part: Part) -> None:
