@@ -21,7 +21,7 @@ def test_generated_deploys_keep_acknowledged_data(seed):
 
 
 @pytest.mark.ci
-@pytest.mark.parametrize("seed", [*range(SEEDS[level()] // 2), 30031])
+@pytest.mark.parametrize("seed", [*range(SEEDS[level()] // 2), 30031, 50209])
 def test_additions_without_marks_fail_no_call(seed):
     report = run(plan := generate_additive(seed))
     assert report.failure is None, (

@@ -30,12 +30,10 @@ from ..store.changes import (
     CatalogChange,
     Change,
     EventEmitted,
-    FieldsRemoved,
     Name,
     NameChange,
     RowsWritten,
     TableCleared,
-    ValueStored,
 )
 from ..store.containers.rows import Rows
 from ..store.database import Database, StoredTable, lost_in_conversion
@@ -221,11 +219,6 @@ class Usability:
                 self.require_held()
                 database.reset()
                 self.findings = {}
-            elif (
-                isinstance(change, ValueStored | FieldsRemoved)
-                and (change.owner, change.attribute) not in database.agreed
-            ):
-                continue  # `usability_in` has no types from a snapshot without a catalog.
             elif isinstance(change, CatalogChange):
                 finish(database.change(change))
                 finish(self.follow(change))

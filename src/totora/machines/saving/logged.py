@@ -18,12 +18,16 @@ from ..program.usability import Usability
 from ..program.views import show
 from ..snapshots.headers import Headers, header_part
 from ..snapshots.stored_types import catalog_of
+from ..store.changes import CopyBegun
 from ..store.database import Database
 from ..store.steps import finish
 from ..values.attributes import read_part
 
 _PREFIX: Final = "^"
 """That of the second part. It says that the first one has the catalog of the log, and not that of the writer."""
+
+_TYPE_PARTS: Final = 3
+"""The catalog and the agreed types are among so many first parts."""
 
 
 def marker_part(owner: str, database: Database) -> bytes:
@@ -32,7 +36,7 @@ def marker_part(owner: str, database: Database) -> bytes:
 
 def read_catalog(database: Database, parts: Iterator[bytes]) -> Iterator[bytes]:
     """Reset a database, and give it the catalog and the types in a snapshot, if those are from the log. Returns all parts."""
-    first = list(islice(parts, 3))
+    first = list(islice(parts, _TYPE_PARTS))
     database.reset()
     if (
         len(first) > 1
@@ -49,9 +53,15 @@ def read_catalog(database: Database, parts: Iterator[bytes]) -> Iterator[bytes]:
 
 def usability_in(release: Release, parts: Iterator[bytes], batches: Iterable[Batch]) -> Usability:
     """For the types at the end of a log, without restoring the values of its snapshot."""
-    read_catalog(database := Database({}), parts)
+    parts = read_catalog(database := Database({}), parts)
     for name in database.agreed:
         database.create(name)
+    if database.catalog is None:
+        # The first catalog uses the types from the beginning of its copy, which may precede the snapshot.
+        list((headers := Headers()).read(islice(parts, _TYPE_PARTS), {}))
+        if any(each.required for each in headers.agreed.values()):
+            database.agreed = headers.agreed
+            finish(database.change(CopyBegun()))
     return Usability(release, database).after(batches)
 
 
