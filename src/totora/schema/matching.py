@@ -159,7 +159,8 @@ class Matching(Fitting):
                 continue
             if read.is_needed_from(None) and not (read.optional and _is_call(other)):
                 self.conflicts.append(_only_one_has(other, read))
-            if read.optional and read.name not in self._in_force.removed(own):
+            is_added_again = read.since > dict(own.removed).get(read.name, read.since)
+            if read.optional and (is_added_again or read.name not in self._in_force.removed(own)):
                 self.lacked.add((other.label, read.name))
                 if read.since == 1:
                     self.missing.append(_only_one_has(other, read))

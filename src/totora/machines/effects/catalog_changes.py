@@ -38,6 +38,7 @@ from ..store.changes import (
 from ..store.equal_rows import ALL, Extents
 from ..store.parts import EncodedParts, StreamParts, head_of
 from ..transactions.running import HERE
+from ..values.attributes import state_of
 from .agreement import adopted, schemas_of
 from .leader_state import LeaderState
 
@@ -193,7 +194,13 @@ class CatalogChanges:
             name: replace(each, values=each.after(former.objects.get(name, each)).values)
             for name, each in own.objects.items()
         }
-        return replace(own, objects=objects, version=self._version)
+        removed = {
+            f"{owner}.{name}": since
+            for owner, each in objects.items()
+            if each.is_transactional
+            for name, since in state_of(type(self._program.objects[owner])).removed.items()
+        }
+        return replace(own, objects=objects, version=self._version, withdrawn=removed | own.withdrawn)
 
 
 def _with_additions(agreed: Agreed, own: Schema) -> Agreed:

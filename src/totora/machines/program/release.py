@@ -136,6 +136,8 @@ def conflicts(catalog: Catalog, agreed: Mapping[Name, Agreed], release: Release)
     added = Surplus(present, catalog, version).names | set(map(".".join, new))
     if present.version > version:
         added.add(f"version {present.version}")
+    elif present.version == version and present.needs_marks:
+        found += _reused_names(added, catalog)
     remedy = f"keep the former type, and fill a new field or attribute in a @migration({next_version})"
     for name, each in agreed.items():
         if name[1] == VALUES:
@@ -156,6 +158,8 @@ def conflicts(catalog: Catalog, agreed: Mapping[Name, Agreed], release: Release)
                 else _unversioned(each.schema, own, next_version)
             ),
         ]
+        if present.baseline <= version <= present.version and present.needs_marks:
+            differences = differences or list(_reused_fields(comparison, each, own, version, next_version))
         found += (difference.conflict(label, remedy) for difference in differences)
         lacking += (loss.conflict(label, remedy) for loss in _undeclared(comparison))
         further = comparison.added and SchemaComparison(each.common or each.schema, own, Use.STATE).added
@@ -167,6 +171,30 @@ def conflicts(catalog: Catalog, agreed: Mapping[Name, Agreed], release: Release)
     return list(dict.fromkeys(found))
 
 
+def _reused_names(added: set[str], logged: Catalog) -> Iterator[Conflict]:
+    """A member that still declares a name as removed could not keep the data of a new one."""
+    for name, since in (logged.required or logged).withdrawn.items():
+        if name in added and since <= logged.version:
+            remedy = f"choose another name, or add it in a release with a @migration({logged.version + 1})"
+            yield Conflict(f"{name} was removed in version {since}: {remedy}")
+
+
+def _reused_fields(
+    comparison: SchemaComparison, agreed: Agreed, own: Schema, version: int, next_version: int
+) -> Iterator[Difference]:
+    """The same for fields. Only the mark shows that a caller who has removed the former field lacks the new one."""
+    first = {each.label: each.removed for each in (agreed.required or agreed.schema).records}
+    for old, new in sorted(comparison.compared):
+        before, now = agreed.schema.records[old], own.records[new]
+        removed = dict(first.get(before.label, ()) + before.removed)
+        stored = {each.name for each in before.fields}
+        for field in now.fields:
+            if field.name not in stored and field.since <= (since := removed.get(field.name, 0)) <= version:
+                remedy = f"write @evolved(added={ {field.attribute: next_version} }) above {now.label}"
+                missing = Missing("type", now.label, "added", field.attribute)
+                yield Difference(field.attribute, f"was removed in version {since}", remedy, missing)
+
+
 def _unread_values(owner: str, agreed: Schema, logged: Catalog, own: Catalog) -> Iterator[Conflict]:
     """No migration rewrites a `Dict` or `Set`, so its type never narrows. A job waits for a worker that can read it."""
     if owner in queues_in(logged) or owner not in own.objects:
@@ -175,7 +203,8 @@ def _unread_values(owner: str, agreed: Schema, logged: Catalog, own: Catalog) ->
         comparison = SchemaComparison(agreed, now.schema, Use.STATE, logged.version + 1)
         found = narrowed(agreed, now.schema)
         for old, new in sorted(comparison.compared):
-            if now.is_set or now.schema.records[new].is_closed or old in agreed.hashed_records:
+            is_hashed = old in agreed.hashed_records and new in now.schema.hashed_records
+            if now.is_set or now.schema.records[new].is_closed or is_hashed:
                 found += filter(None, comparison.dropped.get(agreed.records[old], {}).values())
         remedy = "keep the wider type, or copy the values to an object with another name"
         yield from (each.conflict(f"the values of {owner!r}", remedy) for each in found)
