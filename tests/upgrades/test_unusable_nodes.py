@@ -4,9 +4,10 @@ import asyncio
 
 import pytest
 
+from tests.upgrades.deployment import objects_of
 from tests.upgrades.shop import LINES, OLD, run
 from tests.upgrades.transactional_edits import changed
-from totora import RaftError, Unavailable
+from totora import Client, InvalidRequest, RaftError, Unavailable
 
 pytestmark = pytest.mark.ci
 
@@ -18,8 +19,8 @@ STRICT = changed(
 """The total shows whether this release has executed a command or a timer."""
 
 
-async def make_third_unusable(cluster):
-    await cluster.start(STRICT, 3)
+async def make_third_unusable(cluster, release=STRICT):
+    await cluster.start(release, 3)
     await cluster.lead(1)
     await cluster.shop().double(1)
     await cluster.world.until(lambda: cluster.hosts[3].running.status().unusable)
@@ -72,5 +73,36 @@ def test_it_passes_on_entries_that_only_it_has_and_executes_nothing(is_killed):
         await cluster.world.sleep(6)
         assert await cluster.shop(2).view() == "({1: 200, 2: 100}, 112)"
         assert leaders(cluster) == [3, 2]
+
+    run(scenario, LOOSE)
+
+
+NEWS = changed(STRICT, {"def is_used": "def news(self) -> int: return 1\n    @query\n    def is_used"})
+
+
+async def ask_for_news(world, *ids):
+    objects, ports = objects_of(NEWS), world.client_ports(world.fork())
+    async with Client({id: world.addresses[id] for id in ids}, objects=objects, ports=lambda: ports):
+        await objects[0].news.using(timeout_s=1)()
+
+
+def test_query_that_only_it_understands_is_refused():
+    async def scenario(cluster):
+        await make_third_unusable(cluster, NEWS)
+        with pytest.raises(InvalidRequest, match="node 3 understands the call, but cannot use"):
+            await ask_for_news(cluster.world, 1, 2, 3)
+
+    run(scenario, LOOSE)
+
+
+def test_client_pauses_when_all_its_nodes_refuse_a_query(monkeypatch):
+    async def scenario(cluster):
+        await cluster.start(NEWS, 3)
+        await cluster.lead(1)
+        dials, network, connect = [], cluster.world.network, cluster.world.network.connect
+        monkeypatch.setattr(network, "connect", lambda *args: (dials.append(args), connect(*args)))
+        with pytest.raises(Unavailable, match="no such query"):
+            await ask_for_news(cluster.world, 1, 2)
+        assert 2 < len(dials) < 50
 
     run(scenario, LOOSE)

@@ -143,9 +143,15 @@ class Admission:
         found = {id: self._read_by(each, name, call, caller) for id, each in self.releases.others.items()}
         peers = [id for id, each in found.items() if not isinstance(each, Mismatch)]
         text = f"node {self._raft.id} has another release than the caller of {name[:200]}"
-        if route(peers) or self.releases.awaits_member(remaining_ns):
+        usable = [id for id in peers if id not in self._raft.state.unusable]
+        if route(usable) or self.releases.awaits_member(remaining_ns):
             raise Unavailable(f"{text}: {own}")
-        rest = f"node {min(peers)} may not lead now" if peers else "no connected member understands the call"
+        if usable:
+            rest = f"node {min(usable)} may not lead now"
+        elif peers:
+            rest = f"node {min(peers)} understands the call, but cannot use the stored data"
+        else:
+            rest = "no connected member understands the call"
         raise InvalidRequest(f"{text}: {own}; {rest}, so it had no effect")
 
     def _read_by(
