@@ -170,6 +170,8 @@ class Deploy:
                 raise Failure("alarm", f"node {id}: {alarm}")
         if not refusals and (program := self.common_release()) and program.version == self.hosts.version():
             self.model.require_reachable(program)
+            if program.version > self.current.version:
+                self.model.note_in_force(program)
             self.current, self.candidates = program, []
         # A job of a wider type waits for a release that reads it, and `finish` must find one.
         self.all_answer = not refusals and not any("waiting jobs" in each for each in views.values())

@@ -11,6 +11,14 @@ def _is_in_calls(program, slot):
     return slot.owner in ("Job", "Parameters") or (program.saves and slot.owner in ("Row", "Part", "Color"))
 
 
+def _has_ended_leases(program):
+    """Whether the version of this release declares the removal of its last queue."""
+    queues = [each for each in program.slots if each.kind == "Queue"]
+    if not queues and program.parent and program.parent.version == program.version:
+        return _has_ended_leases(program.parent)
+    return bool(queues) and all(each.removed for each in queues)
+
+
 def _allows_change(program, change):
     slot, is_marked = change.slot, change.mark == "right"
     match change.kind.split():
@@ -22,6 +30,8 @@ def _allows_change(program, change):
             # A parameter without a mark cannot follow one that has a mark.
             marks = [each.added for each in program.of("Parameters")]
             return marks == sorted(marks)
+        case ["add", _] if slot.kind == "Queue" and _has_ended_leases(program.parent):
+            return is_marked and program.baseline == program.parent.version
         case ["add", *_]:
             return is_marked or slot.kind == "Queue"
         case ["rename", *_]:

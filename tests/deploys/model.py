@@ -38,8 +38,8 @@ def _ids(path):
 
 
 class Model:
-    """values: what was acknowledged, by path. A removal drops nothing here: once it is in force, no release
-        that could read those values starts.
+    """values: what was acknowledged, by path. A removal drops them only when a later version uses the name again.
+    removed: the IDs whose removal is in force, each with the last version that has declared it.
     seen: the defaults and initial values that nodes have answered after they were fixed.
     fixed: the IDs whose defaults are fixed, because all members had them in force. Others may follow a correction.
     awaited: the rows that timers will write.
@@ -50,7 +50,7 @@ class Model:
         self.programs = programs
         self.values, self.seen, self.history = {}, {}, []
         self.fixed, self.awaited, self.uncertain = set(), set(), set()
-        self.migrated = []
+        self.migrated, self.removed = [], {}
         self.fix_defaults(programs[0])
 
     def keys(self, id):
@@ -62,7 +62,15 @@ class Model:
     def note_start(self, program):
         """A release that lacks an addition takes it back, so its default may be corrected."""
         self.fixed &= {each.id for each in program.slots}
+        for id, version in list(self.removed.items()):
+            if program.slot(id) and program.version > version:
+                self.values = {path: value for path, value in self.values.items() if id not in path}
+                self.fixed.discard(id)
+                del self.removed[id]
         self.seen = {path: value for path, value in self.seen.items() if self.fixed.issuperset(_ids(path))}
+
+    def note_in_force(self, program):
+        self.removed |= {each.id: program.version for each in program.slots if each.removed}
 
     def write(self, program, path, value):
         """Fields that the writer lacks keep their values."""

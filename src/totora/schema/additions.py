@@ -196,3 +196,40 @@ def replaced_additions(logged: Catalog, own: Catalog) -> Iterator[Conflict]:
                         f"{now.label} has `{field.attribute}` in the position of `{added.name}`, which another release has "
                         f"added: keep both, or declare a rename with renamed={ {field.attribute: added.name} }"
                     )
+
+
+def reused_parts(first: Catalog, own: Catalog) -> Iterator[Conflict]:
+    """The removed parts of ready-made objects that a release would use again. first: the catalog that began the version."""
+    if not own.needs_marks or own.version < first.version:
+        return
+    # A member whose leases are removed cannot execute the commands of a new queue.
+    ended = first.withdrawn.get(LEASES, 0) if LEASES in own.objects.keys() - first.objects.keys() else 0
+    if ended and (own.version == first.version or own.baseline < ended):
+        yield Conflict(
+            "the last queue or lock was removed, and the leases with it: delete its code, add "
+            f"Baseline({first.version}) to objects=, and write Since({first.version + 1}, ...) around the new one"
+        )
+    # Nothing rewrites jobs and the values of a `Dict`, so not even a later version frees their fields.
+    for owner in sorted(first.objects.keys() & own.objects.keys()):
+        stored = first.objects[owner].values
+        for now in own.objects[owner].values if stored else ():
+            added = {field for _, field in _new_fields(stored[-1].schema, now.schema)}
+            for former, field in (
+                new for each in stored if added for new in _new_fields(each.schema, now.schema)
+            ):
+                if field in added and any(
+                    former.in_order or name == field.name for name, _ in former.removed
+                ):
+                    yield Conflict(
+                        f"the values of {owner!r}: `{field.name}` replaces a removed field, which stored values still "
+                        "contain: leave it out, or copy the values to an object with another name"
+                    )
+
+
+def _new_fields(former: Schema, now: Schema) -> Iterator[tuple[Record, Field]]:
+    """Each field that only the second type has, with the record that lacks it."""
+    for old, new in sorted(SchemaComparison(former, now, Use.STATE).compared):
+        before, record = former.records[old], now.records[new]
+        names = {each.name for each in before.fields}
+        further = record.fields[len(names) :] if record.in_order else record.fields
+        yield from ((before, each) for each in further if each.name not in names)

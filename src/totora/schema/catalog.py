@@ -141,7 +141,8 @@ class Catalog(msgspec.Struct, frozen=True, omit_defaults=True):
     needs_marks: other members may run the previous program, so additions must wait for a version. Not so in `totora run --dev`.
     releases: by version, the last program that has run on the data, from the version in force on. They too
         are only in data directories and backups.
-    withdrawn: the additions that it removes by their names, each with the version. In the log, also removed attributes.
+    withdrawn: the additions that it removes by their names, each with the version. In the log, also the objects and
+        attributes that its marks have removed.
     required: only in the log: the catalog with which its version came into force, if that was another one. No release may
         lack a part of it.
     """

@@ -38,7 +38,6 @@ from ..store.changes import (
 from ..store.equal_rows import ALL, Extents
 from ..store.parts import EncodedParts, StreamParts, head_of
 from ..transactions.running import HERE
-from ..values.attributes import state_of
 from .agreement import adopted, schemas_of
 from .leader_state import LeaderState
 
@@ -194,13 +193,9 @@ class CatalogChanges:
             name: replace(each, values=each.after(former.objects.get(name, each)).values)
             for name, each in own.objects.items()
         }
-        removed = {
-            f"{owner}.{name}": since
-            for owner, each in objects.items()
-            if each.is_transactional
-            for name, since in state_of(type(self._program.objects[owner])).removed.items()
-        }
-        return replace(own, objects=objects, version=self._version, withdrawn=removed | own.withdrawn)
+        return replace(
+            own, objects=objects, version=self._version, withdrawn=self._program.release.removals()
+        )
 
 
 def _with_additions(agreed: Agreed, own: Schema) -> Agreed:

@@ -12,7 +12,7 @@ from zlib import crc32
 from msgspec.structs import replace
 
 from ...core.version_numbers import program_of
-from ...schema.additions import Surplus, queues_in, replaced_additions, shared_parts
+from ...schema.additions import Surplus, queues_in, replaced_additions, reused_parts, shared_parts
 from ...schema.catalog import VALUES, Catalog
 from ...schema.compatibility import Difference, SchemaComparison, Use, paired_fields
 from ...schema.conflicts import Conflict, Missing
@@ -91,6 +91,17 @@ class Release:
         declared = state_of(type(self.objects[name[0]])).removed
         return declared.get(name[1]) or self.catalog.withdrawn.get(".".join(name), 0)
 
+    def removals(self) -> dict[str, int]:
+        """The version of each declared removal, by names such as "Coupons" and "Ledger.visits"."""
+        found = dict(self.catalog.withdrawn)
+        for owner, replica in self.objects.items():
+            found.update(
+                (f"{owner}.{name}", each) for name, each in replica.__totora_changes__.removed.items()
+            )
+            if version := lifetime_of(replica).removed:
+                found[owner] = version
+        return found
+
     def catalog_at(self, version: int) -> Catalog:
         """With only the objects that this version of the program has."""
         lifetimes = ((name, lifetime_of(each)) for name, each in self.objects.items())
@@ -109,7 +120,8 @@ def conflicts(catalog: Catalog, agreed: Mapping[Name, Agreed], release: Release)
     the version came into force, as after going back. But then it must add nothing, because that may be a rename.
     """
     version, present = catalog.version, release.catalog_at(catalog.version)
-    found, lacking = list(changed_types(catalog, release.catalog)), list[Conflict]()
+    found = [*reused_parts(catalog.required or catalog, present), *changed_types(catalog, release.catalog)]
+    lacking = list[Conflict]()
     next_version = max(version + 1, present.version)
     if present.baseline <= version and catalog.objects:
         found += replaced_additions(catalog, release.catalog)

@@ -1,0 +1,58 @@
+"""A removed queue or field of a job does not return as an addition, neither at a restart nor on a new host."""
+
+import pytest
+
+from tests.upgrades.shop import OLD, run
+from tests.upgrades.transactional_edits import changed
+from totora import ConfigurationError
+from totora.sim import Host
+
+HEAD = "from typing import NamedTuple\nfrom totora import Removed"
+FIRST = HEAD + changed(OLD, {"class Mail:\n    id: int\n": "class Mail:\n    id: int\n    copy: int = 0\n"})
+MAILS = 'Queue(Mail, "mails"), '
+POSITIONAL = changed(FIRST, {"@dataclass\nclass Mail:": "class Mail(NamedTuple):"})
+COPY = "    copy: int = 0\n"
+NO_LEASES = changed(FIRST, {f"{MAILS}Locks()": f"Removed(2, {MAILS}Locks())"})
+
+
+def with_version(version, source=FIRST):
+    return changed(source, {"@command\n    def use(": f"@command(changed={version})\n    def use("})
+
+
+def without(line, head, source=FIRST):
+    return changed(source, {line: "", head: f"@evolved(removed={ {line.split(':')[0].strip(): 2} })\n{head}"})
+
+
+CASES = {
+    "mails was removed": (FIRST, changed(FIRST, {MAILS: f"Removed(2, {MAILS}), "}), with_version(2)),
+    "the last queue": (FIRST, NO_LEASES, changed(NO_LEASES, {"[Shop(),": "[Shop(), Queue(int, 'new'),"})),
+    "`copy` replaces": (FIRST, without(COPY, "@dataclass\nclass Mail"), with_version(3)),
+    "`tries` replaces": (
+        POSITIONAL,
+        without(COPY, "class Mail", POSITIONAL),
+        with_version(2, changed(POSITIONAL, {"copy:": "tries:"})),
+    ),
+}
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("why", CASES)
+def test_removed_name_is_no_addition(why):
+    first, removing, later = CASES[why]
+
+    async def scenario(cluster):
+        world = cluster.world
+        await cluster.start(removing, 1, 2, 3)
+        await world.sleep(10)
+        world.addresses[4] = "host-4", world.addresses[1][1]
+        world.hosts[4] = host = Host(world, 4)
+        host.joins = True
+        await cluster.start(later, 4)
+        await world.hosts[1].running.members.add(4, host.address, voter=False)
+        await world.sleep(3)
+        assert why in host.running.status().unusable
+        with pytest.raises(ConfigurationError, match=why):
+            await cluster.start(later, 3)
+        await cluster.start(removing, 3)
+
+    run(scenario, first)
