@@ -39,6 +39,20 @@ class Later(shop_with(("note", str, ""))):
         del self.rows[id]
 
 
+def decks_with(*fields):
+    card = make_dataclass("Card", [("n", int), *fields])
+    deck = make_dataclass("Deck", [("cards", list[card])])
+
+    class Decks(Transactional):
+        rows: Table[int, deck]
+
+        @command
+        def fill(self, count: int) -> None:
+            self.rows[1] = deck([card(n, *["kept"] * len(fields)) for n in range(count)])
+
+    return [Decks()]
+
+
 def old():
     return [shop_with()()]
 
@@ -103,3 +117,17 @@ def test_undo_returns_no_record_without_its_values(points):
         run("export", "past.jsonl", "--force", f"--at={points[0]}")
         run(*undo, f"--until={points[3]}")
         assert [each.note for each in shop.cards.wait().values()] == ["", "kept", "kept"]
+
+
+def test_undo_returns_no_record_inside_an_existing_row_without_its_values(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    with running(decks_with) as (_, decks, _):
+        decks.fill.wait(0)
+    with running(lambda: decks_with(("note", str, ""))) as (_, decks, index):
+        decks.fill.wait(2)
+        before = index()
+        decks.fill.wait(0)
+        after = index()
+    with running(decks_with) as (run, _, _):
+        run("export", "past.jsonl", f"--at={before}")
+        assert "Card.note" in run("import", "past.jsonl", f"--until={after}", code=1).stderr

@@ -169,9 +169,14 @@ class Import:
             raise Failed(f"line {line.number:,}: {error}") from error
 
     def _require_complete(self, line: Line, current: bytes | None) -> None:
-        """Only an existing row keeps the fields that a line lacks, and only while the nodes lack them too."""
+        """Only an existing row keeps the fields that a line lacks, and only while the nodes lack them too.
+
+        That does not hold for the records inside it, which may have been deleted.
+        """
         kept = () if current is None else self._cluster.lacked.get(line.source.name, ())
-        if lost := [name for name in line.lacks if name not in kept]:
+        schema = line.source.schema
+        row = schema.root.label if line.lacks and schema.root and not schema.is_recursive else None
+        if lost := [name for name in line.lacks if name not in kept or name.partition(".")[0] != row]:
             raise Failed(
                 f"line {line.number:,}: {self.formats[line.source].label(line.record[0])} would return without "
                 f"{escape(', '.join(lost)):.200}: deploy a release that has this data and export again, or remove "
