@@ -226,6 +226,20 @@ def test_timer_that_an_old_leader_refuses_waits_without_entries():
     run(scenario, OLD_NODE)
 
 
+def test_refused_timer_does_not_alternate_between_two_releases_that_lack_its_field():
+    async def scenario(cluster, old, _):
+        await cluster.start(OLD, NEW_NODE)
+        await cluster.lead(NEW_NODE)
+        term = cluster.statuses()[0].term
+        await old.do("Context(self).after(1, self.move)", old.Card(0))
+        await cluster.world.sleep(30)
+        assert cluster.statuses()[0].term == term + 1
+
+    run(
+        scenario, OLD_NODE, OLD.replace("def get", "def news(self) -> int: return 1\n    @query\n    def get")
+    )
+
+
 def test_timer_that_no_release_can_run_fails_with_a_remedy():
     async def scenario(cluster, old, new):
         code = "del self.rows[1]; self.rows[3] = given"

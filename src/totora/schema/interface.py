@@ -45,6 +45,13 @@ class Interface(msgspec.Struct, frozen=True, array_like=True, dict=True, eq=Fals
         """Equal for equal interfaces, and never 0."""
         return int.from_bytes(hashlib.sha256(msgspec.msgpack.encode(self)).digest()[:7], "big") | 1
 
+    @cached_property
+    def size(self) -> int:
+        """The number of its calls, parameters and fields, which grows with additions."""
+        types = [kind for each in self.calls.values() for kind in (each.arguments, each.result)]
+        records = (record for each in (*types, *self.values.values()) for record in each.records)
+        return len(self.calls) + sum(len(each.fields) for each in records)
+
     @staticmethod
     def decode(data: bytes) -> Interface:
         """Raises ProtocolError."""

@@ -55,6 +55,8 @@ class TimerRunner:
         self.timers: Final = program.timers
         self._examples: Final[dict[bytes, int]] = {}
         """For each schema, the latest timer that was set aside."""
+        self._refused: Final[set[int]] = set()
+        """The timers that were set aside because they could lose a field that this release lacks."""
         self._is_stopped = False
         self._wake_up: Timer | None = None
         self._awaited_ns: int | None = None
@@ -171,7 +173,9 @@ class TimerRunner:
                 found[id] = None
                 local.time.failed(command, ConfigurationError(problem))
         if refused := self._program.refused_timers:
-            found.update((id, None) for id, _ in due if refused.pop(id, None) == calls[id])
+            again = [id for id, _ in due if refused.pop(id, None) == calls[id]]
+            self._refused.update(again)
+            found.update(dict.fromkeys(again))
         for id in found:
             self.timers.set_aside(id)
             self._examples[types.written(id, name_of_call(self.timers.calls[id]))] = id
@@ -180,11 +184,14 @@ class TimerRunner:
     def offer_set_aside(self) -> None:
         """Let a member lead whose release understands timers that are set aside."""
         releases, types = self._releases, self._program.timer_types
+        if not (ids := self.timers.ids_set_aside):
+            self._refused.clear()
         if releases is None or not releases.others or self.context.progress.is_restoring:
             return
-        ids = self.timers.ids_set_aside
         for id in (*islice(ids, 1), *(each for each in self._examples.values() if each in ids)):
             call, others = self.timers.calls[id], releases.others
+            if id in self._refused:  # An earlier release lacks the field too, and would hand the timer back.
+                others = {peer: each for peer, each in others.items() if each.size > releases.own.size}
             releases.hand_over([peer for peer in others if not types.mismatch(id, call, others[peer])])
 
     def _sent(self, outcome: Appended | RaftError) -> None:
