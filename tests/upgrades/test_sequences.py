@@ -62,6 +62,14 @@ CHAINS = {
         [SMALL + record("x: Small"), LARGE + record("x: Large; all: frozenset[Large] = frozenset()")],
         "Row(x=Large(a=1, b=2), all=frozenset())",
     ),
+    "a split is undone": (
+        [
+            SMALL + record("x: Small; y: Small"),
+            SMALL + LARGE + record("x: Small; y: Large"),
+            LARGE + record("x: Large; y: Large"),
+        ],
+        "Row(x=Large(a=1, b=2), y=Large(a=3, b=4))",
+    ),
     "unknown fields are forbidden": ([record(A), record(A, CLOSED), record(AB, CLOSED)], "Row(a=1, b=2)"),
     "unknown fields were forbidden": ([record(A), record(A, CLOSED), record(AB)], "Row(a=1, b=2)"),
 }

@@ -53,26 +53,21 @@ def _further_fields(
 
 
 def with_further_fields(narrow: Schema, wide: Schema) -> Schema:
-    """A stored type with the fields that another adds, but without its other changes, such as new members of enums.
-
-    Each earlier leader's release must read the result. So its classes stay apart, and closed if one of them was.
-    """
-    compared = SchemaComparison(narrow, wide, Use.STATE).compared
-    closed = {old for old, new in compared if wide.records[new].is_closed}
-    records = (
-        replace(each, is_closed=True) if at in closed else each for at, each in enumerate(narrow.records)
-    )
-    narrow = Schema(narrow.kind, tuple(records))
+    """A stored type with the fields that another adds, but without its other changes, such as new members of enums."""
     pairs = list(_further_fields(narrow, wide, is_stored=True))
     formers = [old for old, _, _ in pairs]
     added = {old: fields for old, _, fields in pairs if fields and formers.count(old) == 1}
-    if not added:
-        return narrow
-    merged = narrow.with_fields(added, wide)
-    classes = {(narrow.records[old].label, new) for old, new in compared}
-    stay_apart = len(classes) == len({new for _, new in classes})
-    stay_closed = all(wide.records[new].is_closed for old, new in compared if narrow.records[old].is_closed)
-    return wide if merged.digest == wide.digest and stay_apart and stay_closed else merged
+    return narrow.with_fields(added, wide) if added else narrow
+
+
+def has_other_classes(stored: Schema, own: Schema) -> bool:
+    """Whether a type adds fields to a stored one, or splits, merges, closes or opens its classes."""
+    found = SchemaComparison(stored, own, Use.STATE)
+    return bool(
+        found.added
+        or any(len(set(side)) < len(side) for side in zip(*found.compared, strict=True))
+        or any(stored.records[old].is_closed != own.records[new].is_closed for old, new in found.compared)
+    )
 
 
 class _CutDefaults(Rewriter):

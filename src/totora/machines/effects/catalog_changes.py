@@ -12,15 +12,15 @@ from msgspec.structs import replace
 
 from ...core.version_numbers import program_of
 from ...errors import VersionTooNew
-from ...schema.additions import Surplus, with_further_fields
-from ...schema.catalog import Catalog
+from ...schema.additions import Surplus, has_other_classes, with_further_fields
+from ...schema.catalog import VALUES, Catalog
 from ...schema.compatibility import SchemaComparison, Use
 from ...schema.reading import with_first_defaults
 from ...schema.schema import Schema
 from ..classes.tables.store import Store
 from ..classes.transactional import atomic_transaction
 from ..program.program import Program
-from ..program.release import lacked_names
+from ..program.release import can_use, lacked_names
 from ..store.changes import (
     Agreed,
     CatalogAgreed,
@@ -40,6 +40,9 @@ from ..store.parts import EncodedParts, StreamParts, head_of
 from ..transactions.running import HERE
 from .agreement import adopted, schemas_of
 from .leader_state import LeaderState
+
+READERS_MAX: Final = 8
+"""See `Agreed.readers`. The latest ones are kept."""
 
 
 class CatalogChanges:
@@ -99,8 +102,10 @@ class CatalogChanges:
                 now = self.widened(name)
             elif any(each.is_set for each in self._present[name[0]].values):
                 continue  # A release that lacks a field could not tell the members apart.
-            elif may_add and before is not None and (now := _with_additions(before, schema)) != before:
-                adds = True
+            elif may_add and before is not None:
+                now = _with_additions(name, before, schema, self._version)
+                # The catalog lists the types of values too.
+                adds |= before != (now if name[1] == VALUES else replace(now, readers=before.readers))
             if now is None or (now := self._for_leader(name, now, may_split=have_tables)) == before:
                 continue
             yield TypeAgreed(*name, now)
@@ -162,7 +167,7 @@ class CatalogChanges:
             self._own[name], self._version, name in self._program.stores, is_table, is_split=is_table
         )
         agreed = adopted(own, before)
-        return replace(agreed, required=agreed.schema, history=0) if is_required else agreed
+        return replace(agreed, required=agreed.schema, history=0, readers=()) if is_required else agreed
 
     def _for_leader(self, name: Name, agreed: Agreed, *, may_split: bool) -> Agreed:
         """What each leader records before it writes. None of it keeps the previous release from returning."""
@@ -198,12 +203,30 @@ class CatalogChanges:
         )
 
 
-def _with_additions(agreed: Agreed, own: Schema) -> Agreed:
+def _with_additions(name: Name, agreed: Agreed, own: Schema, version: int) -> Agreed:
+    """Each type of a leader that can use the data still can afterwards. Otherwise the fields wait for all members."""
     if own == agreed.schema:
         return agreed
-    own = with_first_defaults(own, agreed.schema, agreed.common)
-    common = agreed.common and with_further_fields(agreed.common, own)
-    return replace(agreed, schema=with_further_fields(agreed.schema, own), common=common)
+    wide = with_first_defaults(own, agreed.schema, agreed.common)
+    readers = dict.fromkeys((*agreed.readers, agreed.schema, own))
+
+    def grown(former: Schema) -> Schema:
+        if (merged := with_further_fields(former, wide)) == former:
+            return former
+        before = replace(agreed, schema=former)
+        usable = [
+            each for each in (*readers, agreed.required) if each and can_use(name, before, each, version)
+        ]
+        for schema in (wide, merged) if merged.digest == wide.digest else (merged,):
+            if all(can_use(name, replace(agreed, schema=schema), each, version) for each in usable):
+                return schema
+        return former
+
+    now = replace(agreed, schema=grown(agreed.schema), common=agreed.common and grown(agreed.common))
+    if not has_other_classes(agreed.schema, own):
+        return now
+    others = tuple(each for each in readers if each not in (now.schema, now.required))
+    return replace(now, readers=others[-READERS_MAX:])
 
 
 def _outline(catalog: Catalog) -> object:

@@ -132,9 +132,14 @@ def conflicts(catalog: Catalog, agreed: Mapping[Name, Agreed], release: Release)
             lacked
             or Surplus(catalog, release.catalog, version).names - Surplus(catalog, required, version).names
         ):
-            found += Upgrade(
-                required, Surplus(release.catalog, required, version).rest, version
-            ).removal_conflicts(lacked)
+            rest = Surplus(release.catalog, required, version).rest
+            checked = {
+                owner: replace(rest.objects[owner], values=())
+                for owner, types in present.objects.items()
+                if any(_has_led(each.schema, agreed.get((owner, VALUES))) for each in types.values)
+            }
+            rest = replace(rest, objects=rest.objects | checked)
+            found += Upgrade(required, rest, version).removal_conflicts(lacked)
         for label in sorted(
             Surplus(catalog, present if present.needs_marks else release.catalog, version).names - lacked
         ):
@@ -163,7 +168,8 @@ def conflicts(catalog: Catalog, agreed: Mapping[Name, Agreed], release: Release)
         own, label = place.attribute.schema, place.attribute.label
         comparison = SchemaComparison(each.schema, own, Use.STATE, next_version, in_force=catalog.version)
         differences = comparison.conflicts or [
-            *_losses(comparison, each, place, catalog.version, next_version),
+            *_other_form(each, place),
+            *_losses(comparison, each, own, catalog.version, next_version),
             *(
                 ()
                 if release.migrates(name[0], catalog.version)
@@ -174,6 +180,8 @@ def conflicts(catalog: Catalog, agreed: Mapping[Name, Agreed], release: Release)
             differences = differences or list(_reused_fields(comparison, each, own, version, next_version))
         found += (difference.conflict(label, remedy) for difference in differences)
         lacking += (loss.conflict(label, remedy) for loss in _undeclared(comparison))
+        if _has_led(own, each):
+            continue  # Its further fields are not new. They wait for all members.
         further = comparison.added and SchemaComparison(each.common or each.schema, own, Use.STATE).added
         added.update(f"{label}.{path}" for path in comparison.added & further)
     if added and lacking:
@@ -181,6 +189,20 @@ def conflicts(catalog: Catalog, agreed: Mapping[Name, Agreed], release: Release)
         why = "it cannot lack {}, because it adds {}".format(*names)
         found += (lacking[0]._replace(text=f"{lacking[0].text}; {why}"), *lacking[1:])
     return list(dict.fromkeys(found))
+
+
+def _has_led(own: Schema, agreed: Agreed | None) -> bool:
+    """Whether a leader of this version had this type, so that it was accepted before the later additions."""
+    return agreed is not None and any(each.digest == own.digest for each in agreed.readers)
+
+
+def can_use(name: Name, agreed: Agreed, own: Schema, version: int) -> bool:
+    """The part of `conflicts` that needs only the type of one name, for a release of the version in force."""
+    if name[1] == VALUES:
+        return not _unread(agreed.schema, own, version, is_set=False)
+    comparison = SchemaComparison(agreed.schema, own, Use.STATE, version + 1)
+    losses = _losses(comparison, agreed, own, version, version + 1)
+    return not (comparison.conflicts or any(losses) or narrowed(agreed.schema, own))
 
 
 def _reused_names(added: set[str], logged: Catalog) -> Iterator[Conflict]:
@@ -212,14 +234,18 @@ def _unread_values(owner: str, agreed: Schema, logged: Catalog, own: Catalog) ->
     if owner in queues_in(logged) or owner not in own.objects:
         return
     for now in own.objects[owner].values:
-        comparison = SchemaComparison(agreed, now.schema, Use.STATE, logged.version + 1)
-        found = narrowed(agreed, now.schema)
-        for old, new in sorted(comparison.compared):
-            is_hashed = old in agreed.hashed_records and new in now.schema.hashed_records
-            if now.is_set or now.schema.records[new].is_closed or is_hashed:
-                found += filter(None, comparison.dropped.get(agreed.records[old], {}).values())
+        found = _unread(agreed, now.schema, logged.version, is_set=now.is_set)
         remedy = "keep the wider type, or copy the values to an object with another name"
         yield from (each.conflict(f"the values of {owner!r}", remedy) for each in found)
+
+
+def _unread(agreed: Schema, own: Schema, version: int, *, is_set: bool) -> list[Difference]:
+    comparison, found = SchemaComparison(agreed, own, Use.STATE, version + 1), narrowed(agreed, own)
+    for old, new in sorted(comparison.compared):
+        is_hashed = old in agreed.hashed_records and new in own.hashed_records
+        if is_set or own.records[new].is_closed or is_hashed:
+            found += filter(None, comparison.dropped.get(agreed.records[old], {}).values())
+    return found
 
 
 def _missing_removal(label: str, logged: Catalog, own: Catalog, next_version: int) -> str:
@@ -278,13 +304,16 @@ def _undeclared(comparison: SchemaComparison) -> Iterator[Difference]:
     return (loss for fields in comparison.dropped.values() for loss in fields.values() if loss is not None)
 
 
+def _other_form(agreed: Agreed, place: Place) -> Iterator[Difference]:
+    if not place.has_form_of(agreed):
+        own = place.attribute.schema
+        yield Difference("", f"was {agreed.schema} and is now {own}, which is stored in another way")
+
+
 def _losses(
-    comparison: SchemaComparison, agreed: Agreed, place: Place, version: int, next_version: int
+    comparison: SchemaComparison, agreed: Agreed, own: Schema, version: int, next_version: int
 ) -> Iterator[Difference]:
     """The differences that not even a later version allows."""
-    own = place.attribute.schema
-    if not place.has_form_of(agreed):
-        yield Difference("", f"was {agreed.schema} and is now {own}, which is stored in another way")
     for record, _, required in paired_fields(agreed.required, agreed.schema) if agreed.required else ():
         if loss := comparison.dropped.get(record, {}).get(required.name):
             yield loss

@@ -217,6 +217,7 @@ class Agreed(msgspec.Struct, frozen=True, array_like=True):
     required: the type when the version came into force, which no release may lack a part of. None: the name was added since.
     history: how many events stay.
     code: the fingerprint of decoding code that is known to keep all stored values; 0: none is.
+    readers: other types that leaders of this version have had. Members may still have them, so no addition may exclude them.
     """
 
     schema: Schema
@@ -229,6 +230,7 @@ class Agreed(msgspec.Struct, frozen=True, array_like=True):
     required: Schema | None = None
     history: int = 0
     code: int = 0
+    readers: tuple[Schema, ...] = ()
 
 
 class TypeAgreed(_Change, tag=30):
