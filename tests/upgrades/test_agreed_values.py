@@ -19,7 +19,7 @@ pytestmark = pytest.mark.ci
 PROGRAM = """
 from typing import Annotated, Any, Literal
 from msgspec import Meta, Struct
-from totora import Transactional, command, evolved, migration, query
+from totora import Replicated, Transactional, command, evolved, migration, query
 from totora.objects import Dict, Set
 
 {mark}
@@ -173,8 +173,9 @@ def test_client_may_describe_the_same_value_with_another_type(nodes, caller):
     Cluster().run(scenario, release(COUNT, value=nodes))
 
 
-def test_field_is_kept_until_its_removal_is_in_force():
-    removing = release(COUNT, mark="@evolved(removed={'paid': 2})")
+@pytest.mark.parametrize("base", ["Transactional", "Replicated"])
+def test_field_is_kept_until_its_removal_is_in_force(base):
+    removing = release(COUNT, mark="@evolved(removed={'paid': 2})").replace("(Transactional)", f"({base})")
 
     async def scenario(cluster):
         await put(cluster.objects[1], 1, 70)
@@ -186,7 +187,7 @@ def test_field_is_kept_until_its_removal_is_in_force():
         await put(cluster.objects[1], 2)
         await put(await client(cluster, PAID, "Dict"), 3, 70)
 
-    Cluster().run(scenario, release(PAID))
+    Cluster(base).run(scenario, release(PAID))
 
 
 def test_required_field_stays_until_its_removal_is_in_force():

@@ -27,7 +27,7 @@ from ....machines.effects.catalog_changes import CatalogChanges
 from ....machines.effects.put_values import PutFitting, lacked_fields
 from ....machines.program.program import Program
 from ....machines.values.parts import Parts
-from ....schema.catalog import VALUE_TYPES_MAX, VALUES
+from ....schema.catalog import VALUE_TYPES_MAX, VALUES, Catalog
 from ....schema.fitting import Unfit
 from ....schema.interface import Interface, owner_of
 from ....schema.matching import Matching, Purpose, reads
@@ -103,10 +103,17 @@ class Puts:
         for name, types in self.met.items():
             if name in values and values[name] not in types:
                 with suppress(*_INVALID):
-                    self._lacks_fields |= bool(
-                        self._lacked(self._own[name], values[name], PROGRAM_VERSION_MAX)
-                    )
+                    self._lacks_fields |= bool(self._lacked(self._own[name], values[name], self._version))
                     types.append(values[name])
+
+    def add_former_types(self, stored: Catalog) -> None:
+        """The previous release may return until a removal is in force, even if no member runs it now."""
+        for name in self.met.keys() & stored.objects.keys():
+            for each in reversed(stored.objects[name].values):
+                both = self._own[name], each.schema
+                if self._lacked(*both, self._version) != self._lacked(*both, PROGRAM_VERSION_MAX):
+                    self.add_types({name: each.schema})
+                    break
 
     def review(self, body: bytes) -> bool:
         """Call it before `checked`. Returns whether these calls need that even if they are of this node's release."""
@@ -231,7 +238,7 @@ class Puts:
         """Raises InvalidRequest if a call would replace a value of which its caller knows only a part."""
         agreed = self._agreed.get(owner)
         for stored in self.met[owner] if agreed is None else (agreed,):
-            lacked = self._lacked(known, stored, PROGRAM_VERSION_MAX if agreed is None else self._version)
+            lacked = self._lacked(known, stored, self._version)
             for value in (self._stored(owner, key), *self._pending(owner, key)) if lacked else ():
                 used: list[str] = []
                 with suppress(*_INVALID):  # The value may have any type.
