@@ -301,3 +301,27 @@ def test_put_with_a_key_is_repeated_by_the_other_release(order):
                     await puts[NEW_NODE](getattr(new, name)(*other))
 
     run(scenario, NEW_NODE)
+
+
+@pytest.mark.parametrize("rejecting", [(1, 2, 3), (3,)])
+def test_timer_that_a_validator_rejects_is_offered_once(rejecting):
+    checked = OLD.replace('#note: str = ""', "def __post_init__(self): assert self.n not in BAD", 1)
+    checked += f"BAD = set(); Shop.reject = staticmethod(BAD.add)  # A module of its own for {rejecting}."
+    cluster = Shops()
+
+    async def main(world):
+        await cluster.start(checked, 1, 2, 3)
+        await cluster.lead(1)
+        await cluster.start(
+            checked.replace("def get", "def news(self) -> int: return 1\n    @query\n    def get"), 3
+        )
+        await cluster.lead(3)
+        await cluster.shop(3).save(1, cluster.shop(3).Card(7), timers=1)
+        for id in rejecting:
+            cluster.shop(id).reject(7)
+        term = cluster.statuses()[0].term
+        await world.sleep(60)
+        assert cluster.statuses()[0].term <= term + 3
+        assert (await cluster.shop().get(1) is None) == (1 in rejecting)
+
+    cluster.world.run(main)

@@ -57,6 +57,8 @@ class TimerRunner:
         """For each schema, the latest timer that was set aside."""
         self._refused: Final[set[int]] = set()
         """The timers that were set aside because they could lose a field that this release lacks."""
+        self._rejected: Final[set[int]] = set()
+        """Those whose arguments a validator has rejected. Interfaces do not show whether another release accepts them."""
         self._is_stopped = False
         self._wake_up: Timer | None = None
         self._awaited_ns: int | None = None
@@ -169,6 +171,7 @@ class TimerRunner:
             problems = local.state.values.problems_in_timers(
                 command, ids, lambda id: types.read(id, calls[id], own)[0]
             )
+            self._rejected.update(problems)
             for id, problem in problems.items():
                 found[id] = None
                 local.time.failed(command, ConfigurationError(problem))
@@ -186,9 +189,12 @@ class TimerRunner:
         releases, types = self._releases, self._program.timer_types
         if not (ids := self.timers.ids_set_aside):
             self._refused.clear()
+            self._rejected.clear()
         if releases is None or not releases.others or self.context.progress.is_restoring:
             return
         for id in (*islice(ids, 1), *(each for each in self._examples.values() if each in ids)):
+            if id in self._rejected and releases.yields:
+                continue  # The other release has had its turn.
             call, others = self.timers.calls[id], releases.others
             if id in self._refused:  # An earlier release lacks the field too, and would hand the timer back.
                 others = {peer: each for peer, each in others.items() if each.size > releases.own.size}
