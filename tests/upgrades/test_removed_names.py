@@ -7,11 +7,12 @@ from tests.upgrades.transactional_edits import changed
 from totora import ConfigurationError
 from totora.sim import Host
 
-HEAD = "from typing import NamedTuple\nfrom totora import Removed"
+HEAD = "from typing import NamedTuple\nfrom totora import Baseline, Removed"
 FIRST = HEAD + changed(OLD, {"class Mail:\n    id: int\n": "class Mail:\n    id: int\n    copy: int = 0\n"})
 MAILS = 'Queue(Mail, "mails"), '
 POSITIONAL = changed(FIRST, {"@dataclass\nclass Mail:": "class Mail(NamedTuple):"})
 COPY = "    copy: int = 0\n"
+NO_MAILS = changed(FIRST, {MAILS: f"Removed(2, {MAILS}), "})
 NO_LEASES = changed(FIRST, {f"{MAILS}Locks()": f"Removed(2, {MAILS}Locks())"})
 
 
@@ -24,7 +25,9 @@ def without(line, head, source=FIRST):
 
 
 CASES = {
-    "mails was removed": (FIRST, changed(FIRST, {MAILS: f"Removed(2, {MAILS}), "}), with_version(2)),
+    "mails was removed": (FIRST, NO_MAILS, with_version(2)),
+    "add Baseline": (FIRST, NO_MAILS, changed(FIRST, {MAILS: f"Since(3, {MAILS}), "})),
+    "write Since": (FIRST, NO_MAILS, changed(with_version(3), {MAILS: f"Baseline(2), {MAILS}"})),
     "the last queue": (FIRST, NO_LEASES, changed(NO_LEASES, {"[Shop(),": "[Shop(), Queue(int, 'new'),"})),
     "`copy` replaces": (FIRST, without(COPY, "@dataclass\nclass Mail"), with_version(3)),
     "`tries` replaces": (

@@ -12,7 +12,7 @@ from zlib import crc32
 from msgspec.structs import replace
 
 from ...core.version_numbers import program_of
-from ...schema.additions import Surplus, queues_in, replaced_additions, reused_parts, shared_parts
+from ...schema.additions import LEASES, Surplus, queues_in, replaced_additions, reused_parts, shared_parts
 from ...schema.catalog import VALUES, Catalog
 from ...schema.compatibility import Difference, SchemaComparison, Use, paired_fields
 from ...schema.conflicts import Conflict, Missing
@@ -124,6 +124,7 @@ def conflicts(catalog: Catalog, agreed: Mapping[Name, Agreed], release: Release)
     lacking = list[Conflict]()
     next_version = max(version + 1, present.version)
     if present.baseline <= version and catalog.objects:
+        found += _reused_objects(catalog.required or catalog, release)
         found += replaced_additions(catalog, release.catalog)
         required = catalog.required or catalog
         lacked = Surplus(required, release.catalog, version).names
@@ -154,7 +155,7 @@ def conflicts(catalog: Catalog, agreed: Mapping[Name, Agreed], release: Release)
     if present.version > version:
         added.add(f"version {present.version}")
     elif present.version == version and present.needs_marks:
-        found += _reused_names(added, catalog)
+        found += _reused_names(added - set(queues_in(present)), catalog)
     remedy = f"keep the former type, and fill a new field or attribute in a @migration({next_version})"
     for name, each in agreed.items():
         if name[1] == VALUES:
@@ -211,6 +212,22 @@ def _reused_names(added: set[str], logged: Catalog) -> Iterator[Conflict]:
         if name in added and since <= logged.version:
             remedy = f"choose another name, or add it in a release with a @migration({logged.version + 1})"
             yield Conflict(f"{name} was removed in version {since}: {remedy}")
+
+
+def _reused_objects(first: Catalog, release: Release) -> Iterator[Conflict]:
+    """Every node executes the commands of a ready-made object, so the entries of a removed one must not reach a new one."""
+    own, version = release.catalog, first.version
+    names = (first.withdrawn.keys() & release.objects.keys()) - first.objects.keys() - {LEASES}
+    for name in sorted(names) if own.needs_marks and own.version >= version else ():
+        lifetime, removed = lifetime_of(release.objects[name]), first.withdrawn[name]
+        is_part = name.rpartition(".")[0] in names
+        if is_part or own.objects[name].is_transactional or lifetime.is_removed(version):
+            continue
+        if own.baseline < removed or program_of(lifetime.since) <= version:
+            yield Conflict(
+                f"{name} was removed in version {removed}: choose another name, or add Baseline({removed}) to "
+                f"objects= and write Since({version + 1}, ...) around the new object"
+            )
 
 
 def _reused_fields(
