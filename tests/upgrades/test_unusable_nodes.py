@@ -8,6 +8,7 @@ from tests.upgrades.deployment import objects_of
 from tests.upgrades.shop import LINES, OLD, run
 from tests.upgrades.transactional_edits import changed
 from totora import Client, InvalidRequest, RaftError, Unavailable
+from totora.aio.server.health.handover import Handover
 
 pytestmark = pytest.mark.ci
 
@@ -104,5 +105,22 @@ def test_client_pauses_when_all_its_nodes_refuse_a_query(monkeypatch):
         with pytest.raises(Unavailable, match="no such query"):
             await ask_for_news(cluster.world, 1, 2)
         assert 2 < len(dials) < 50
+
+    run(scenario, LOOSE)
+
+
+@pytest.mark.parametrize("is_unusable", [False, True])
+def test_follower_learns_what_a_lost_report_has_said(is_unusable, monkeypatch):
+    async def scenario(cluster):
+        with monkeypatch.context() as patch:
+            if not is_unusable:
+                await make_third_unusable(cluster, NEWS)
+            patch.setattr(Handover, "_report_to", lambda *_, **__: None)
+            await (make_third_unusable(cluster, NEWS) if is_unusable else cluster.shop().drop(1))
+            await cluster.world.sleep(2)
+        await cluster.world.sleep(3)
+        # With `Unavailable`, a client goes on to its next node.
+        with pytest.raises(InvalidRequest if is_unusable else Unavailable):
+            await ask_for_news(cluster.world, 2)
 
     run(scenario, LOOSE)

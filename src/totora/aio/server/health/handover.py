@@ -99,6 +99,10 @@ class Handover:
             if role.transfer is None and (successor := self._successor(role, why)) is not None:
                 self._transfer(successor, why)
         self._reports.clear()
+        # Followers route queries by this too, and a report may have been lost.
+        unusable, linked = self._raft.state.unusable, self._raft.state.linked
+        for peer in sorted(linked if self._raft.id in unusable else linked & unusable):
+            self._report_to(peer, wants_answer=peer in unusable)
 
     def _why(self, leader: Leader) -> str | None:
         """What makes this node a bad leader; None: nothing does."""
