@@ -5,10 +5,12 @@ import asyncio
 import pytest
 
 from tests.upgrades.deployment import objects_of
-from tests.upgrades.shop import LINES, OLD, run
+from tests.upgrades.shop import ADDITIONS, LINES, OLD, run
+from tests.upgrades.test_canaries import CLOSED
 from tests.upgrades.transactional_edits import changed
-from totora import Client, InvalidRequest, RaftError, Unavailable
+from totora import Client, InvalidRequest, RaftError, Unavailable, VersionTooNew
 from totora.aio.server.health.handover import Handover
+from totora.sim import Host
 
 pytestmark = pytest.mark.ci
 
@@ -124,3 +126,38 @@ def test_follower_learns_what_a_lost_report_has_said(is_unusable, monkeypatch):
             await ask_for_news(cluster.world, 2)
 
     run(scenario, LOOSE)
+
+
+OTHER_ADDITIONS = {
+    "field": {LINES: LINES + "    color: str = ''\n"},
+    "command": {"def drop": "def wait(self) -> None: ...\n    @command\n    def drop"},
+    "closed class": CLOSED,
+    "version": {"@command\n    def drop": "@command(changed=2)\n    def drop"},
+}
+
+
+@pytest.mark.parametrize("edit", OTHER_ADDITIONS)
+def test_additions_of_a_canary_do_not_exclude_a_majority_that_has_not_led(edit):
+    async def scenario(cluster):
+        world, canary = cluster.world, ADDITIONS["a field"]
+        await cluster.lead(1)
+        for id in 4, 5:
+            world.addresses[id] = f"host-{id}", world.addresses[1][1]
+            world.hosts[id] = host = Host(world, id)
+            host.joins = True
+            await cluster.start(OLD, id)
+            await world.hosts[1].running.members.add(id, host.address)
+        for id in 2, 3, 4:
+            await cluster.start(changed(OLD, OTHER_ADDITIONS[edit]), id)
+            await world.sleep(2)
+        await cluster.start(canary, 5)
+        await cluster.lead(5)
+        await cluster.shop(5).sell(2)
+        assert not any(each.unusable for each in cluster.statuses())
+        with pytest.raises(VersionTooNew):
+            await cluster.shop(5).use()
+        await cluster.start(canary, 4)
+        await world.sleep(2)
+        await cluster.shop(5).use()
+
+    run(scenario)

@@ -145,6 +145,7 @@ class Catalog(msgspec.Struct, frozen=True, omit_defaults=True):
         attributes that its marks have removed.
     required: only in the log: the catalog with which its version came into force, if that was another one. No release may
         lack a part of it.
+    leaders: only in the log: the digests of the latest releases that have led in its version, and have declared their additions.
     """
 
     commands: dict[str, Command] = msgspec.field(default_factory=dict)
@@ -156,6 +157,7 @@ class Catalog(msgspec.Struct, frozen=True, omit_defaults=True):
     releases: dict[int, Release] = msgspec.field(default_factory=dict)
     withdrawn: dict[str, int] = msgspec.field(default_factory=dict)
     required: Catalog | None = None
+    leaders: tuple[int, ...] = ()
 
     def objects_in(self, version: int) -> dict[str, ObjectTypes]:
         """The objects, without those that a later version adds."""

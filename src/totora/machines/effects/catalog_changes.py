@@ -44,11 +44,15 @@ from .leader_state import LeaderState
 READERS_MAX: Final = 8
 """See `Agreed.readers`. The latest ones are kept."""
 
+LEADERS_MAX: Final = 64
+"""The same for `Catalog.leaders`."""
+
 
 class CatalogChanges:
-    """version: the one in force."""
+    """version: the one in force. leader: the digest of this release for `Catalog.leaders`; 0: it is recorded later."""
 
-    def __init__(self, program: Program, version: int) -> None:
+    def __init__(self, program: Program, version: int, leader: int = 0) -> None:
+        self._leader: Final = leader
         self._program, self._database, self._places = program, program.database, program.release.places
         self._version: Final = program_of(version) or 1
         self._release: Final = program.release.catalog_at(self._version)
@@ -81,13 +85,17 @@ class CatalogChanges:
                 yield FieldsRemoved(*name)
         yield from (NumbersSkipped(owner, next_number) for owner in sorted(self._present) if next_number)
 
-    def due(self, *, have_types: bool, have_tables: bool) -> Iterator[Change]:
-        """All later ones. have_types, have_tables: all members have those of this release, and their version is in force."""
+    def due(self, *, have_types: bool, have_tables: bool, is_outnumbered: bool = False) -> Iterator[Change]:
+        """All later ones. have_types, have_tables: all members have those of this release, and their version is in force.
+
+        is_outnumbered: most members run a release that the log does not know. Any addition could make them unusable.
+        """
         catalog, agreed = self._database.catalog, self._database.agreed
         assert catalog is not None, "the copy has ended"
         is_new_version = have_types and catalog.version < self._version
         # What a node may lack does not wait for the members. It is declared all at once, so the releases form a chain.
-        may_add, adds = self._may_add(catalog), self.adds_names
+        may_add = self._may_add(catalog) and not is_outnumbered
+        adds = may_add and self.adds_names
         if is_new_version:
             yield from (
                 NameRemoved(*name)
@@ -123,6 +131,8 @@ class CatalogChanges:
             keeps_required = self._release.needs_marks and not is_new_version
             required = (catalog.required or catalog) if keeps_required else None
             yield CatalogAgreed(replace(self._catalog(), required=required).encode())
+        elif self._is_in_force(catalog) and not is_outnumbered and self._leaders() != catalog.leaders:
+            yield CatalogAgreed(replace(catalog, leaders=self._leaders()).encode())
 
     def widened(self, name: Name) -> Agreed | None:
         """The agreed type for a value that needs this release, once all members have it. None: it must stay as it is."""
@@ -135,8 +145,16 @@ class CatalogChanges:
             else None
         )
 
+    def _is_in_force(self, catalog: Catalog) -> bool:
+        return catalog.version == self._version >= self._release.version
+
     def _may_add(self, catalog: Catalog) -> bool:
-        return catalog.version == self._version >= self._release.version and self.knows_all
+        return self._is_in_force(catalog) and self.knows_all
+
+    def _leaders(self) -> tuple[int, ...]:
+        catalog = self._database.catalog
+        former = catalog.leaders if catalog and catalog.version == self._version else ()
+        return former if self._leader in (0, *former) else (*former, self._leader)[-LEADERS_MAX:]
 
     @property
     def adds_names(self) -> bool:
@@ -198,9 +216,8 @@ class CatalogChanges:
             name: replace(each, values=each.after(former.objects.get(name, each)).values)
             for name, each in own.objects.items()
         }
-        return replace(
-            own, objects=objects, version=self._version, withdrawn=self._program.release.removals()
-        )
+        withdrawn, leaders = self._program.release.removals(), self._leaders()
+        return replace(own, objects=objects, version=self._version, withdrawn=withdrawn, leaders=leaders)
 
 
 def _with_additions(name: Name, agreed: Agreed, own: Schema, version: int) -> Agreed:

@@ -76,9 +76,15 @@ class Release:
         }
 
     def storage_digest(self, *, runs_once: bool) -> int:
-        """Covers what the stored types do not show: which dictionaries are tables, and who executes commands."""
+        """Covers what the stored types do not show: which dictionaries are tables, who executes commands, and how many
+        classes each type has that do or do not forbid unknown fields.
+        """
         tables = sorted(name for name, each in self.places.items() if each.is_table)
-        return crc32(ascii((tables, runs_once)).encode()) | 1
+        types = {name: each.attribute.schema for name, each in self.places.items()}
+        for owner, stored in self.catalog.objects.items():
+            types.update(((owner, VALUES), each.schema) for each in stored.values)
+        classes = [sorted(each.is_closed for each in types[name].records) for name in sorted(types)]
+        return crc32(ascii((tables, runs_once, classes)).encode()) | 1
 
     def migrates(self, owner: str, version: int) -> bool:
         """Whether an object has a migration after this version."""

@@ -94,7 +94,9 @@ class RangeWriter:
         )
 
     def _changes(self) -> CatalogChanges:
-        return CatalogChanges(self._objects.program, self._raft.log.summary.machine_version)
+        return CatalogChanges(
+            self._objects.program, self._raft.log.summary.machine_version, self._peers.release
+        )
 
     @property
     def _is_in_force(self) -> bool:
@@ -117,13 +119,19 @@ class RangeWriter:
             self._due[shared] = any(self._changes_if(*shared))
         return self._due[shared]
 
-    def _shared(self) -> tuple[bool, bool]:
-        is_in_force, peers = self._is_in_force, self._peers
-        return is_in_force and bool(peers.have_same_types()), is_in_force and bool(peers.have_same_storage())
+    def _shared(self) -> tuple[bool, bool, bool]:
+        is_in_force, peers, catalog = self._is_in_force, self._peers, self._database.catalog
+        return (
+            is_in_force and bool(peers.have_same_types()),
+            is_in_force and bool(peers.have_same_storage()),
+            peers.is_outnumbered(catalog.leaders if catalog else ()),
+        )
 
-    def _changes_if(self, have_types: bool, have_storage: bool) -> Iterator[Change]:
+    def _changes_if(
+        self, have_types: bool, have_storage: bool, is_outnumbered: bool = False
+    ) -> Iterator[Change]:
         changes = self._changes()
-        yield from changes.due(have_types=have_types, have_tables=have_storage)
+        yield from changes.due(have_types=have_types, have_tables=have_storage, is_outnumbered=is_outnumbered)
         has_plain_class = self._is_in_force and bool(self._objects.program.plain_classes)
         if not self._runs_once and (has_plain_class or (have_storage and changes.knows_all)):
             yield CatalogAgreed(b"")
