@@ -199,6 +199,7 @@ EVENTS: Final = frozenset(
         "link_up",
         "link_lost",
         "priority_changed",
+        "usability_changed",
     )
 )
 ROLES: Final = frozenset(("follower", "pre-candidate", "candidate", "leader"))
