@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import deque
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
@@ -15,13 +16,14 @@ def groups_of(senders: str, iteration_ns: int) -> list[str]:
     ready, groups, now_ns = deque(), [""], 0
     clock = SimpleNamespace(now_ns=lambda: now_ns, call_soon=ready.append)
     flusher = Flusher(clock, SimpleNamespace(opened=[]), lambda: groups.append(""))
+    clients = {sender: Mock() for sender in senders}
     for sender in senders:
         groups[-1] += sender
         if sender == "*":
             flusher.flush_soon()
         if sender != ".":
             flusher.collect()
-            flusher.came_from(sender)
+            flusher.came_from(clients[sender])
         now_ns += iteration_ns
         for _ in range(len(ready)):
             ready.popleft()()

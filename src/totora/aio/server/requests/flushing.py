@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from typing import Final
+from weakref import ref
 
 from ....ports import Clock
 from ..apply.reading import RangeReads
@@ -25,7 +26,8 @@ class Flusher:
 
     def __init__(self, clock: Clock, reads: RangeReads, flush: Callable[[], None]) -> None:
         self._clock, self._reads, self._flush = clock, reads, flush
-        self._last_client: object = None
+        self._last_client: Callable[[], object] = lambda: None
+        """A weak reference, so that the buffers of a closed connection are freed."""
         self._is_scheduled = self._expects_more = False
         self._until_ns = 0
 
@@ -45,8 +47,8 @@ class Flusher:
 
     def came_from(self, client: object) -> None:
         """The request that was just collected belongs to this client."""
-        if client is not self._last_client:
-            self._last_client, self._expects_more = client, True
+        if client is not self._last_client():
+            self._last_client, self._expects_more = ref(client), True
 
     def _end_iteration(self) -> None:
         if self._expects_more and self._clock.now_ns() < self._until_ns:
