@@ -161,3 +161,30 @@ def test_additions_of_a_canary_do_not_exclude_a_majority_that_has_not_led(edit):
         await cluster.shop(5).use()
 
     run(scenario)
+
+
+@pytest.mark.parametrize("third", ["another release", "down", "the first release"])
+def test_a_canary_adds_only_if_a_majority_is_known_to_stay_usable(third):
+    async def scenario(cluster):
+        canary, other = ADDITIONS["a field"], changed(OLD, OTHER_ADDITIONS["field"])
+        await cluster.lead(1)
+        # Node 1 gets the longest log, so that no other release leads.
+        for id in 2, 3:
+            await cluster.hosts[id].stop()
+        with pytest.raises(RaftError):
+            await cluster.shop(1).sell.using(timeout_s=0.1)(2)
+        await cluster.start(canary, 1)
+        await cluster.start(other, 2)
+        await cluster.world.elected_among(1, 2)
+        if third != "down":
+            await cluster.start(
+                OLD if third == "the first release" else changed(OLD, OTHER_ADDITIONS["version"]), 3
+            )
+        await cluster.world.sleep(2)
+        await cluster.shop(1).sell(3)
+        assert bool(cluster.hosts[2].running.status().unusable) == (third == "the first release")
+        await cluster.start(canary, 3)
+        await cluster.world.sleep(2)
+        await cluster.shop(1).use()
+
+    run(scenario)

@@ -88,7 +88,7 @@ class CatalogChanges:
     def due(self, *, have_types: bool, have_tables: bool, is_outnumbered: bool = False) -> Iterator[Change]:
         """All later ones. have_types, have_tables: all members have those of this release, and their version is in force.
 
-        is_outnumbered: most members run a release that the log does not know. Any addition could make them unusable.
+        is_outnumbered: no majority is known to stay usable. Any addition could exclude a release that the log does not know.
         """
         catalog, agreed = self._database.catalog, self._database.agreed
         assert catalog is not None, "the copy has ended"
