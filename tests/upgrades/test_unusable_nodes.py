@@ -163,19 +163,23 @@ def test_additions_of_a_canary_do_not_exclude_a_majority_that_has_not_led(edit):
     run(scenario)
 
 
+async def elect_canary(cluster, canary, other):
+    await cluster.lead(1)
+    # Node 1 gets the longest log, so that no other release leads.
+    for id in 2, 3:
+        await cluster.hosts[id].stop()
+    with pytest.raises(RaftError):
+        await cluster.shop(1).sell.using(timeout_s=0.1)(2)
+    await cluster.start(canary, 1)
+    await cluster.start(other, 2)
+    await cluster.world.elected_among(1, 2)
+
+
 @pytest.mark.parametrize("third", ["another release", "down", "the first release"])
 def test_a_canary_adds_only_if_a_majority_is_known_to_stay_usable(third):
     async def scenario(cluster):
         canary, other = ADDITIONS["a field"], changed(OLD, OTHER_ADDITIONS["field"])
-        await cluster.lead(1)
-        # Node 1 gets the longest log, so that no other release leads.
-        for id in 2, 3:
-            await cluster.hosts[id].stop()
-        with pytest.raises(RaftError):
-            await cluster.shop(1).sell.using(timeout_s=0.1)(2)
-        await cluster.start(canary, 1)
-        await cluster.start(other, 2)
-        await cluster.world.elected_among(1, 2)
+        await elect_canary(cluster, canary, other)
         if third != "down":
             await cluster.start(
                 OLD if third == "the first release" else changed(OLD, OTHER_ADDITIONS["version"]), 3
@@ -188,3 +192,25 @@ def test_a_canary_adds_only_if_a_majority_is_known_to_stay_usable(third):
         await cluster.shop(1).use()
 
     run(scenario)
+
+
+def test_puts_do_not_wait_for_additions_that_the_leader_may_not_make():
+    first = changed(OLD, {"import Locks": "import Dict, Locks", "Locks()]": "Dict(Mail, 'drafts')]"})
+    first += "Shop.Mail = Mail"
+    canary = changed(first, {"class Mail:\n    id: int\n": "class Mail:\n    id: int\n    note: str = ''\n"})
+
+    async def scenario(cluster):
+        await elect_canary(cluster, canary, changed(first, OTHER_ADDITIONS["command"]))
+        shop, mails, drafts = cluster.objects[1]
+        plain, noted = shop.Mail(2), shop.Mail(3, "x")
+        await drafts.put("key", plain)
+        await mails.put(noted)
+        with pytest.raises(InvalidRequest, match="note cannot be stored"):
+            await drafts.put("key", noted)
+        await cluster.start(canary, 3)
+        await cluster.world.sleep(2)
+        await drafts.put("key", noted)
+        assert await drafts.get("key") == noted
+        assert [(await mails.take()).value for _ in range(3)] == [shop.Mail(1), plain, noted]
+
+    run(scenario, first)

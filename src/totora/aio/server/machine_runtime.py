@@ -103,7 +103,7 @@ class ObjectsRuntime(MachineRuntime):
         self._job_types = JobTypes(context, objects.program, stored)
         if links.releases is not None:
             links.releases.on_values = self._add_types
-            self.admission = Admission(context, objects.program, links.releases, links.peers.have_same_types)
+            self.admission = Admission(context, objects.program, links.releases, links.peers)
             self.admission.puts.add_former_types(stored)
         self._needed_version = objects.needed_version
         self._application = Application(objects, context.progress, context.clock)

@@ -26,6 +26,7 @@ from ....session.forwarded import check_shape
 from ....types import NodeId
 from ....wire.handshake import Hello
 from ....wire.results import EncodedAnswer, encode_answer, listed
+from ..peers import Peers
 from ..replica.context import Context
 from .puts import Puts
 from .releases import Releases
@@ -41,16 +42,10 @@ _Route = Callable[[list[NodeId]], bool]
 class Admission:
     """Calls from this node's own release pass without being read."""
 
-    def __init__(
-        self,
-        context: Context,
-        program: Program,
-        releases: Releases,
-        have_same_types: Callable[[], bool | None],
-    ) -> None:
+    def __init__(self, context: Context, program: Program, releases: Releases, peers: Peers) -> None:
         self._context, self._raft, self._program = context, context.raft, program
         self.releases, self.own = releases, releases.own
-        self.puts: Final = Puts(context, program, releases, have_same_types)
+        self.puts: Final = Puts(context, program, releases, peers)
         self._decoded = lru_cache(INTERFACES_MAX)(Interface.decode)
         self._assumed = lru_cache(INTERFACES_MAX)(self.own.assumed_at)
         self._only = lru_cache(MATCHES_MAX)(Interface.only)

@@ -7,7 +7,7 @@ a worker that can read it.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from functools import cache, lru_cache
 from typing import Any, Final
@@ -34,6 +34,7 @@ from ....schema.matching import Matching, Purpose, reads
 from ....schema.schema import Schema
 from ....wire.entries import EntryCodec
 from ...api.execution import marked
+from ..peers import Peers
 from ..replica.context import Context
 from .releases import Releases
 
@@ -72,15 +73,9 @@ _NOT_APPLIED: Final = "it has not applied the latest entries yet"
 class Puts:
     """met: for each `Dict` of records, the types of all releases that this node has met. They count only without a catalog."""
 
-    def __init__(
-        self,
-        context: Context,
-        program: Program,
-        releases: Releases,
-        have_same_types: Callable[[], bool | None],
-    ) -> None:
+    def __init__(self, context: Context, program: Program, releases: Releases, peers: Peers) -> None:
         self._context, self._raft, self._program = context, context.raft, program
-        self._releases, self._own, self._have_same_types = releases, releases.own.values, have_same_types
+        self._releases, self._own, self._peers = releases, releases.own.values, peers
         self._matching = lru_cache(COMPARISONS_MAX)(Matching)
         self._fitting = lru_cache(COMPARISONS_MAX)(PutFitting)
         self._lacked = lru_cache(COMPARISONS_MAX)(lacked_fields)
@@ -194,6 +189,7 @@ class Puts:
                 raise Unavailable("a member with the type of this value may be starting")
         elif self._matching(known, logged[-1], Purpose.STORED).extra:
             is_due = self._will_declare and catalog.version == self._version
+            is_due = is_due and not self._peers.is_outnumbered(catalog.leaders)
             if is_due if known == own else own in logged and releases.hand_over(peers):
                 raise Unavailable(_NOT_LOGGED)
 
@@ -211,7 +207,7 @@ class Puts:
         if (wider := CatalogChanges(program, self._version).widened(place)) is not None:
             with suppress(Unfit):
                 self._fit(owner, known, wider.schema, value)
-                if have_types := self._have_same_types():
+                if have_types := self._peers.have_same_types():
                     program.too_narrow |= {place}
                 if have_types or self._releases.awaits_member(left_ns):
                     raise Unavailable(_NOT_LOGGED)
