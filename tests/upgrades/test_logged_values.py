@@ -2,9 +2,10 @@
 
 import pytest
 
+from tests.upgrades.edits import objects_of
 from tests.upgrades.shop import OLD, run
 from tests.upgrades.transactional_edits import changed
-from totora import ConfigurationError, InvalidRequest
+from totora import Client, ConfigurationError, InvalidRequest
 
 pytestmark = pytest.mark.ci
 
@@ -61,6 +62,102 @@ def test_wider_value_waits_for_all_members(kind, leader, fields, value):
         await put(cluster, kind, value)
 
     run(scenario, with_items(kind, "count: int"))
+
+
+def with_field(kind, field, *, is_marked=False):
+    source = with_items(kind, f"count: int; {field}")
+    head = "@dataclass(frozen=True)\nclass Item"
+    mark = f"@evolved(added={ {field.partition(':')[0]: 2} })\n"
+    return source.replace(head, mark * is_marked + head)
+
+
+FIELDS = "paid: int = 0", "paid: int = 8", "paid: str = ''", "cents: int = 0"
+TRIALS = {
+    f"{'marked ' * is_marked}fields in a {kind}": [
+        with_items(kind, "count: int"),
+        *(with_field(kind, each, is_marked=is_marked) for each in FIELDS),
+    ]
+    for kind, is_marked in [("Dict", True), ("Set", True), ("Queue", True), ("Dict", False), ("Queue", False)]
+} | {
+    "wider values": [with_items("Dict", f"count: {each}") for each in ("int", "int | None", "int | str")],
+    "new objects": [
+        OLD,
+        with_items("Queue", "count: int"),
+        with_items("Queue", "count: str"),
+        *(
+            with_items(f"Since(2, {kind}", "count: int").replace("'items')", "'items'))")
+            for kind in ("Dict", "Set")
+        ),
+    ],
+}
+"""The release of the cluster, and those that one follower tries."""
+
+
+@pytest.mark.parametrize("trial", TRIALS)
+def test_release_that_the_log_never_had_does_not_restrict_the_next(trial):
+    first, *tried = TRIALS[trial]
+
+    async def scenario(cluster):
+        await cluster.lead(1)
+        for source in tried:
+            await cluster.start(source, 3, hold=True)
+            assert await cluster.shop(3).view() == "({1: 100}, 11)"
+            assert not cluster.hosts[3].running.status().unusable
+
+    run(scenario, first)
+
+
+@pytest.mark.parametrize("is_withdrawn", [False, True])
+def test_types_from_before_the_catalog_still_count(is_withdrawn):
+    first, second = with_items("Dict", "count: int"), with_field("Dict", "paid: int = 0")
+    kept = first if is_withdrawn else second
+
+    async def scenario(cluster):
+        await cluster.start(second, 1, 2, 3)
+        await cluster.switch("leader", kept, 1, 2, 3)
+        await cluster.lead(1)
+        for kind in "int | None", "int | str":
+            await cluster.start(second.replace("Item: count: int", f"Item: count: {kind}"), 3)
+            with pytest.raises(ConfigurationError, match="`paid` had the default 0"):
+                await cluster.start(with_field("Dict", "paid: int = 8"), 3)
+
+    run(scenario, first, "all")
+
+
+def test_omitted_default_is_kept_when_a_later_release_changes_it():
+    def release(default, omits):
+        struct = f"class Item(msgspec.Struct, omit_defaults={omits})"
+        source = with_field("Dict", f"paid: int = {default}")
+        return source.replace("@dataclass(frozen=True)\nclass Item", struct)
+
+    async def scenario(cluster):
+        await cluster.start(release(0, True), 3)
+        await cluster.lead(3)
+        await put(cluster, "Dict", 1)
+        assert await cluster.objects[3][-1].swap("key", *map(cluster.shop(3).new, (1, 2)))
+        await cluster.start(release(8, False), 3)
+        assert (await cluster.objects[3][-1].get("key")).paid == 0
+
+    run(scenario, release(0, False))
+
+
+@pytest.mark.parametrize("kind", ["Dict", "Set"])
+def test_worker_of_a_corrected_release_keeps_its_default(kind):
+    withdrawn, corrected = (with_field(kind, each, is_marked=True) for each in FIELDS[:2])
+
+    async def scenario(cluster):
+        await cluster.lead(1)
+        shop, *_, items = objects = objects_of(withdrawn)
+        ports, own = cluster.world.client_ports(cluster.world.fork()), cluster.objects[1][-1]
+        async with Client(cluster.world.addresses, objects=objects, ports=lambda: ports):
+            if kind == "Dict":
+                await items.put("key", shop.new(1))
+                assert (await own.get("key")).paid == 0
+            else:
+                with pytest.raises(InvalidRequest, match="cannot be stored"):
+                    await items.add(shop.new(1))
+
+    run(scenario, corrected)
 
 
 def test_timer_runs_without_a_withdrawn_parameter():

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from functools import reduce
 from typing import Final
 
 from msgspec.structs import replace
@@ -133,18 +134,19 @@ class Surplus:
             if not is_same_kind and (types.is_transactional or name in queues):
                 self.names.add(name)
             if known is not None and known.values:
-                values = (
-                    self._cut_values(each, known.values[-1], each is types.values[-1])
-                    for each in types.values
+                # A field that stored values may have is no addition.
+                stored = reduce(
+                    with_further_fields, (each.schema for each in (known.values[-1], *known.unlogged))
                 )
+                values = (self._cut_values(each, stored, each is types.values[-1]) for each in types.values)
                 objects[name] = replace(types, values=tuple(values))
         self.rest: Final = replace(wide, commands=commands, objects=objects)
 
-    def _cut_values(self, wide: ValueType, narrow: ValueType, is_current: bool) -> ValueType:
+    def _cut_values(self, wide: ValueType, narrow: Schema, is_current: bool) -> ValueType:
         """Only the leader encodes a job, so replicas need not get the same bytes."""
         if wide.is_set:
             return wide
-        schema = self._cut(wide.schema, narrow.schema, self.names if is_current else set(), is_stored=True)
+        schema = self._cut(wide.schema, narrow, self.names if is_current else set(), is_stored=True)
         return replace(wide, schema=schema, is_compared=False)
 
     def _cut(self, wide: Schema, narrow: Schema, names: set[str], *, is_stored: bool = False) -> Schema:

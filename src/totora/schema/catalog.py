@@ -99,6 +99,8 @@ class ObjectTypes(msgspec.Struct, frozen=True, omit_defaults=True):
     initial: the encoded initial values of the attributes, if they are small.
     values: all types with which its values may have been stored, the current one last.
     migrations: the version of each migration.
+    unlogged: only in data directories and backups: those of `values` that were replaced while the log had no catalog. A later
+        catalog lacks them, because it begins with the types that all members have then.
     """
 
     attributes: dict[str, Schema] = msgspec.field(default_factory=dict)
@@ -106,6 +108,7 @@ class ObjectTypes(msgspec.Struct, frozen=True, omit_defaults=True):
     migrations: tuple[int, ...] = ()
     initial: dict[str, bytes] = msgspec.field(default_factory=dict)
     is_transactional: bool = False
+    unlogged: tuple[ValueType, ...] = ()
 
     def includes(self, former: ObjectTypes) -> bool:
         """Whether these attributes can have all values that the former ones can."""
@@ -117,7 +120,7 @@ class ObjectTypes(msgspec.Struct, frozen=True, omit_defaults=True):
         )
         return not any(each.conflict or each.dropped or each.lost or each.rounded for each in comparisons)
 
-    def after(self, former: ObjectTypes) -> ObjectTypes:
+    def after(self, former: ObjectTypes, *, is_logged: bool = False) -> ObjectTypes:
         """These types, with what must be remembered of the former ones.
 
         The first types of the attributes stay, because they describe snapshots of earlier releases of totora.
@@ -126,7 +129,14 @@ class ObjectTypes(msgspec.Struct, frozen=True, omit_defaults=True):
         current = [each.schema for each in self.values]
         values = [each for each in former.values if each.schema not in current] + list(self.values)
         del values[1 : 1 - VALUE_TYPES_MAX]
-        return replace(self, attributes=former.attributes, initial=former.initial, values=tuple(values))
+        unlogged = former.unlogged if is_logged else tuple(values[:-1])
+        return replace(
+            self,
+            attributes=former.attributes,
+            initial=former.initial,
+            values=tuple(values),
+            unlogged=unlogged,
+        )
 
 
 class Catalog(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -174,13 +184,19 @@ class Catalog(msgspec.Struct, frozen=True, omit_defaults=True):
             for name, each in former.objects.items()
         )
 
-    def after(self, former: Catalog | None, version: int) -> Catalog:
-        """The catalog to store when this program follows another one. version: the one in force."""
+    def after(self, former: Catalog | None, version: int, *, is_logged: bool = False) -> Catalog:
+        """The catalog to store when this program follows another one.
+
+        version: the one in force. is_logged: the log has recorded the types with which the former one has stored values.
+        """
         if former is None:
             return self
         commands = {name: each.after(former.commands.get(name, each)) for name, each in self.commands.items()}
         before = former.objects_in(version)
-        objects = {name: each.after(before.get(name, each)) for name, each in self.objects.items()}
+        objects = {
+            name: each.after(before.get(name, each), is_logged=is_logged)
+            for name, each in self.objects.items()
+        }
         return replace(
             self, commands=commands, objects=objects, releases=self._releases_after(former, version)
         )

@@ -20,11 +20,17 @@ class PutFitting(Fitting):
         names = {field.name for each in written.records for field in each.fields}
         removed = {name for each in agreed.records for name, _ in each.removed}
         source = without_removed(written, agreed, kept=names - removed)
-        if not SchemaComparison(written, agreed, Use.STATE).defaults:
-            source = Schema(
-                source.kind, tuple(replace(each, omits_defaults=False) for each in source.records)
-            )
-        super().__init__(source, agreed)
+        found = SchemaComparison(written, agreed, Use.STATE)
+        # A caller omits the defaults of marked fields, and a struct may omit all. They are written if the agreed type has
+        # others. The same holds if it omits none, because a later release may then change them.
+        filled = {
+            old
+            for old, new in found.compared
+            if found.defaults
+            or (not is_set and written.records[old].omits_defaults and not agreed.records[new].omits_defaults)
+        }
+        records = (replace(each, omits_defaults=at in filled) for at, each in enumerate(source.records))
+        super().__init__(Schema(source.kind, tuple(records)), agreed)
         self._is_set: Final = is_set
 
     def _fit(self, source: Kind, target: Kind, data: bytes) -> bytes:

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from ...core.batch import Batch
 from ...core.version_numbers import program_of
 from ...errors import InvalidRequest
-from ...schema.additions import shared_parts
+from ...schema.additions import addable_objects, shared_parts
 from ...schema.catalog import VALUES, Catalog
 from ...schema.compatibility import SchemaComparison, Use
 from ...schema.conflicts import Conflict
@@ -224,12 +224,28 @@ class Usability:
                 finish(self.follow(change))
 
     def corrected(self, former: Catalog) -> Catalog:
-        """The catalog of a data directory, with the types of the log if its last program never had those of its cluster."""
-        logged, ready_made = self.catalog, _ready_made(former).commands
-        others = {name: each for name, each in former.commands.items() if name not in ready_made}
-        if logged is None or not any(changed_types(logged, replace(former, commands=others))):
-            return former
-        return replace(former, commands=ready_made | logged.commands, objects=former.objects | logged.objects)
+        """The catalog of a data directory, without what its programs had and their cluster never did."""
+        logged = self.catalog
+        assert logged is not None, "the log decides"
+        # An addition without a mark holds no data until the log has it.
+        unused = (addable_objects(former) - logged.objects.keys()) & {
+            name.rpartition(".")[0]
+            for name, each in former.commands.items()
+            if program_of(each.since) <= logged.version and not each.removed
+        }
+        commands = {
+            name: each for name, each in former.commands.items() if name.rpartition(".")[0] not in unused
+        }
+        objects = {name: each for name, each in former.objects.items() if name not in unused}
+        for name in objects.keys() & logged.objects.keys():
+            values = logged.objects[name].values
+            earlier = (each for each in objects[name].unlogged if each not in values)
+            objects[name] = replace(objects[name], values=(*earlier, *values))
+        others = {name: each for name, each in former.commands.items() if not each.is_builtin}
+        if any(changed_types(logged, replace(former, commands=others))):
+            commands = {name: each for name, each in commands.items() if each.is_builtin} | logged.commands
+            objects |= {name: each for name, each in logged.objects.items() if each.is_transactional}
+        return replace(former, commands=commands, objects=objects)
 
     def conflicts_at_start(self, former: Catalog, own: Catalog, version: int) -> list[Conflict]:
         """`conflicts`, and those in what only the catalog of the data directory has. version: the one in force.

@@ -152,6 +152,7 @@ def open_store(
             version,
             values.checksums,
             partial(values.completed, summary=recovered.summary, execute_on=settings.execute_on),
+            is_logged=values.found_catalog or not recovered.last_index,
         )
         entries.stored = directory.identity.catalog
         close = stack.pop_all().close

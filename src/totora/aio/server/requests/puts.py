@@ -28,6 +28,7 @@ from ....machines.effects.put_values import PutFitting, lacked_fields
 from ....machines.program.program import Program
 from ....machines.values.parts import Parts
 from ....schema.catalog import VALUE_TYPES_MAX, VALUES, Catalog
+from ....schema.compatibility import SchemaComparison, Use
 from ....schema.fitting import Unfit
 from ....schema.interface import Interface, owner_of
 from ....schema.matching import Matching, Purpose, reads
@@ -201,7 +202,8 @@ class Puts:
             return self._fit(owner, known, agreed, value)
         except Unfit as unfit:
             path = unfit.path
-        if agreed.digest == self._own[owner].digest and self._reads(owner, value):
+        has_same_defaults = not SchemaComparison(known, agreed, Use.STATE).defaults
+        if has_same_defaults and agreed.digest == self._own[owner].digest and self._reads(owner, value):
             return value
         program, place = self._program, (owner, VALUES)
         if (wider := CatalogChanges(program, self._version).widened(place)) is not None:
