@@ -214,3 +214,19 @@ def test_puts_do_not_wait_for_additions_that_the_leader_may_not_make():
         assert [(await mails.take()).value for _ in range(3)] == [shop.Mail(1), plain, noted]
 
     run(scenario, first)
+
+
+def test_another_parameter_in_the_same_position_is_another_release():
+    head = "def drop(self, id: int"
+    canary, other = (changed(OLD, {head: f"{head}, {name}: str = ''"}) for name in ("note", "color"))
+    # These programs have no files, so their fingerprints differ only if their bytecode does.
+    canary = changed(canary, {'"USE"': "self.total += 100"})
+
+    async def scenario(cluster):
+        await elect_canary(cluster, canary, other)
+        await cluster.world.sleep(2)
+        assert not cluster.hosts[2].running.status().unusable
+        await cluster.start(canary, 3)
+        await cluster.world.until(lambda: cluster.hosts[2].running.status().unusable)
+
+    run(scenario)
