@@ -160,6 +160,24 @@ def test_worker_of_a_corrected_release_keeps_its_default(kind):
     run(scenario, corrected)
 
 
+@pytest.mark.parametrize("kind", ["Dict", "Set"])
+def test_another_default_of_a_written_field_changes_no_bytes(kind):
+    marked = with_field(kind, FIELDS[0], is_marked=True)
+    first, second = (marked.replace("Item: count: int", f"Item: count: int = {each}") for each in (1, 2))
+
+    async def scenario(cluster):
+        await cluster.start(second, 3)
+        await cluster.lead(1)
+        await put(cluster, kind, 5)
+        shop, *_, items = cluster.objects[1]
+        if kind == "Dict":
+            assert await items.swap("key", shop.new(5), shop.new(6))
+        else:
+            assert not await items.add(shop.new(5))
+
+    run(scenario, first)
+
+
 def test_timer_runs_without_a_withdrawn_parameter():
     tip = {
         "double(self, id: int)": "double(self, id: int, tip: int = 0)",

@@ -26,7 +26,8 @@ class PutFitting(Fitting):
         filled = {
             old
             for old, new in found.compared
-            if found.defaults
+            if (found.defaults and written.records[old].omits_defaults)
+            or any(each.since > 1 for each in found.former_defaults.get(written.records[old], ()))
             or (not is_set and written.records[old].omits_defaults and not agreed.records[new].omits_defaults)
         }
         records = (replace(each, omits_defaults=at in filled) for at, each in enumerate(source.records))
