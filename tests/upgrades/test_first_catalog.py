@@ -116,3 +116,31 @@ def test_unreadable_attribute_does_not_prevent_the_catalog(monkeypatch):
         assert await cluster.shop().is_used()
 
     run(scenario, source)
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("has_catalog", [True, False])
+def test_other_initial_value_of_a_new_host_differs_only_without_the_catalog(has_catalog, monkeypatch):
+    source = using("pass", "self.limit == 5", {ATTRIBUTE: ATTRIBUTE + "    limit: int = 5\n"})
+
+    async def scenario(cluster):
+        world = cluster.world
+        if has_catalog:
+            monkeypatch.undo()
+            await cluster.start(source, 1, 2, 3)
+            await world.until(lambda: logged(world, "catalog_stored"))
+        else:
+            await cluster.agreed()
+        world.addresses[4] = "host-4", world.addresses[1][1]
+        world.hosts[4] = host = Host(world, 4)
+        host.joins = True
+        await cluster.start(changed(source, {"int = 5": "int = 6"}), 4)
+        await world.hosts[1].running.members.add(4, host.address, voter=False)
+        await world.sleep(3)
+        if has_catalog:
+            assert await cluster.shop(4).is_used()
+            assert not logged(world, "diverged")
+        else:
+            assert "Shop.limit" in host.running.status().diverged
+
+    run(scenario, source)

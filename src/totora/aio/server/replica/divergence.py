@@ -167,6 +167,8 @@ class Auditor:
         """Of the last comparison of the states."""
         self._has_own_checksums = False
         """This program ran before the one that it may contradict. It must be possible to go back to it."""
+        self.uncopied_index: LogIndex = 0
+        """The last checksum entry that is older than this start, and that the copy for the first catalog may follow."""
         self.wrote_last_checksums = False
         """Whether the last checksum entry in the log at the start is of this program."""
         self._gate_calls()
@@ -464,6 +466,17 @@ class Auditor:
                 self._unranked = difference
                 self.audit.remember(Found(difference, is_dispute=True))
                 self._context.log("error", "diverged", index=view.index, why=self.diverged)
+            return
+        is_uncopied = 0 < entry.point_index <= self.uncopied_index
+        if (
+            difference is not None
+            and is_uncopied
+            and self.comparer.is_foreign(entry)
+            and not view.is_replayed
+        ):
+            # This program may have other initial values, which the copy replaces. So a later comparison decides.
+            self.compare_after(view.index)
+            self.ask_members()
             return
         if entry.point_index:
             self._compared_states(finding)

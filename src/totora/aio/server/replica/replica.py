@@ -119,6 +119,8 @@ class Replica:
         if (entry := checksum_entry_in(batch)) is not None:
             if not self.is_old(batch):
                 self.auditor.reached_new_entry(batch.first_index)
+            elif not self._local.has_catalog and self._local.runs_once(self.context.settings):
+                self.auditor.uncopied_index = batch.first_index
             self.auditor.comparer.compare(batch.first_index, entry)
             self.expedite()
 
