@@ -180,9 +180,18 @@ def test_field_is_kept_until_its_removal_is_in_force(base):
     async def scenario(cluster):
         await put(cluster.objects[1], 1, 70)
         await deploy(cluster, removing, 1, 2, 3, hold=True)
-        with pytest.raises(InvalidRequest, match=r"could reset.*paid"):
-            await put(cluster.objects[1], 2)
-        await deploy(cluster, removing, 1, 2, 3)
+        world = cluster.world
+        world.addresses[4] = "host-4", world.addresses[1][1]
+        new_host = world.hosts[4] = Host(world, 4)
+        new_host.joins = True
+        await cluster.start(removing, 4, hold=True)
+        await world.hosts[1].running.members.add(4, new_host.address)
+        for leader in 1, 4:
+            await new_host.running.transfer(leader)
+            with pytest.raises(InvalidRequest, match=r"could reset.*paid"):
+                await put(cluster.objects[1], 2)
+            await cluster.objects[1][1].put("other", cluster.objects[1][0].new(leader))
+        await deploy(cluster, removing, 1, 2, 3, 4)
         await cluster.world.sleep(10)
         await put(cluster.objects[1], 2)
         await put(await client(cluster, PAID, "Dict"), 3, 70)

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from ...schema.compatibility import SchemaComparison, Use
 from ...schema.fitting import Fitting, Unfit, without_removed
 from ...schema.matching import Matching, Purpose
-from ...schema.schema import Kind, Schema
+from ...schema.schema import Field, Kind, Schema
 from ...schema.translation import ARRAYS, MAPS
 
 
@@ -48,3 +48,12 @@ def lacked_fields(known: Schema, stored: Schema, version: int) -> set[tuple[str,
         for each in known.records
     )
     return Matching(Schema(known.kind, tuple(records)), stored, Purpose.STORED).lacked
+
+
+def with_removed_fields(own: Schema) -> Schema:
+    """A type before its removals, as far as the marks tell. They name no default, so each value of such a field counts."""
+    records = []
+    for each in own.records:
+        removed = (Field(name, "any", optional=True, attribute=name) for name, _ in each.removed)
+        records.append(replace(each, fields=(*each.fields, *removed), removed=()))
+    return Schema(own.kind, tuple(records))

@@ -24,7 +24,7 @@ from ....machines.classes.idempotency import inner_call
 from ....machines.classes.metadata import value_types_of
 from ....machines.effects.callers import reset_text
 from ....machines.effects.catalog_changes import CatalogChanges
-from ....machines.effects.put_values import PutFitting, lacked_fields
+from ....machines.effects.put_values import PutFitting, lacked_fields, with_removed_fields
 from ....machines.program.program import Program
 from ....machines.values.parts import Parts
 from ....schema.catalog import VALUE_TYPES_MAX, VALUES, Catalog
@@ -103,12 +103,16 @@ class Puts:
                     types.append(values[name])
 
     def add_former_types(self, stored: Catalog) -> None:
-        """The previous release may return until a removal is in force, even if no member runs it now."""
+        """The previous release may return until a removal is in force, even if no member runs it now.
+
+        A new host has never seen that release, so it has only the marks of its own.
+        """
         for name in self.met.keys() & stored.objects.keys():
-            for each in reversed(stored.objects[name].values):
-                both = self._own[name], each.schema
+            former = (each.schema for each in reversed(stored.objects[name].values))
+            for each in (*former, with_removed_fields(self._own[name])):
+                both = self._own[name], each
                 if self._lacked(*both, self._version) != self._lacked(*both, PROGRAM_VERSION_MAX):
-                    self.add_types({name: each.schema})
+                    self.add_types({name: each})
                     break
 
     def review(self, body: bytes) -> bool:
