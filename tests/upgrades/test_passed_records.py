@@ -4,7 +4,9 @@ import msgspec
 import pytest
 
 from tests.upgrades.shop import ADDITIONS, LINES, Shops, using
+from tests.upgrades.shop import OLD as SHOP
 from tests.upgrades.shop import run as run_shop
+from tests.upgrades.transactional_edits import changed
 from totora import ConfigurationError, InvalidRequest, KeyReused, VersionTooNew
 from totora.machines.classes.metadata import group_of
 from totora.machines.store.changes import RecordChange
@@ -210,20 +212,32 @@ def test_import_drops_no_field_of_a_release_that_has_not_led():
     run_shop(scenario)
 
 
-def test_timer_that_an_old_leader_refuses_waits_without_entries():
-    async def scenario(cluster, old, _):
-        await cluster.start(OLD, NEW_NODE)
-        await old.do("Context(self).after(1, self.move)", old.Card(0))
+@pytest.mark.parametrize("method", ["after", "every"])
+@pytest.mark.parametrize("result", ["None", "Row | None"], ids=["field only in rows", "field in a call"])
+def test_timer_that_an_old_leader_refuses_waits_without_entries(method, result):
+    edits = {
+        "after(1, self.use)": f"{method}(1, self.drop, 1)",
+        "None:\n        del self.rows[id]": f"{result}:\n        if id in self.rows: self.rows[3] = Row(self.rows.pop(id).cents)",
+    }
+    old, new = changed(SHOP, edits), changed(ADDITIONS["a field"], edits)
+
+    async def scenario(cluster):
+        await cluster.start(new, NEW_NODE)
+        await cluster.lead(NEW_NODE)
+        await cluster.shop(NEW_NODE).use()
+        await cluster.lead(OLD_NODE)
+        await cluster.start(old, NEW_NODE)
+        await cluster.shop().use_later()
         await cluster.world.sleep(20)
         node = cluster.hosts[OLD_NODE].running
         index = await node.read_index()
         await cluster.world.sleep(30)
         assert (await node.read_index(), node.status().timers_set_aside) == (index, 1)
-        await cluster.start(NEW, NEW_NODE)
+        await cluster.start(new, NEW_NODE)
         await cluster.world.sleep(10)
-        assert (await cluster.shop(NEW_NODE).get(3)).note == "kept"
+        assert (await cluster.shop().view(), node.status().timers_set_aside) == ("({3: 100}, 11)", 0)
 
-    run(scenario, OLD_NODE)
+    run_shop(scenario, old)
 
 
 def test_refused_timer_does_not_alternate_between_two_releases_that_lack_its_field():
@@ -233,7 +247,7 @@ def test_refused_timer_does_not_alternate_between_two_releases_that_lack_its_fie
         term = cluster.statuses()[0].term
         await old.do("Context(self).after(1, self.move)", old.Card(0))
         await cluster.world.sleep(30)
-        assert cluster.statuses()[0].term == term + 1
+        assert cluster.statuses()[0].term == term
 
     run(
         scenario, OLD_NODE, OLD.replace("def get", "def news(self) -> int: return 1\n    @query\n    def get")

@@ -31,10 +31,14 @@ class CallTypes(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Interface(msgspec.Struct, frozen=True, array_like=True, dict=True, eq=False):
-    """calls: by name. values: the type of the values of each dictionary and queue."""
+    """calls: by name. values: the type of the values of each dictionary and queue.
+
+    stored_fields: the number of fields in the records of all attributes, which grows with additions.
+    """
 
     calls: dict[str, CallTypes]
     values: dict[str, Schema]
+    stored_fields: int = 0
 
     @cached_property
     def encoded(self) -> bytes:
@@ -44,13 +48,6 @@ class Interface(msgspec.Struct, frozen=True, array_like=True, dict=True, eq=Fals
     def digest(self) -> int:
         """Equal for equal interfaces, and never 0."""
         return int.from_bytes(hashlib.sha256(msgspec.msgpack.encode(self)).digest()[:7], "big") | 1
-
-    @cached_property
-    def size(self) -> int:
-        """The number of its calls, parameters and fields, which grows with additions."""
-        types = [kind for each in self.calls.values() for kind in (each.arguments, each.result)]
-        records = (record for each in (*types, *self.values.values()) for record in each.records)
-        return len(self.calls) + sum(len(each.fields) for each in records)
 
     @staticmethod
     def decode(data: bytes) -> Interface:

@@ -176,7 +176,7 @@ class TimerRunner:
                 found[id] = None
                 local.time.failed(command, ConfigurationError(problem))
         if refused := self._program.refused_timers:
-            again = [id for id, _ in due if refused.pop(id, None) == calls[id]]
+            again = [id for id, _ in due if refused.pop(id, None) == self.timers.dues[id]]
             self._refused.update(again)
             found.update(dict.fromkeys(again))
         for id in found:
@@ -197,7 +197,11 @@ class TimerRunner:
                 continue  # The other release has had its turn.
             call, others = self.timers.calls[id], releases.others
             if id in self._refused:  # An earlier release lacks the field too, and would hand the timer back.
-                others = {peer: each for peer, each in others.items() if each.size > releases.own.size}
+                others = {
+                    peer: each
+                    for peer, each in others.items()
+                    if each.stored_fields > releases.own.stored_fields
+                }
             releases.hand_over([peer for peer in others if not types.mismatch(id, call, others[peer])])
 
     def _sent(self, outcome: Appended | RaftError) -> None:

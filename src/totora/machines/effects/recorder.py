@@ -357,9 +357,8 @@ class Recorder:
             except (VersionTooNew, TimerSuspected) as error:
                 delay_ns = SUSPENDED_NS if isinstance(error, TimerSuspected) else POSTPONE_NS
                 state.postpone_timer(id, now_ns + delay_ns, call)
-                # The next run of a repeating timer may concern other rows.
-                if isinstance(error, LeaderRefused) and id < REPEATING_IDS:
-                    self._program.refused_timers[id] = call
+                if isinstance(error, LeaderRefused):
+                    self._program.refused_timers[id] = now_ns + delay_ns
                 raise
         return Effects(state.changes)
 

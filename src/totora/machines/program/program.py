@@ -67,8 +67,8 @@ class Program:
         common += Since(library_version(Rule.IMPORTS), self.records).replicated
         self.schedules: Final = Schedules()
         common += Since(library_version(Rule.SCHEDULES), self.schedules).replicated
-        self.refused_timers: Final[dict[int, bytes]] = {}
-        """The calls that this release has postponed because it lacks a field. They are set aside when they are due again."""
+        self.refused_timers: Final[dict[int, int]] = {}
+        """The new times of the timers that this release has postponed because it lacks a field. They are set aside then."""
         self.timer_types: Final = TimerTypes()
         common += Since(library_version(Rule.SET_ASIDE), self.timer_types).replicated
         self.objects, self.listed = _by_name([*replicas, *common]), _by_name(replicas)
@@ -146,6 +146,12 @@ class Program:
             name: types_of(each, version, gets_jobs=self.has_transactions and isinstance(each, Queue))
             for name, each in self.objects.items()
         }
+        stored = (
+            schema
+            for each in objects.values()
+            if each.is_transactional
+            for schema in each.attributes.values()
+        )
         return Signature(
             reduce(or_, self.commands),
             reduce(or_, self.queries) if self.queries else None,
@@ -168,6 +174,7 @@ class Program:
                     )
                 ),
                 {name: each.values[-1].schema for name, each in objects.items() if each.values},
+                sum(len(record.fields) for schema in stored for record in schema.records),
             ),
             baseline=baseline,
             needs_marks=self._needs_marks,
