@@ -94,6 +94,18 @@ def using(statement, condition, *edits):
     return changed(OLD, *edits, {'"USE"': statement, '"USED"': condition})
 
 
+def with_items(kind, fields):
+    item = f"@dataclass(frozen=True)\nclass Item: {fields}\nShop.new = staticmethod(lambda *values: Item(*values))\n"
+    return changed(
+        OLD,
+        {
+            "import Locks": "import Dict, Set, Locks",
+            "def objects": f"{item}def objects",
+            "Locks()]": f"Locks(), {kind}(Item, 'items')]",
+        },
+    )
+
+
 ADDITIONS = {
     "a field": using("self.rows[1].note = 'x'", "self.rows[1].note", NOTE),
     "a field with `added=`": using(

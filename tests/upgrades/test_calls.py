@@ -317,6 +317,7 @@ def test_job_with_a_new_value_waits_for_a_worker_that_reads_it():
     new = edited("# fields", "note: str = ''", ", omit_defaults=True", "")
 
     async def scenario(cluster):
+        await cluster.deploy(new, 3)
         (shop, _, jobs), old_jobs = await cluster.client(new), cluster.objects[2][2]
         for order in shop.Order(1, "fragile"), shop.Order(2), shop.Order(3, "heavy"):
             await jobs.put(order)
@@ -351,22 +352,22 @@ def test_job_keeps_the_default_of_its_writer():
     Cluster().run(scenario)
 
 
-@pytest.mark.parametrize("edit", [("A = 1", "A = 1; B = 2"), ("# fields", "note: str = ''")])
+@pytest.mark.parametrize("edit", [("A = 1", "A = 1; B = 2"), ("# more", "note: str = ''")])
 def test_first_job_that_an_old_worker_cannot_decode_is_set_aside(edit):
-    old = edited(
-        "class Order", "class Size(enum.Enum):\n    A = 1\n\nclass Order",
-        "omit_defaults", "forbid_unknown_fields",
-        "cents: int = 0", "size: Size = list(Size)[-1]",
-    )  # fmt: skip
+    job = (
+        "class Job(msgspec.Struct, forbid_unknown_fields=True):\n    size: Size = list(Size)[-1]\n    # more"
+    )
+    old = edited("Queue(Order", "Queue(Job") + f"\nclass Size(enum.Enum):\n    A = 1\n{job}\nShop.Job = Job"
 
     async def scenario(cluster):
         shop, _, jobs = await cluster.client(edited(*edit, source=old), 2)
-        await jobs.put(shop.Order())
+        await jobs.put(shop.Job())
         assert await cluster.objects[3][2].try_take() is None
         async with await jobs.take() as task:
-            assert task.value == shop.Order()
+            assert task.value == shop.Job()
 
-    Cluster().run(scenario, old)
+    # With a catalog, the leader would refuse or convert a job whose type only a client has.
+    Cluster("Replicated").run(scenario, old)
 
 
 def test_dict_without_a_catalog_keeps_a_field_that_no_member_has():

@@ -126,11 +126,11 @@ def test_previous_release_gets_no_value_without_a_field_that_is_being_removed(st
                 await shop.do(write)
         assert await old_shop.count() == 0
 
-        await jobs.put(shop.Order(id=1))
+        with pytest.raises(InvalidRequest, match="stamp"):
+            await jobs.put(shop.Order(id=1))
         await old_jobs.put(old_shop.Order(id=2))
-        for worker, id in (old_jobs, 2), (jobs, 1):
-            async with await worker.take(timeout_s=5) as job:
-                assert job.value.id == id
+        async with await old_jobs.take(timeout_s=5) as job:
+            assert job.value.id == 2
 
         await cluster.deploy(new, 2, 1)
         await world.sleep(15)

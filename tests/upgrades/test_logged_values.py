@@ -3,23 +3,11 @@
 import pytest
 
 from tests.upgrades.edits import objects_of
-from tests.upgrades.shop import OLD, run
+from tests.upgrades.shop import OLD, run, with_items
 from tests.upgrades.transactional_edits import changed
 from totora import Client, ConfigurationError, InvalidRequest
 
 pytestmark = pytest.mark.ci
-
-
-def with_items(kind, fields):
-    item = f"@dataclass(frozen=True)\nclass Item: {fields}\nShop.new = staticmethod(lambda *values: Item(*values))\n"
-    return changed(
-        OLD,
-        {
-            "import Locks": "import Dict, Set, Locks",
-            "def objects": f"{item}def objects",
-            "Locks()]": f"Locks(), {kind}(Item, 'items')]",
-        },
-    )
 
 
 def put(cluster, kind, *values, **options):
@@ -141,7 +129,7 @@ def test_omitted_default_is_kept_when_a_later_release_changes_it():
     run(scenario, release(0, False))
 
 
-@pytest.mark.parametrize("kind", ["Dict", "Set"])
+@pytest.mark.parametrize("kind", ["Dict", "Set", "Queue"])
 def test_worker_of_a_corrected_release_keeps_its_default(kind):
     withdrawn, corrected = (with_field(kind, each, is_marked=True) for each in FIELDS[:2])
 
@@ -153,6 +141,10 @@ def test_worker_of_a_corrected_release_keeps_its_default(kind):
             if kind == "Dict":
                 await items.put("key", shop.new(1))
                 assert (await own.get("key")).paid == 0
+            elif kind == "Queue":
+                for delay_s in 0, 1:
+                    await items.put(shop.new(1), delay_s=delay_s)
+                    assert (await own.take()).value.paid == 0
             else:
                 with pytest.raises(InvalidRequest, match="cannot be stored"):
                     await items.add(shop.new(1))
@@ -176,6 +168,56 @@ def test_another_default_of_a_written_field_changes_no_bytes(kind):
             assert not await items.add(shop.new(5))
 
     run(scenario, first)
+
+
+@pytest.mark.parametrize("corrected", FIELDS[2:])
+def test_job_has_no_field_that_the_log_lacks(corrected):
+    first, held, last = (
+        with_items("Queue", f"count: int; {each}").replace(
+            "@dataclass(frozen=True)\nclass Item", "class Item(msgspec.Struct, array_like=True)"
+        )
+        for each in ("", "paid: int = 5", corrected)
+    )
+
+    async def scenario(cluster):
+        await cluster.lead(1)
+        await cluster.start(changed(held, {"@command\n    def drop": "@command(changed=2)\n    def drop"}), 3)
+        for leader in 1, 3:
+            await cluster.lead(leader)
+            await put(cluster, "Queue", leader)
+            with pytest.raises(InvalidRequest, match=r"items\.paid cannot be stored"):
+                await put(cluster, "Queue", 1, 70)
+        await cluster.start(last, 3)
+        for count in 1, 3:
+            assert (await cluster.objects[3][-1].take(timeout_s=9)).value == cluster.shop(3).new(count)
+
+    run(scenario, first)
+
+
+def test_messages_and_results_keep_a_default_that_their_struct_omits():
+    edits = {
+        "@dataclass\nclass Mail:\n    id: int": "class Mail(msgspec.Struct, omit_defaults=False):\n    id: int = 1",
+        "Events(Sold)": "Events(Mail)",
+        "emit(Sold(id))": "emit(Mail(id))",
+        "use(self) -> None": "use(self) -> Mail",
+        '"USE"': "Context(self).after(30, self.drop, Mail()); return Mail()",
+        "id: int) -> None:\n        del self.rows[id]": "mail: Mail) -> None:\n        self.total = mail.id",
+        '"USED"': "[each.id for each in Shop.sold.events(self)] == [1, 1]",
+    }
+
+    async def scenario(cluster):
+        await cluster.start(changed(OLD, edits, {"=False": "=True"}), 1)
+        await cluster.lead(1)
+        await cluster.shop().sell(1)
+        await cluster.objects[1][1].put(await cluster.shop().use.using(key="once")())
+        await cluster.start(changed(OLD, edits, {"id: int = 1": "id: int = 8"}), 1, 2, 3)
+        await cluster.world.sleep(30)
+        shop, mails, _ = cluster.objects[1]
+        assert [each.id async for _, each in mails.items()] == [1, 1, 1]
+        assert (await shop.use.using(key="once")()).id == 1
+        assert (await shop.is_used(), await shop.view()) == (True, "({1: 100}, 1)")
+
+    run(scenario, changed(OLD, edits))
 
 
 def test_timer_runs_without_a_withdrawn_parameter():

@@ -204,12 +204,14 @@ def test_puts_do_not_wait_for_additions_that_the_leader_may_not_make():
         shop, mails, drafts = cluster.objects[1]
         plain, noted = shop.Mail(2), shop.Mail(3, "x")
         await drafts.put("key", plain)
-        await mails.put(noted)
+        with pytest.raises(InvalidRequest, match="note cannot be stored"):
+            await mails.put(noted)
         with pytest.raises(InvalidRequest, match="note cannot be stored"):
             await drafts.put("key", noted)
         await cluster.start(canary, 3)
         await cluster.world.sleep(2)
         await drafts.put("key", noted)
+        await mails.put(noted)
         assert await drafts.get("key") == noted
         assert [(await mails.take()).value for _ in range(3)] == [shop.Mail(1), plain, noted]
 

@@ -1,4 +1,4 @@
-"""`PutFitting`: gives a value that a caller has encoded for a `Dict` or `Set` the form of the agreed type."""
+"""`PutFitting`: gives a value that a caller has encoded for a `Dict`, `Set` or `Queue` the form of the agreed type."""
 
 from __future__ import annotations
 

@@ -114,7 +114,7 @@ class Program:
         self.release: Final = Release(self.objects, self.catalog())
         self.kept: Final = KeptQueues(self.release, self.group, self.listed, self.run, self.stored)
         self.too_narrow = frozenset[tuple[str, str]]()
-        """The dictionaries and sets for which a put has needed the wider type of this release."""
+        """The dictionaries, sets and queues for which a put has needed the wider type of this release."""
         self.usability: Final = Usability(self.release, self.database)
         self.records.lacked = lambda: lacked_data(self.database, self.usability.lacked)
 

@@ -1,7 +1,6 @@
 """`Puts`: the leader's checks of the values that callers encode for a `Dict`, `Set` or `Queue` (docs/design/calls.md).
 
-With a catalog, a `Dict` or `Set` gets only values of its agreed type, like a table. A job may have any type, because it waits for
-a worker that can read it.
+With a catalog, each gets only values of its agreed type, like a table. A later release could give any other field a new meaning.
 """
 
 from __future__ import annotations
@@ -62,7 +61,7 @@ class _Swap(Struct, array_like=True):
 
 
 _CALLS: Final[dict[str, type[_Add | _Put | _Swap]]] = {"add": _Add, "put": _Put, "swap": _Swap}
-"""The first arguments of the calls that store a value."""
+"""The first arguments of the calls that store a value. `Queue.put` has those of `add`."""
 
 _INVALID: Final = ValueError, TypeError, LookupError, RecursionError
 """What an invalid call or description raises."""
@@ -81,9 +80,6 @@ class Puts:
         self._fitting = lru_cache(COMPARISONS_MAX)(PutFitting)
         self._lacked = lru_cache(COMPARISONS_MAX)(lacked_fields)
         self._codec = cache(self._new_codec)
-        self._owners: Final = {
-            name for name in self._own if isinstance(program.objects[name], Dictionary | Members)
-        }
         self.met: Final = {
             name: deque([each], maxlen=VALUE_TYPES_MAX)
             for name, each in self._own.items()
@@ -123,9 +119,7 @@ class Puts:
             objects = catalog.objects if catalog else {}
             self._logged = {name: [each.schema for each in one.values] for name, one in objects.items()}
             self._agreed = {
-                name: each.schema
-                for name in self._owners
-                if catalog and (each := database.agreed.get((name, VALUES)))
+                name: each.schema for name in own if catalog and (each := database.agreed.get((name, VALUES)))
             }
             self.add_types(self._agreed)
             is_new = any(each not in self._logged.get(name, [each]) for name, each in own.items())
@@ -136,7 +130,7 @@ class Puts:
                 each.digest != own[name].digest for name, each in self._agreed.items()
             )
         differs = self._differs if self._logged else self._lacks_fields
-        if not (differs or (self._owners and self._is_behind)):
+        if not (differs or (own and self._is_behind)):
             return False
         return any(f"{name}.".encode() in body for name in own)
 
@@ -156,13 +150,14 @@ class Puts:
         owner, method = owner_of(name), name.rpartition(".")[2]
         if (known := caller.values.get(owner)) is None or method not in _CALLS:
             return call
-        if owner in self._owners and self._is_behind:
+        if owner in self._own and self._is_behind:
             raise Unavailable(_NOT_APPLIED)
         self._await_additions(owner, known, left_ns)
-        if owner not in self._owners:
+        if owner not in self._own:
             return call
         try:
-            put = msgpack.decode(call, type=_CALLS[method])
+            has_keys = isinstance(self._program.objects[owner], Dictionary)
+            put = msgpack.decode(call, type=_CALLS[method if has_keys else "add"])
             if owner in self.met and not isinstance(put, _Add):
                 self._require_kept(owner, put.key, known)
             # A new object has no agreed type directly after its version has come into force.
