@@ -169,7 +169,7 @@ def test_queue_of_a_release_with_a_version_waits_for_it():
     async def scenario(cluster):
         await cluster.start(marked, 1)
         await cluster.lead(1)
-        with pytest.raises(VersionTooNew):
+        with pytest.raises(VersionTooNew, match="version of this release"):
             await cluster.objects[1][-1].put("early")
         await cluster.start(marked, 2, 3)
         await cluster.agreed()

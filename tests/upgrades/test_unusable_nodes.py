@@ -194,6 +194,20 @@ def test_a_canary_adds_only_if_a_majority_is_known_to_stay_usable(third):
     run(scenario)
 
 
+def test_new_queue_without_a_version_names_what_it_waits_for():
+    canary = changed(OLD, {"Locks()]": "Locks(), Queue(str, 'news')]"})
+
+    async def scenario(cluster):
+        await elect_canary(cluster, canary, changed(OLD, OTHER_ADDITIONS["command"]))
+        with pytest.raises(VersionTooNew, match=r"news\.put is new.* until more members run this release"):
+            await cluster.objects[1][-1].put("early")
+        await cluster.start(canary, 3)
+        await cluster.world.sleep(2)
+        assert await cluster.objects[1][-1].put("first") == 1
+
+    run(scenario)
+
+
 def test_puts_do_not_wait_for_additions_that_the_leader_may_not_make():
     first = changed(OLD, {"import Locks": "import Dict, Locks", "Locks()]": "Dict(Mail, 'drafts')]"})
     first += "Shop.Mail = Mail"

@@ -8,6 +8,7 @@ from typing import Any, Final
 
 from ...core.batch import Batch
 from ...core.rules import Rule
+from ...core.version_numbers import program_of
 from ...errors import CommandInterrupted, InvalidRequest, Overloaded, VersionTooNew
 from ...ports import CallInterrupted
 from ...schema.depth import CALL_DEPTH_MAX, TOO_DEEP, is_too_deep
@@ -190,9 +191,13 @@ class Recorder:
         if not timer and self._is_late(name):
             raise _Late
         if name in self._undeclared:
-            raise VersionTooNew(
-                0, f"{name} is new, and cannot be used until the version of this release is in force"
+            is_in_force = self._program.release.catalog.version <= (
+                program_of(self._program.group.version) or 1
             )
+            awaited = (
+                "more members run this release" if is_in_force else "the version of this release is in force"
+            )
+            raise VersionTooNew(0, f"{name} is new, and cannot be used until {awaited}")
         if self.interrupted >= INTERRUPTED_MAX:
             raise CommandInterrupted(
                 f"{name} was not executed, because {INTERRUPTED_MAX} calls that were sent together with it were "
