@@ -185,6 +185,38 @@ def has_default(field: Field, value: bytes) -> bool:
     return is_default(field, value) or (not is_ambiguous and are_equal(value, field.default))
 
 
+def is_read_alike(schema: Schema, kind: Kind, one: bytes, other: bytes) -> bool:
+    """Whether a type reads the same value from both. It ignores the fields that it lacks, and fills in constant defaults."""
+    if one == other or not (one and other):
+        return one == other
+    if any(each[0] not in ARRAYS and each[0] not in MAPS for each in (one, other)):
+        if "float" not in members_of(kind) or "int" in members_of(kind):
+            return False
+        numbers = _DECODE(one), _DECODE(other)
+        return set(map(type, numbers)) == {int, float} and float(numbers[0]) == float(numbers[1])
+    member = member_for(schema, kind, one)
+    if kind == "any" or member is None or member != member_for(schema, kind, other):
+        return False
+    kinds = [each.kind for each in member.fields] if isinstance(member, Record) else member.of
+    first, second = (_parts_read(schema, member, each) for each in (one, other))
+    return len(first) == len(second) and all(
+        is_read_alike(schema, *each) for each in zip(cycle(kinds or ("any",)), first, second)
+    )
+
+
+def _parts_read(schema: Schema, member: Record | Compound, data: bytes) -> list[bytes]:
+    """The items of a collection, or the fields of a record. A missing field without a constant default is empty."""
+    if isinstance(member, Compound):
+        return list(map(bytes, keys_and_values(data) if data[0] in MAPS else _ITEMS(data)))
+    names, start = (each.name for each in member.fields), int(member.tag is not None)
+    values = dict(zip(names, _ITEMS(data)[start:], strict=False)) if member.in_order else _FIELDS(data)
+    missing = (each for each in member.fields if each.name not in values)
+    defaults = {
+        each.name: ToStored(schema).rewrite(each.kind, each.default) for each in missing if each.default
+    }
+    return [bytes(values.get(each.name, defaults.get(each.name, b""))) for each in member.fields]
+
+
 def without_ignored(schema: Schema, version: int, *, drops_fields: bool = False) -> Schema:
     """This type without the later fields that programs of this version ignore, so that a `Fitting` leaves them as they are.
 

@@ -345,20 +345,20 @@ def test_swap_notices_changes_that_eq_ignores():
 
 @pytest.mark.parametrize(("between", "result"), [(Seat(row=0), 2), (Seat(row=1), 1)])
 def test_swap_compares_again_after_a_change(between, result):
-    seats = Dict(Seat)
+    seats = Dict(dict[str, Seat])  # The leader cannot match items in another order, so the caller does.
     with Service(seats, settings=Settings(request_timeout_s=HANG_S)).testing():
-        seats.put.wait("a", Seat())
+        seats.put.wait("a", {"y": Seat(), "x": Seat()})
         get = seats.machine.get
 
         async def get_then_change(key):
             seats.machine.get = get
             item = await get(key)
-            await seats.put(key, between)
+            await seats.put(key, {"x": between, "y": Seat()})
             return item
 
         seats.machine.get = SimpleNamespace(using=lambda: get_then_change)
-        assert seats.swap.wait("a", Seat(row=0), Seat(row=2)) == (result == 2)
-        assert seats.get.wait("a") == Seat(row=result)
+        assert seats.swap.wait("a", {"x": Seat(row=0), "y": Seat()}, {"x": Seat(row=2)}) == (result == 2)
+        assert seats.get.wait("a")["x"] == Seat(row=result)
 
 
 def test_unset_fields_do_not_count_in_comparisons():

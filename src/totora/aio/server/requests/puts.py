@@ -28,7 +28,7 @@ from ....machines.program.program import Program
 from ....machines.values.parts import Parts
 from ....schema.catalog import VALUE_TYPES_MAX, VALUES, Catalog
 from ....schema.compatibility import SchemaComparison, Use
-from ....schema.fitting import Unfit
+from ....schema.fitting import Unfit, is_read_alike
 from ....schema.interface import Interface, owner_of
 from ....schema.matching import Matching, Purpose, reads
 from ....schema.schema import Schema
@@ -85,6 +85,15 @@ class Puts:
             for name, each in self._own.items()
             if each.records and isinstance(program.objects[name], Dictionary)
         }
+        self._swaps: Final = [
+            f"{name}.swap".encode()
+            for name, each in self._own.items()
+            if each.kind not in ("any", "bytes", "int", "str")
+            and isinstance(program.objects[name], Dictionary)
+        ]
+        """The calls whose expected value may be stored with other bytes."""
+        self._admitted: Final[set[tuple[str, str, bytes | None]]] = set()
+        """The owner, key and value of the earlier puts in the current proposal."""
         self._compared: object = None
         self._logged: dict[str, list[Schema]] = {}
         self._agreed: dict[str, Schema] = {}
@@ -114,6 +123,7 @@ class Puts:
     def review(self, body: bytes) -> bool:
         """Call it before `checked`. Returns whether these calls need that even if they are of this node's release."""
         database, own = self._program.database, self._own
+        self._admitted.clear()
         if database.agreed is not self._compared:
             self._compared, catalog = database.agreed, database.catalog
             objects = catalog.objects if catalog else {}
@@ -131,7 +141,7 @@ class Puts:
             )
         differs = self._differs if self._logged else self._lacks_fields
         if not (differs or (own and self._is_behind)):
-            return False
+            return any(name in body for name in self._swaps)
         return any(f"{name}.".encode() in body for name in own)
 
     @property
@@ -161,13 +171,13 @@ class Puts:
             if owner in self.met and not isinstance(put, _Add):
                 self._require_kept(owner, put.key, known)
             # A new object has no agreed type directly after its version has come into force.
-            if known == (agreed := self._agreed.get(owner, self._own[owner])) or not self._logged:
-                return call
-            if put.value is not None:
+            agreed = self._agreed.get(owner, self._own[owner]) if self._logged else known
+            if put.value is not None and known != agreed:
                 put.value = self._fitted(owner, known, agreed, put.value, left_ns)
-            if isinstance(put, _Swap) and put.old and put.old != self._stored(owner, put.key):
-                with suppress(Unfit):
-                    put.old = self._fit(owner, known, agreed, put.old)
+            if not isinstance(put, _Add) and self._raft.role_name == "leader":
+                if isinstance(put, _Swap) and put.old:
+                    put.old = self._expected(owner, put.key, put.old, known, agreed)
+                self._admitted.add((owner, put.key, put.value))
             first = astuple(put)
             return msgpack.encode((*first, *msgpack.decode(call)[len(first) :]))
         except InvalidRequest:
@@ -243,6 +253,31 @@ class Puts:
                     used += (part.name_of(field) for part in parts for field in part.used)
                 if used:
                     raise InvalidRequest(reset_text(used[0], f"{owner}[{key[:100]!r}]"))
+
+    def _expected(self, owner: str, key: str, old: bytes, known: Schema, agreed: Schema) -> bytes:
+        """The bytes that a swap must compare, because another release may have stored the value that its caller has read.
+
+        Call `_require_kept` first. Raises Unavailable, InvalidRequest.
+        """
+        if old == (stored := self._stored(owner, key)):
+            return old
+        fitted = old
+        with suppress(Unfit):
+            fitted = old if known == agreed else self._fit(owner, known, agreed, old)
+        try:
+            if not (stored and is_read_alike(known, known.kind, old, stored)):
+                return fitted
+        except _INVALID:  # The stored value may have any type.
+            return fitted
+        if (owner, key, fitted) in self._admitted or fitted in self._pending(owner, key):
+            return fitted
+        types = map(msgpack.encode, (known, agreed, *self._logged.get(owner, self.met.get(owner, ()))))
+        if not any(reads(each, each, stored) for each in types):
+            raise InvalidRequest(
+                f"{owner}[{key[:100]!r}] has a field that the caller lacks, so the swap had no effect: use a release that has "
+                "it, or put_if to discard it"
+            )
+        return stored
 
     def _stored(self, owner: str, key: str) -> bytes | None:
         dictionary = self._program.objects[owner]
