@@ -4,9 +4,12 @@ import asyncio
 from itertools import product
 
 import pytest
+from msgspec import msgpack
 
 from tests.upgrades.shop import run, with_items
 from totora import InvalidRequest
+from totora.schema import fitting
+from totora.wire.entries import EntryCodec
 
 pytestmark = pytest.mark.ci
 
@@ -57,3 +60,51 @@ def test_get_then_swap_succeeds_unless_it_would_lose_a_field(head, count, execut
             await cluster.objects[1][-1].swap("paid", value(1, 1), None)
 
     run(scenario, old, execute_on)
+
+
+def run_with_both_releases(scenario, execute_on=None):
+    """The scenario gets the `Dict` and the class of each release. The old one has stored `Item(1)`."""
+
+    async def main(cluster):
+        await cluster.start(with_items("Dict", "count: int; paid: int = 0"), 3)
+        await cluster.lead(3)
+        await cluster.objects[1][-1].put("key", cluster.shop().new(1))
+        await scenario(*((cluster.objects[id][-1], cluster.shop(id).new) for id in (1, 3)))
+
+    run(main, with_items("Dict", "count: int"), execute_on)
+
+
+@pytest.mark.parametrize("execute_on", [None, "all"])
+def test_swap_succeeds_while_both_releases_write_an_equal_value(execute_on):
+    async def renew(items, item):
+        for _ in range(20):
+            assert await items.swap("key", item(1), item(1))
+
+    async def scenario(old, new):
+        await asyncio.gather(renew(*old), renew(*new))
+
+    run_with_both_releases(scenario, execute_on)
+
+
+def test_swap_succeeds_behind_writes_that_fail():
+    async def scenario(_, new):
+        items, item = new
+        encoded = msgpack.encode(item(1))
+        failing = items.swap("key", None, item(1)), items.machine.put("key", encoded, 0, 99)
+        assert await asyncio.gather(*failing, items.swap("key", item(1), None)) == [False, 0, True]
+
+    run_with_both_releases(scenario)
+
+
+def test_swap_ignores_no_part_of_the_expected_value():
+    async def scenario(_, new):
+        """A client of 0.5.0 does not describe its type, which may have further fields."""
+        assert not await new[0].machine.swap("key", msgpack.encode({"count": 1, "tip": 70}), None)
+
+    run_with_both_releases(scenario)
+
+
+def test_small_expected_value_does_not_split_a_large_stored_one(monkeypatch):
+    schema = EntryCodec(list[int]).schema
+    monkeypatch.delattr(fitting, "_parts_read")
+    assert not fitting.is_read_alike(schema, schema.kind, msgpack.encode([1]), msgpack.encode([1] * 1_000))

@@ -197,6 +197,9 @@ def is_read_alike(schema: Schema, kind: Kind, one: bytes, other: bytes) -> bool:
     member = member_for(schema, kind, one)
     if kind == "any" or member is None or member != member_for(schema, kind, other):
         return False
+    header = one[: ARRAYS.get(one[0]) or MAPS[one[0]]]
+    if isinstance(member, Compound) and not other.startswith(header):
+        return False  # It has another length, and splitting it may take long.
     kinds = [each.kind for each in member.fields] if isinstance(member, Record) else member.of
     first, second = (_parts_read(schema, member, each) for each in (one, other))
     return len(first) == len(second) and all(

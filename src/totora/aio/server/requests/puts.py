@@ -51,6 +51,8 @@ class _Put(Struct, array_like=True):
     name: str
     key: str
     value: bytes
+    ttl_ns: int = 0
+    revision: int | None = None
 
 
 class _Swap(Struct, array_like=True):
@@ -92,8 +94,10 @@ class Puts:
             and isinstance(program.objects[name], Dictionary)
         ]
         """The calls whose expected value may be stored with other bytes."""
-        self._admitted: Final[set[tuple[str, str, bytes | None]]] = set()
-        """The owner, key and value of the earlier puts in the current proposal."""
+        self._admitted: Final[dict[tuple[str, str], list[_Put | _Swap]]] = {}
+        """By owner and key, the writes of the current proposal that `_predicted` does not include yet."""
+        self._predicted: Final[dict[tuple[str, str], tuple[bytes | None, int | None]]] = {}
+        """The value and the revision after the earlier writes. No caller knows the revision of a pending one."""
         self._compared: object = None
         self._logged: dict[str, list[Schema]] = {}
         self._agreed: dict[str, Schema] = {}
@@ -124,6 +128,7 @@ class Puts:
         """Call it before `checked`. Returns whether these calls need that even if they are of this node's release."""
         database, own = self._program.database, self._own
         self._admitted.clear()
+        self._predicted.clear()
         if database.agreed is not self._compared:
             self._compared, catalog = database.agreed, database.catalog
             objects = catalog.objects if catalog else {}
@@ -177,9 +182,10 @@ class Puts:
             if not isinstance(put, _Add) and self._raft.role_name == "leader":
                 if isinstance(put, _Swap) and put.old:
                     put.old = self._expected(owner, put.key, put.old, known, agreed)
-                self._admitted.add((owner, put.key, put.value))
-            first = astuple(put)
-            return msgpack.encode((*first, *msgpack.decode(call)[len(first) :]))
+                self._admitted.setdefault((owner, put.key), []).append(put)
+            given = msgpack.decode(call)
+            first = astuple(put)[: len(given)]
+            return msgpack.encode((*first, *given[len(first) :]))
         except InvalidRequest:
             raise
         except _INVALID as error:
@@ -246,7 +252,8 @@ class Puts:
         agreed = self._agreed.get(owner)
         for stored in self.met[owner] if agreed is None else (agreed,):
             lacked = self._lacked(known, stored, self._version)
-            for value in (self._stored(owner, key), *self._pending(owner, key)) if lacked else ():
+            pending = (each.value for each in self._pending(owner, key))
+            for value in (self._stored(owner, key)[0], *pending) if lacked else ():
                 used: list[str] = []
                 with suppress(*_INVALID):  # The value may have any type.
                     parts = Parts(stored, stored, lacked).of(value) if value else ()
@@ -259,43 +266,67 @@ class Puts:
 
         Call `_require_kept` first. Raises Unavailable, InvalidRequest.
         """
-        if old == (stored := self._stored(owner, key)):
+        stored = self._stored(owner, key)[0]
+        members = self._releases.own, *self._releases.others.values()
+        is_mixed = any(each.values.get(owner, known) != known for each in members)
+        if old == stored and not is_mixed:
             return old
-        fitted = old
-        with suppress(Unfit):
-            fitted = old if known == agreed else self._fit(owner, known, agreed, old)
-        try:
-            if not (stored and is_read_alike(known, known.kind, old, stored)):
-                return fitted
-        except _INVALID:  # The stored value may have any type.
-            return fitted
-        if (owner, key, fitted) in self._admitted or fitted in self._pending(owner, key):
-            return fitted
+        found = stored if _is_expected(known, old, stored) else None
+        if (found or is_mixed) and (latest := self._predict(owner, key)) != stored:
+            found = latest if _is_expected(known, old, latest) else found
+        if found is None:
+            with suppress(Unfit):
+                return old if known == agreed else self._fit(owner, known, agreed, old)
+        if found is None or found == old:
+            return old
         types = map(msgpack.encode, (known, agreed, *self._logged.get(owner, self.met.get(owner, ()))))
-        if not any(reads(each, each, stored) for each in types):
+        if not any(reads(each, each, found) for each in types):
             raise InvalidRequest(
                 f"{owner}[{key[:100]!r}] has a field that the caller lacks, so the swap had no effect: use a release that has "
                 "it, or put_if to discard it"
             )
-        return stored
+        return found
 
-    def _stored(self, owner: str, key: str) -> bytes | None:
+    def _predict(self, owner: str, key: str) -> bytes | None:
+        """The value after the admitted writes. If it is wrong, as after a repeated idempotency key, a swap only fails."""
+        place = owner, key
+        value, revision = self._predicted.get(place) or self._stored(owner, key)
+        pending = () if place in self._predicted else self._pending(owner, key)
+        for each in (*pending, *self._admitted.pop(place, ())):
+            if each.old == value if isinstance(each, _Swap) else each.revision in (None, revision):
+                value, revision = each.value, 0 if each.value is None else None
+        self._predicted[place] = value, revision
+        return value
+
+    def _stored(self, owner: str, key: str) -> tuple[bytes | None, int | None]:
+        """The applied value and its revision."""
         dictionary = self._program.objects[owner]
         item = dictionary.items.get(key) if isinstance(dictionary, Dictionary) else None
-        return None if item is None else item.value
+        return (None, 0) if item is None else (item.value, item.revision)
 
-    def _pending(self, owner: str, key: str) -> Iterator[bytes | None]:
-        """The values for this key in the calls that are admitted, but not applied. Raises Unavailable."""
+    def _pending(self, owner: str, key: str) -> Iterator[_Put | _Swap]:
+        """The writes to this key that are admitted, but not applied, in their order. Raises Unavailable."""
         log, applied = self._raft.log, self._context.progress.applied_index
         batches = (applied < log.last_index and log.batches_from(applied + 1, UNCOMMITTED_BYTES_MAX)) or []
         if (batches[-1].last_index if batches else applied) < log.last_index:
             raise Unavailable(_NOT_APPLIED)
         bodies = [(each.data[HEADER_BYTES:], each.count) for each in batches if each.kind == Kind.ENTRIES]
         bodies += ((each.body, each.count) for each in self._context.engine.unappended())
-        for method in "put", "swap":
-            start = msgpack.encode((f"{owner}.{method}", key))[1:]
-            for body, count in bodies:
-                for entry in split_payloads(memoryview(body), count) if start in body else ():
-                    with suppress(*_INVALID):
-                        if (call := inner_call(bytes(entry))).startswith(start, 1):
-                            yield msgpack.decode(call, type=_CALLS[method]).value
+        put, swap = (msgpack.encode((f"{owner}.{method}", key))[1:] for method in ("put", "swap"))
+        for body, count in bodies:
+            for entry in split_payloads(memoryview(body), count) if put in body or swap in body else ():
+                with suppress(*_INVALID):
+                    if (call := inner_call(bytes(entry))).startswith(put, 1):
+                        yield msgpack.decode(call, type=_Put)
+                    elif call.startswith(swap, 1):
+                        yield msgpack.decode(call, type=_Swap)
+
+
+def _is_expected(known: Schema, old: bytes, value: bytes | None) -> bool:
+    """Whether a caller reads this value as `old`. That may have further fields, because a client of 0.5.0 sends no type."""
+    if value is None or value == old:
+        return value == old
+    try:
+        return is_read_alike(known, known.kind, old, value) and reads(own := msgpack.encode(known), own, old)
+    except _INVALID:  # The value may have any type.
+        return False
