@@ -240,6 +240,31 @@ def test_timer_that_an_old_leader_refuses_waits_without_entries(method, result):
     run_shop(scenario, old)
 
 
+@pytest.mark.ci
+def test_refused_repeating_timer_resumes_when_its_row_is_gone():
+    edits = {
+        "after(1, self.use)": "every(10, self.double, 1)",
+        "self.rows[id].cents *= 2": "self.rows[3] = Row(self.rows.pop(id, Row(7)).cents)",
+    }
+    old = changed(SHOP, edits)
+
+    async def scenario(cluster):
+        await cluster.start(changed(ADDITIONS["a field"], edits), 3)
+        await cluster.lead(3)
+        await cluster.shop(3).use()
+        await cluster.start(old, 3)
+        await cluster.lead(1)
+        await cluster.shop().use_later()
+        await cluster.world.sleep(30)
+        node = cluster.hosts[1].running
+        assert node.status().timers_set_aside == 1
+        await cluster.shop().drop(1)
+        await cluster.world.sleep(60)
+        assert (await cluster.shop().view(), node.status().timers_set_aside) == ("({3: 7}, 11)", 0)
+
+    run_shop(scenario, old)
+
+
 def test_refused_timer_does_not_alternate_between_two_releases_that_lack_its_field():
     async def scenario(cluster, old, _):
         await cluster.start(OLD, NEW_NODE)

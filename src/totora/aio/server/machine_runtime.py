@@ -121,6 +121,7 @@ class ObjectsRuntime(MachineRuntime):
             self._releases.ask()
             self._job_types.tick()
             self.timers.offer_set_aside()
+            self.timers.retry_repeating()
             if not (self._program.database.catalog or self.context.progress.is_restoring):
                 self.applier.review_release()  # It depends on the peers, also while no entry arrives.
 

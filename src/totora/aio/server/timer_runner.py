@@ -12,7 +12,7 @@ from ...core.roles import Leader
 from ...core.rules import Rule
 from ...errors import ConfigurationError, RaftError
 from ...machines.classes.metadata import name_of_call
-from ...machines.classes.timers import TIMERS
+from ...machines.classes.timers import REPEATING_IDS, TIMERS
 from ...machines.program.program import Program
 from ...ports import Timer
 from ...session.groups import LENGTH_BYTES, Appended
@@ -32,6 +32,9 @@ WAIT_MAX_NS: Final = 1_000_000_000
 """The time is read again at least this often, because the clocks may be corrected."""
 
 RETRY_NS: Final = 100_000_000
+
+REFUSED_PAUSE_NS: Final = 60_000_000_000
+"""Refused repeating timers are tried again after this time."""
 
 
 class _Round(NamedTuple):
@@ -57,6 +60,9 @@ class TimerRunner:
         """For each schema, the latest timer that was set aside."""
         self._refused: Final[set[int]] = set()
         """The timers that were set aside because they could lose a field that this release lacks."""
+        self._repeating: Final[set[int]] = set()
+        """Those of them that repeat."""
+        self._pause_ends_ns = 0
         self._rejected: Final[set[int]] = set()
         """Those whose arguments a validator has rejected. Interfaces do not show whether another release accepts them."""
         self._is_stopped = False
@@ -178,11 +184,23 @@ class TimerRunner:
         if refused := self._program.refused_timers:
             again = [id for id, _ in due if refused.pop(id, None) == self.timers.dues[id]]
             self._refused.update(again)
+            self._repeating.update(id for id in again if id >= REPEATING_IDS)
             found.update(dict.fromkeys(again))
         for id in found:
             self.timers.set_aside(id)
             self._examples[types.written(id, name_of_call(self.timers.calls[id]))] = id
         return bool(found)
+
+    def retry_repeating(self) -> None:
+        """A command may have deleted the row for which a repeating timer was refused, and its release may never return."""
+        now = self.context.clock.now_ns()
+        if not self._repeating:
+            self._pause_ends_ns = now + REFUSED_PAUSE_NS
+        elif now >= self._pause_ends_ns and not self.context.progress.is_restoring:
+            while self._repeating:
+                if (id := self._repeating.pop()) in self.timers.ids_set_aside:
+                    self.timers.try_again(id)
+            self.check()
 
     def offer_set_aside(self) -> None:
         """Let a member lead whose release understands timers that are set aside."""

@@ -234,6 +234,10 @@ class Timers(Replicated):
         """Leave a timer out of `earliest` and `due` in this process, whose release does not understand it."""
         self._deadlines.hide(id)
 
+    def try_again(self, id: int) -> None:
+        """Undo `set_aside`."""
+        self._deadlines.put(id, self.dues[id])
+
     def end_set_aside(self) -> None:
         self._deadlines.show_all()
 
