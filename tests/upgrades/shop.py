@@ -106,6 +106,13 @@ def with_items(kind, fields):
     )
 
 
+STRUCTS = {
+    "@dataclass\nclass Row:": "class Row(msgspec.Struct, omit_defaults=True):",
+    "field(default_factory=list)": "[]",
+}
+CLOSED = STRUCTS | {"@dataclass\nclass Row:": "class Row(msgspec.Struct, forbid_unknown_fields=True):"}
+"""A new field of such a record waits for all members, and is not declared until a command stores it."""
+
 ADDITIONS = {
     "a field": using("self.rows[1].note = 'x'", "self.rows[1].note", NOTE),
     "a field with `added=`": using(

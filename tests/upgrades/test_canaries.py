@@ -5,17 +5,11 @@ from itertools import permutations
 
 import pytest
 
-from tests.upgrades.shop import ADDITIONS, LINES, NOTE, OLD, run
+from tests.upgrades.shop import ADDITIONS, CLOSED, LINES, NOTE, OLD, STRUCTS, run
 from tests.upgrades.transactional_edits import changed
 from totora import ConfigurationError, InvalidRequest, VersionTooNew
 
 SOLD = "class Sold:\n    id: int\n"
-STRUCTS = {
-    "@dataclass\nclass Row:": "class Row(msgspec.Struct, omit_defaults=True):",
-    "field(default_factory=list)": "[]",
-}
-CLOSED = STRUCTS | {"@dataclass\nclass Row:": "class Row(msgspec.Struct, forbid_unknown_fields=True):"}
-"""A new field of such a record waits for all members, and is not declared until a command stores it."""
 INDEXED = "all(id in self.by_note.where(row.note).keys() for id, row in self.rows.items())"
 NOTES = "def is_used(self) -> bool"
 

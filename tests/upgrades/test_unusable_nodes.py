@@ -5,8 +5,7 @@ import asyncio
 import pytest
 
 from tests.upgrades.deployment import objects_of
-from tests.upgrades.shop import ADDITIONS, LINES, OLD, run
-from tests.upgrades.test_canaries import CLOSED
+from tests.upgrades.shop import ADDITIONS, CLOSED, LINES, OLD, run
 from tests.upgrades.transactional_edits import changed
 from totora import Client, InvalidRequest, RaftError, Unavailable, VersionTooNew
 from totora.aio.server.health.handover import Handover
