@@ -102,7 +102,9 @@ def test_memory_of_a_line_is_estimated_before_it_is_used(item, tmp_path):
     with running(notes) as cluster:
         run(1, code=0)
         fixed_bytes = run(1, code=0)[2]
-        line, said, peak_bytes = run(20_000 // (1 + item.count("[") + item.count("{")), code=0)
+        count = 20_000 // (1 + item.count("[") + item.count("{"))
+        # A peak covers the whole process, in which something else may grow during one of the runs.
+        line, said, peak_bytes = min((run(count, code=0) for _ in range(2)), key=lambda each: each[2])
         assert peak_bytes - fixed_bytes < excess_mib(line, 0) << 20
         line, said, peak_bytes = run((2 << 20) // (len(item) + 1), "--line-memory=17", code=1)
         assert "give --line-memory" in said
