@@ -435,3 +435,24 @@ def test_unusable_servers_elect_one_of_them_if_no_other_is_left():
     c.advance(100)
     assert not c.leaders()
     assert c.until_leader(within_ms=10_000) in (2, 3)
+
+
+def test_leader_transfers_only_to_usable_servers():
+    c = elected_cluster()
+    c.step(1, ev.UsabilityChanged(2, is_unusable=True))
+    ask(c, 2)
+    assert refusals(c) == ["the release of node 2 cannot use the stored data"]
+    ask(c, None, number=2)
+    c.deliver()
+    assert c.leaders() == [3]
+
+
+def test_unusable_server_stops_waiting_if_the_others_have_older_logs():
+    c = elected_cluster()
+    c.step(3, ev.UsabilityChanged(3, is_unusable=True))
+    c.disconnect(1, 2)
+    propose(c, 1)
+    c.deliver()
+    c.crash(1)
+    assert c.until_leader(within_ms=SETTINGS.election_max_ns / MS) == 3
+    assert c.payloads(2) == [b"x"]
