@@ -3,12 +3,18 @@
 from contextlib import suppress
 
 import pytest
+from msgspec.msgpack import encode
 
 from tests import probe
 from tests.upgrades.shop import ATTRIBUTE, LINES, OLD, run
 from tests.upgrades.transactional_edits import changed
 from totora import ConfigurationError, RaftError
 from totora.aio.server.replica.comparing import Comparer
+from totora.machines.store.changes import CatalogAgreed
+from totora.machines.store.database import Database
+from totora.machines.store.effects import RowRange
+from totora.machines.store.equal_rows import ALL
+from totora.machines.store.steps import finish
 from totora.sim import Host
 
 AS_DICT = changed(OLD, {"rows: Table": "rows: dict"})
@@ -42,31 +48,56 @@ async def join(cluster, source):
     return host
 
 
-@pytest.mark.parametrize(
-    ("before", "after", "edit"),
-    [
-        *((None, "all", each) for each in ("a plain class", "a rename", "another type")),
-        *(("all", None, each) for each in ("a table", "a removal")),
-    ],
-)
+@pytest.mark.parametrize("edit", ["a plain class", "a rename", "another type"])
 @pytest.mark.ci
-def test_release_that_would_lose_data_in_a_conversion_is_refused(before, after, edit):
+def test_release_that_would_lose_data_in_a_conversion_is_refused(edit):
     new = changed(AS_DICT, EDITS[edit])
 
     async def scenario(cluster):
-        await convert(cluster, after)
+        await convert(cluster, "all")
         await cluster.kill()
         with pytest.raises(ConfigurationError, match="run the previous release"):
             await cluster.start(new, 1)
         await cluster.start(AS_DICT, 1, 2)
         await cluster.world.elected_among(1, 2)
         assert await cluster.shop().view() == SOLD
-        if edit in ("a plain class", "a table"):
+        if edit == "a plain class":
             await cluster.start(new, 1)
             await cluster.world.elected_among(1, 2)
             assert await cluster.shop().view() == SOLD
 
-    run(scenario, AS_DICT, before)
+    run(scenario, AS_DICT)
+
+
+@pytest.mark.parametrize("edit", ["a table", "a removal"])
+@pytest.mark.ci
+def test_later_release_replays_the_copy_for_the_first_catalog(edit):
+    async def scenario(cluster):
+        await convert(cluster, None)
+        before = probe.objects(cluster.hosts[1].running).database.checksums()
+        await cluster.kill()
+        await cluster.start(changed(AS_DICT, EDITS[edit]), 1)
+        await cluster.start(AS_DICT, 2)
+        await cluster.world.elected_among(1, 2)
+        await cluster.world.sleep(1)
+        assert probe.objects(cluster.hosts[1].running).database.checksums() == before
+        await cluster.start(AS_DICT, 1)
+        await cluster.world.elected_among(1, 2)
+        assert await cluster.shop().view() == SOLD
+
+    run(scenario, AS_DICT, "all")
+
+
+def test_copy_without_its_first_range_is_refused():
+    async def scenario(cluster):
+        source, database = probe.objects(cluster.hosts[1].running).database, Database({})
+        name = "Shop", "rows"
+        database.agreed = {name: source.agreed[name]}
+        database.replace(RowRange(*name, True, encode([2]), ALL, encode([]), encode([])))
+        with pytest.raises(ConfigurationError, match="run the previous release"):
+            finish(database.change(CatalogAgreed(source.catalog.encode())))
+
+    run(scenario)
 
 
 def test_new_member_stops_before_it_loses_data_in_a_conversion():

@@ -251,8 +251,13 @@ class Database:
         names = (name for name, each in self.agreed.items() if each.has_rows and each.required)
         return {name: self.views[name] for name in names if self._has_view(name)} | self._copies
 
+    def _resume_copy(self, name: Name) -> None:
+        """The log has all rows of a name from here on. The node may have restored a snapshot from after `CopyBegun`."""
+        if (agreed := self.agreed.get(name)) and agreed.required and not self._has_view(name):
+            self._copies.setdefault(name, StoredTable(Rows(), self._key_class(name)))
+
     def _take_copies(self) -> None:
-        """Raises ConfigurationError if another release has restored a snapshot from the time of the copy, and lacks a table."""
+        """Raises ConfigurationError if another release lacks a table, and has restored a snapshot from after its first rows."""
         copies = self._copied()
         for name in (name for name, each in self.agreed.items() if each.has_rows and name not in copies):
             raise lost_in_conversion(".".join(name))
@@ -285,6 +290,8 @@ class Database:
         """Returns the number of rows. Raises ValueError if the table cannot have one of the keys."""
         name = change.owner, change.attribute
         table, agreed = self.tables.get(name), self.agreed.get(name)
+        if self.catalog is None and agreed is not None and not (agreed.is_table or agreed.is_split):
+            self._resume_copy(name)  # The leader sends no range after a write of the only row.
         if self._copies and name in self._copies:
             _write(self._copies[name], change, agreed)
         if table is None:
@@ -319,6 +326,8 @@ class Database:
     def replace(self, change: RowRange) -> bool:
         """Take the rows of the leader between two keys. Returns whether this node had other ones."""
         table = self.tables.get(name := (change.owner, change.attribute))
+        if not change.start:
+            self._resume_copy(name)
         if (copy := self._copies.get(name)) is not None and copy.is_table == change.is_table:
             _replace(copy, change)
         if table is not None and (copy is not None or change.is_table != table.is_table):
