@@ -120,6 +120,37 @@ def test_new_member_with_other_jobs_can_be_corrected():
     run(scenario)
 
 
+@pytest.mark.parametrize("has_snapshot", [False, True])
+@pytest.mark.parametrize("removed", ['Queue(Mail, "mails")', "Locks()", "Dict(int, 'd')", "Set(int, 's')"])
+@pytest.mark.ci
+def test_new_member_with_a_stale_removal_is_refused_and_can_go_back(removed, has_snapshot):
+    edits = {
+        "import Locks": "import Dict, Set, Locks",
+        "Since,": "Removed,",
+        "Locks()]": "Locks(), Dict(int, 'd'), Set(int, 's')]",
+        "@command\n    def drop": "@command(since=2)\n    def drop",
+    }
+    first = changed(OLD, edits)
+
+    async def scenario(cluster):
+        await cluster.world.sleep(5)
+        for each in cluster.hosts.values() if has_snapshot else ():
+            await each.running.snapshot()
+        host = await join(cluster, changed(first, {f", {removed}": f", Removed(2, {removed})"}))
+        await cluster.world.sleep(5)
+        if not host.up:
+            assert "declare its removal for version 3" in str(cluster.world.log)
+        else:  # The handshake has refused it.
+            assert host.running.status().applied_index == 0
+        await cluster.start(first, 4)
+        with suppress(RaftError):
+            await cluster.hosts[1].running.members.add(4, host.address, voter=False)
+        assert await cluster.shop(4).view() == SOLD
+        assert await cluster.objects[4][1].count() == await cluster.objects[1][1].count()
+
+    run(scenario, first)
+
+
 def test_object_without_commands_cannot_be_renamed():
     stats = "class Stats(Transactional):\n    paid: int = 0\ndef objects"
     first = changed(OLD, {"def objects": stats, "Locks()]": "Locks(), Stats()]"})

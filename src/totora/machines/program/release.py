@@ -131,6 +131,7 @@ def conflicts(catalog: Catalog, agreed: Mapping[Name, Agreed], release: Release)
     next_version = max(version + 1, present.version)
     if present.baseline <= version and catalog.objects:
         found += _reused_objects(catalog.required or catalog, release)
+        found += stale_removals(catalog, release, release.objects)
         found += replaced_additions(catalog, release.catalog)
         required = catalog.required or catalog
         lacked = Surplus(required, release.catalog, version).names
@@ -233,6 +234,19 @@ def _reused_objects(first: Catalog, release: Release) -> Iterator[Conflict]:
             yield Conflict(
                 f"{name} was removed in version {removed}: choose another name, or add Baseline({removed}) to "
                 f"objects= and write Since({version + 1}, ...) around the new object"
+            )
+
+
+def stale_removals(logged: Catalog, release: Release, among: Collection[str]) -> Iterator[Conflict]:
+    """The log lacks the commands of ready-made objects, but it has only the objects that its version has not removed."""
+    names = (logged.objects.keys() & set(among)) - {LEASES}
+    stale = {name for name in names if lifetime_of(release.objects[name]).is_removed(logged.version)}
+    next_version = max(logged.version + 1, release.catalog.version)
+    for name in sorted(stale):
+        if name.rpartition(".")[0] not in stale:
+            yield Conflict(
+                f"{name} is in use in version {logged.version}: declare its removal for version {next_version}",
+                (Missing("objects", name, "Removed"),),
             )
 
 

@@ -236,6 +236,10 @@ class Usability:
         commands = {
             name: each for name, each in former.commands.items() if name.rpartition(".")[0] not in unused
         }
+        for name, each in commands.items():
+            is_kept = each.is_builtin and name.rpartition(".")[0] in logged.objects
+            if is_kept and 0 < each.removed <= logged.version:  # A new host has recorded a stale mark.
+                commands[name] = replace(each, removed=0)
         objects = {name: each for name, each in former.objects.items() if name not in unused}
         for name in objects.keys() & logged.objects.keys():
             values = logged.objects[name].values
