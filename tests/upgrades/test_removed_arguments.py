@@ -1,4 +1,6 @@
-"""Until its version is in force, a field with `removed=` loses no value by way of a record in a call or timer."""
+"""Until its version is in force, a field with `removed=` loses no value by way of a record in a call, result or timer."""
+
+import asyncio
 
 import pytest
 
@@ -26,6 +28,10 @@ class Shop(Transactional):
             Context(self).after(delay_s, self.save, id, cards)
         else:
             self.rows[id] = cards[0]
+
+    @command
+    def take(self, id: int) -> Card:
+        return self.rows[id]
 
     @query
     def get(self, id: int) -> Card | None:
@@ -104,5 +110,37 @@ def test_changed_default_is_a_value(releases):
         old = cluster.shop(1)
         await old.save(1, [old.Card(1)])
         assert await old.get(1) == old.Card(1)
+
+    cluster.world.run(main)
+
+
+@pytest.mark.parametrize("read", ["get", "take"])
+@pytest.mark.parametrize("ending", ["no hold", "finalize", "go back"])
+def test_old_worker_gets_no_default_while_the_value_is_stored(releases, read, ending):
+    cluster, (old,) = Shops(), objects_of(releases[0])
+    read, stored = getattr(old, read), old.Card(1, "stored")
+
+    async def main(world):
+        await cluster.start(releases[0], 1, 2, 3)
+        await cluster.lead(1)
+        await cluster.shop(1).save(1, [cluster.shop(1).Card(1, "stored")])
+        await cluster.start(releases[1], 1, 2, hold=ending != "no hold")
+        await cluster.lead(1)
+        ports = world.client_ports(world.fork())
+        async with Client(world.addresses, objects=[old], ports=lambda: ports):
+            assert await read(1) == stored
+            if ending == "no hold":
+                await asyncio.gather(cluster.start(releases[1], 3), read_until_removed(world))
+                return
+            await cluster.start(releases[1], 3)
+            with pytest.raises(InvalidRequest, match=r"Card\.note.*version 2"):
+                await read(1)
+            await (cluster.finalize() if ending == "finalize" else cluster.start(releases[0], 3))
+            await world.sleep(2)
+            assert await read(1) == (old.Card(1) if ending == "finalize" else stored)
+
+    async def read_until_removed(world):
+        while await read(1) == stored:
+            await world.sleep(0.001)
 
     cluster.world.run(main)

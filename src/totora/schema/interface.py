@@ -99,7 +99,7 @@ class CallMatch:
             if own.arguments != ANY and (theirs is None or theirs.arguments != own.arguments):
                 self._match_arguments((theirs or own).arguments, own, in_force, purpose)
             if theirs is not None and theirs.result not in (own.result, ANY):
-                self._match_result(own.result, theirs.result)
+                self._match_result(own.result, theirs.result, in_force)
         except (LookupError, ValueError, RecursionError) as error:
             raise Mismatch(f"the description of the call is invalid: {error}") from None
 
@@ -117,8 +117,8 @@ class CallMatch:
         else:
             self.arguments = Matching(written, own.arguments, Purpose.CALL)
 
-    def _match_result(self, written: Schema, read: Schema) -> None:
-        self.result = result = Matching(written, read, Purpose.RESULT)
+    def _match_result(self, written: Schema, read: Schema, in_force: InForce) -> None:
+        self.result = result = Matching(written, read, Purpose.RESULT, in_force)
         for problem in (*result.conflicts, *result.missing):
             raise Mismatch(problem)
 

@@ -48,6 +48,11 @@ class InForce(NamedTuple):
     def removed(self, *records: Record) -> set[str]:
         return {name for each in records for name, since in each.removed if since <= self.version}
 
+    def stored(self, name: str, *records: Record) -> list[Field]:
+        """The stored fields with this name in the classes of these records."""
+        labels = {each.label for each in records}
+        return [field for label, field in self.fields if field.name == name and label in labels]
+
 
 ALL_VERSIONS: Final = InForce()
 
@@ -59,7 +64,7 @@ class Matching(Fitting):
 
     conflicts: why values cannot be read. risks: why some cannot, such as those with an unmarked new member of an enum.
     lacked: the reader's fields that the writer does not have, by the name of their class and their stored name.
-    missing: those among them that no mark explains. extra: the writer's fields that the reader does not have.
+    missing: those among them that a result must have. extra: the writer's fields that the reader does not have.
     given: the reader's fields that the writer has, like `lacked`. A field is in both if a name stands for two classes.
     moves: whether a reader would misread the unconverted bytes.
     """
@@ -162,13 +167,21 @@ class Matching(Fitting):
             is_added_again = read.since > dict(own.removed).get(read.name, read.since)
             if read.optional and (is_added_again or read.name not in self._in_force.removed(own)):
                 self.lacked.add((other.label, read.name))
-                if read.since == 1:
-                    self.missing.append(_only_one_has(other, read))
+                self._note_missing(own, other, read)
         for field in own.fields:
             if field not in sources and field.name not in dict(other.removed):
                 self.extra.append(_only_one_has(own, field))
                 self.moves |= other.is_closed and not other.in_order and field.since == 1
         return True
+
+    def _note_missing(self, own: Record, other: Record, read: Field) -> None:
+        """A mark allows the default in a result, unless rows may have another value. The caller could save it over that."""
+        text, removed = _only_one_has(other, read), dict(own.removed).get(read.name, 0)
+        is_stored = bool(self._in_force.stored(read.name, own, other))
+        if is_stored and removed > self._in_force.version:
+            self.missing.append(f"{text}, which is stored until version {removed} is in force")
+        elif is_stored or (read.since == 1 and not removed):
+            self.missing.append(text)
 
     # -- values
 
@@ -179,7 +192,8 @@ class Matching(Fitting):
 
     def _positional(self, own: Record, other: Record, data: bytes) -> bytes:
         items, start = list(map(bytes, _ITEMS(data))), int(own.tag is not None)
-        if len(items) > start + len(own.fields) and not self._in_force.removed(own):
+        in_force = ALL_VERSIONS if self._purpose is Purpose.RESULT else self._in_force
+        if len(items) > start + len(own.fields) and not in_force.removed(own):
             raise Mismatch(f"{own.label} has more parameters or fields in one release than in the other")
         names = (field.name for field in own.fields)
         values = self._fields(own, other, dict(zip(names, items[start:], strict=False)))
@@ -226,9 +240,7 @@ class Matching(Fitting):
 
     def _is_implied(self, record: Record, field: Field, value: bytes | None) -> bool:
         """Whether the writer's release reads this value where the field is left out. Rows have the first default."""
-        stored = (
-            each for label, each in self._in_force.fields if (label, each.name) == (record.label, field.name)
-        )
+        stored = self._in_force.stored(field.name, record)
         return not value or all(has_default(each, value) for each in (field, *stored))
 
     def _may_ignore(self, field: Field, value: bytes | None) -> bool:

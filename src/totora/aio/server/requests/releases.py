@@ -7,6 +7,7 @@ from typing import Final
 
 from ....core.messages import InterfaceReport
 from ....core.roles import Leader
+from ....core.versions import is_upgrade_due
 from ....errors import RaftError
 from ....schema.interface import Interface
 from ....schema.schema import Schema
@@ -82,9 +83,13 @@ class Releases:
         return peer in self.others or self.digests.get(peer) in (0, self.own.digest)
 
     def awaits_member(self, remaining_ns: int) -> bool:
-        """Whether a call with this much time left should wait, because a member that understands it may be starting."""
+        """Whether a call with this much time left should wait, because a member that understands it may be starting.
+
+        It also waits for a version that is due, because a removal no longer needs the previous release after that.
+        """
         raft, now = self._raft, self._clock.now_ns()
-        if all(each.id == raft.id or self._knows(each.id) for each in raft.configuration.members):
+        knows_all = all(each.id == raft.id or self._knows(each.id) for each in raft.configuration.members)
+        if knows_all and not is_upgrade_due(raft.state):
             return False
         self._start_ends_ns = self._start_ends_ns or now + START_NS
         return now < self._start_ends_ns and remaining_ns > SECOND_NS // 2
