@@ -144,3 +144,46 @@ def test_old_worker_gets_no_default_while_the_value_is_stored(releases, read, en
             await world.sleep(0.001)
 
     cluster.world.run(main)
+
+
+@pytest.mark.parametrize("releases", [""], indirect=True)
+@pytest.mark.parametrize("note", ["", "stored"])
+def test_class_may_have_had_another_name(releases, note):
+    cluster = Shops()
+
+    async def main(_):
+        await cluster.start(releases[0].replace("Card", "Ticket").replace("''", "'first'"), 1, 2, 3)
+        await cluster.lead(1)
+        await cluster.start(releases[0], 1, 2, 3)
+        await cluster.start(releases[1], 3)
+        await cluster.lead(3)
+        old = cluster.shop(1)
+        await old.save(1, [old.Card(1, note)])
+        await cluster.lead(3)
+        assert await old.take(1) == await old.get(1) == old.Card(1, note)
+
+    cluster.world.run(main)
+
+
+@pytest.mark.parametrize("releases", [""], indirect=True)
+def test_node_that_has_missed_the_field_returns_no_default(releases):
+    cluster, (old,) = Shops(), objects_of(releases[0])
+
+    async def main(world):
+        await cluster.start(releases[0].replace("note: str = ''", ""), 1, 2, 3)
+        await cluster.lead(1)
+        await cluster.shop(1).save(1, [cluster.shop(1).Card(1)])
+        await cluster.hosts[3].stop()
+        await cluster.start(releases[0], 1, 2)
+        await cluster.lead(1)
+        await cluster.shop(1).save(1, [cluster.shop(1).Card(1, "stored")])
+        await world.stop_all()
+        await cluster.start(releases[1], 3)
+        ports = world.client_ports(world.fork())
+        async with Client(world.addresses, objects=[old], ports=lambda: ports):
+            read = asyncio.ensure_future(old.get(1))
+            await world.sleep(0.5)
+            await cluster.start(releases[0], 1, 2)
+            assert await read == old.Card(1, "stored")
+
+    cluster.world.run(main)

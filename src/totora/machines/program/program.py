@@ -109,6 +109,8 @@ class Program:
             name: each.version for each in listed if isinstance(each, Removed) for name in each.names
         }
         self.signature: Final = self._signature(own, baseline)
+        for owner, types in self.signature.objects.items():
+            self.database.own_types.update(((owner, name), each) for name, each in types.attributes.items())
         self.stored: Final = StoredCalls(self.group, own, self.run)
         self.group.stored, self.group.version = self.stored, self.signature.version
         self.release: Final = Release(self.objects, self.catalog())

@@ -17,8 +17,9 @@ import msgspec
 
 from ...errors import ConfigurationError
 from ...schema.catalog import VALUES, Catalog
+from ...schema.compatibility import SchemaComparison, Use
 from ...schema.matching import ALL_VERSIONS, InForce
-from ...schema.schema import Compound, Kind, Schema
+from ...schema.schema import Compound, Field, Kind, Schema
 from ...schema.translation import WithoutRemovedFields, keys_and_values
 from .changes import (
     Agreed,
@@ -91,7 +92,7 @@ Version: TypeAlias = dict[StoredTable, Rows]
 
 
 class Database:
-    """views: the tables of this release's objects.
+    """views: the tables of this release's objects. own_types: the types of their attributes.
     tables: the stored ones. Usually they are those views. Any other one is created from its agreed type.
     agreed: the *agreed type* of each table, attribute and queue. Every value that the leader writes to it fits this type. It
         is empty unless the leader alone has executed the last command of the user. A change replaces the mapping.
@@ -103,6 +104,7 @@ class Database:
 
     def __init__(self, views: Mapping[Name, StoredTable]) -> None:
         self.views: Final = views
+        self.own_types: Final[dict[Name, Schema]] = {}
         self.equal_rows: Final = EqualRows()
         self._in_force: tuple[object, InForce] = None, ALL_VERSIONS
         self.reset()
@@ -137,12 +139,18 @@ class Database:
         """For matching calls in this version of the program. It is cached, because each call of another release asks."""
         agreed, (source, found) = self.agreed, self._in_force
         if source is not agreed or found.version != version:
-            records = (record for each in list(agreed.values()) for record in each.schema.records)
-            found = InForce(
-                version, frozenset((each.label, field) for each in records for field in each.fields)
-            )
+            fields = (self._fields_of(name, each.schema) for name, each in list(agreed.items()))
+            found = InForce(version, frozenset(chain.from_iterable(fields)))
             self._in_force = agreed, found
         return found
+
+    def _fields_of(self, name: Name, stored: Schema) -> Iterator[tuple[str, Field]]:
+        """A renamed class keeps its former name in the agreed type, so its fields count under this release's name too."""
+        records = [(each.label, each) for each in stored.records]
+        if records and (own := self.own_types.get(name)) is not None:
+            pairs = SchemaComparison(stored, own, Use.STATE).compared
+            records += ((own.records[new].label, stored.records[old]) for old, new in pairs)
+        return ((label, field) for label, each in records for field in each.fields)
 
     def encoded(self) -> Iterator[tuple[Name, EncodedParts | StreamParts]]:
         """All stored values, for a snapshot."""

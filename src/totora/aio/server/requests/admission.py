@@ -123,8 +123,21 @@ class Admission:
         """The query in the form of this release, and the callback for its answer. Raises Unavailable, InvalidRequest."""
         if not (name := _name_of(query)):
             return query, respond
-        query, match = self._understood(name, query, caller, bool, remaining_ns)
-        return query, respond if match.result is None else partial(_answer, name, match.result, respond)
+        understood = partial(self._understood, name, query, caller, bool, remaining_ns)
+        agreed, (query, match) = self._program.database.agreed, understood()
+        if (convert := match.result) is None:
+            return query, respond
+
+        def answered(answer: object) -> None:
+            # A node that lags may learn only during the query that a field of the caller is stored.
+            if convert.lacked and self._program.database.agreed is not agreed:
+                try:
+                    understood()
+                except (Unavailable, InvalidRequest) as error:
+                    answer = error
+            _answer(name, convert, respond, answer)
+
+        return query, answered
 
     # -- both
 
