@@ -1,10 +1,12 @@
 """A program whose commands run once, the additions of its next release, and a simulated cluster that runs both."""
 
+from contextlib import suppress
 from dataclasses import replace
 
 from tests.upgrades.deployment import SETTINGS, WINDOW_S, Deployment
 from tests.upgrades.transactional_edits import changed
-from totora import Client
+from totora import Client, RaftError
+from totora.sim import Host
 
 OLD = """
 import enum
@@ -188,6 +190,17 @@ class Shops(Deployment):
         assert [status.diverged for status in self.statuses()] == [None] * 3
         (view,) = {await self.shop(id).view() for id in self.hosts}
         return view
+
+
+async def join(cluster, source):
+    world = cluster.world
+    world.addresses[4] = "host-4", world.addresses[1][1]
+    host = world.hosts[4] = Host(world, 4)
+    host.fail_next("no operation")  # Otherwise the run would end when this node stops.
+    await cluster.start(source, 4)
+    with suppress(RaftError):
+        await cluster.hosts[1].running.members.add(4, host.address, voter=False)
+    return host
 
 
 def run(scenario, first=OLD, execute_on=None):

@@ -6,7 +6,7 @@ import pytest
 from msgspec.msgpack import encode
 
 from tests import probe
-from tests.upgrades.shop import ATTRIBUTE, LINES, OLD, run
+from tests.upgrades.shop import ATTRIBUTE, LINES, OLD, join, run
 from tests.upgrades.transactional_edits import changed
 from totora import ConfigurationError, RaftError
 from totora.aio.server.replica.comparing import Comparer
@@ -15,7 +15,6 @@ from totora.machines.store.database import Database
 from totora.machines.store.effects import RowRange
 from totora.machines.store.equal_rows import ALL
 from totora.machines.store.steps import finish
-from totora.sim import Host
 
 AS_DICT = changed(OLD, {"rows: Table": "rows: dict"})
 SOLD = "({1: 100}, 11)"
@@ -35,17 +34,6 @@ async def convert(cluster, execute_on):
     await cluster.switch(execute_on, AS_DICT, 1, 2, 3)
     await cluster.world.until(lambda: all(map(is_done, cluster.hosts.values())))
     await cluster.world.sleep(1)
-
-
-async def join(cluster, source):
-    world = cluster.world
-    world.addresses[4] = "host-4", world.addresses[1][1]
-    host = world.hosts[4] = Host(world, 4)
-    host.fail_next("no operation")  # Otherwise the run would end when this node stops.
-    await cluster.start(source, 4)
-    with suppress(RaftError):
-        await cluster.hosts[1].running.members.add(4, host.address, voter=False)
-    return host
 
 
 @pytest.mark.parametrize("edit", ["a plain class", "a rename", "another type"])

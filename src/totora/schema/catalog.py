@@ -156,6 +156,7 @@ class Catalog(msgspec.Struct, frozen=True, omit_defaults=True):
     required: only in the log: the catalog with which its version came into force, if that was another one. No release may
         lack a part of it.
     leaders: only in the log: the digests of the latest releases that have led in its version, and have declared their additions.
+    first_versions: only in the log: for the leases and each part of a queue, the earliest version whose entries may use it.
     """
 
     commands: dict[str, Command] = msgspec.field(default_factory=dict)
@@ -168,6 +169,7 @@ class Catalog(msgspec.Struct, frozen=True, omit_defaults=True):
     withdrawn: dict[str, int] = msgspec.field(default_factory=dict)
     required: Catalog | None = None
     leaders: tuple[int, ...] = ()
+    first_versions: dict[str, int] = msgspec.field(default_factory=dict)
 
     def objects_in(self, version: int) -> dict[str, ObjectTypes]:
         """The objects, without those that a later version adds."""

@@ -12,11 +12,12 @@ from msgspec.structs import replace
 
 from ...core.version_numbers import program_of
 from ...errors import VersionTooNew
-from ...schema.additions import Surplus, has_other_classes, with_further_fields
+from ...schema.additions import Surplus, addable_objects, has_other_classes, with_further_fields
 from ...schema.catalog import VALUES, Catalog
 from ...schema.compatibility import SchemaComparison, Use
 from ...schema.reading import with_first_defaults
 from ...schema.schema import Schema
+from ..classes.metadata import lifetime_of
 from ..classes.tables.store import Store
 from ..classes.transactional import atomic_transaction
 from ..program.program import Program
@@ -217,7 +218,22 @@ class CatalogChanges:
             for name, each in own.objects.items()
         }
         withdrawn, leaders = self._program.release.removals(), self._leaders()
-        return replace(own, objects=objects, version=self._version, withdrawn=withdrawn, leaders=leaders)
+        names = sorted(addable_objects(own) & objects.keys())
+        first = {name: self._first_version(name) for name in names if not objects[name].is_transactional}
+        return replace(
+            own,
+            objects=objects,
+            version=self._version,
+            withdrawn=withdrawn,
+            leaders=leaders,
+            first_versions=first,
+        )
+
+    def _first_version(self, name: str) -> int:
+        """Before the first catalog, only its mark kept entries from using an object."""
+        if (catalog := self._database.catalog) is None:
+            return program_of(lifetime_of(self._program.objects[name]).since) or 1
+        return catalog.first_versions.get(name, self._version)
 
 
 def _with_additions(name: Name, agreed: Agreed, own: Schema, version: int) -> Agreed:

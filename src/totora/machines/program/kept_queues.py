@@ -32,7 +32,7 @@ from ..classes.timer_types import TIMER_TYPES
 from ..classes.timers import TIMERS
 from ..store.steps import Steps
 from ..transactions.group import Group
-from .release import Release, stale_removals
+from .release import Release, late_marks, stale_removals
 
 
 def later_parts(queue: Queue) -> tuple[DeadLetters, Claims, Delays, Endings, SetAside]:
@@ -121,6 +121,8 @@ class KeptQueues:
         # The mark has discarded the object, so this node must stop before a snapshot replaces its entries.
         executed = [name for name, each in own.items() if not each.__totora_transactional__]
         for conflict in stale_removals(catalog, self._release, executed) if catalog else ():
+            raise ConfigurationError(conflict.text)
+        for conflict in late_marks(catalog, self._release) if catalog else ():
             raise ConfigurationError(conflict.text)
         self.undeclared = self.own_parts - catalog.objects.keys() if catalog else set()
         queues = [name for name in queues_in(catalog or Catalog()) if not isinstance(own.get(name), Queue)]

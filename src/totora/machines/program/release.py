@@ -250,6 +250,14 @@ def stale_removals(logged: Catalog, release: Release, among: Collection[str]) ->
             )
 
 
+def late_marks(logged: Catalog, release: Release) -> Iterator[Conflict]:
+    """The queues that are in use before the version of their `Since`. The release could not execute their commands."""
+    own = release.catalog
+    for name in queues_in(logged) if own.needs_marks and own.baseline <= logged.version else ():
+        if name in release.objects and program_of(lifetime_of(release.objects[name]).since) > logged.version:
+            yield Conflict(f"{name} is in use in version {logged.version}: leave Since() as it was")
+
+
 def _reused_fields(
     comparison: SchemaComparison, agreed: Agreed, own: Schema, version: int, next_version: int
 ) -> Iterator[Difference]:

@@ -257,7 +257,8 @@ class Usability:
         That is the ready-made objects, and the commands of a version that has no catalog in the log yet.
         """
         assert self.catalog is not None, "the log decides"
-        former, own = shared_parts(self.corrected(former), own, program_of(version) or 1)
+        former = _with_marks_of(own, self.corrected(former), self.catalog)
+        former, own = shared_parts(former, own, program_of(version) or 1)
         if self.catalog.version >= program_of(version):
             former, own = _ready_made(former), _ready_made(own)
         return [*self.conflicts(), *Upgrade(former, own, version).conflicts()]
@@ -265,6 +266,16 @@ class Usability:
     @property
     def catalog(self) -> Catalog | None:
         return self._database.catalog
+
+
+def _with_marks_of(own: Catalog, former: Catalog, logged: Catalog) -> Catalog:
+    """A queue needs no mark, so members may differ in it. Each mark is right with which a node can execute the whole log."""
+    commands = dict(former.commands)
+    for name in commands.keys() & own.commands.keys():
+        since, first = own.commands[name].since, logged.first_versions.get(name.rpartition(".")[0])
+        if first is not None and program_of(since) <= first:
+            commands[name] = replace(commands[name], since=since)
+    return replace(former, commands=commands)
 
 
 def _ready_made(catalog: Catalog) -> Catalog:
