@@ -255,7 +255,10 @@ def late_marks(logged: Catalog, release: Release) -> Iterator[Conflict]:
     own = release.catalog
     for name in queues_in(logged) if own.needs_marks and own.baseline <= logged.version else ():
         if name in release.objects and program_of(lifetime_of(release.objects[name]).since) > logged.version:
-            yield Conflict(f"{name} is in use in version {logged.version}: leave Since() as it was")
+            yield Conflict(
+                f"{name} is in use in version {logged.version}: leave Since() as it was; if a later version has "
+                "removed that queue, add its Baseline() to objects= on all members"
+            )
 
 
 def _reused_fields(
