@@ -7,7 +7,27 @@ from tests.deploys.plans import generate, generate_additive
 from tests.levels import level
 
 SEEDS = {"quick": 4, "ci": 20, "all": 500}
-KNOWN = 919, 2799, 746, 395, 437, 137, 102, 73, 599, 1014, 30060, 50001, 400, 214, 249, 50114, 210348, 300053
+KNOWN = (
+    919,
+    2799,
+    746,
+    395,
+    437,
+    137,
+    102,
+    73,
+    599,
+    1014,
+    30060,
+    50001,
+    400,
+    214,
+    249,
+    50114,
+    210348,
+    300053,
+    320047,
+)
 """Each has found another fault, the first ten in release 0.5.0."""
 
 
