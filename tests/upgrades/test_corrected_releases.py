@@ -211,3 +211,36 @@ def test_client_with_other_values_is_disconnected_when_their_version_comes_into_
                 await added.objects[0].put("mode", "fast")
 
     run(scenario)
+
+
+def with_addition(source):
+    return source.replace("# more", "@command\n    def count(self) -> int: return len(self.stock)")
+
+
+FLAGS = dictionary("str")
+READY_MADE_OBJECTS = {
+    "an object less": (FLAGS, with_addition(SECOND)),
+    "a further object": (SECOND, with_addition(FLAGS)),
+    "another name, and the addition is withdrawn": (with_addition(FLAGS), FLAGS.replace("flags", "modes")),
+    "an object moves to the next version": (FLAGS, with_addition(FLAGS.replace("Since(2", "Since(3"))),
+}
+
+
+@pytest.mark.parametrize("correction", READY_MADE_OBJECTS)
+def test_correction_differs_in_a_ready_made_object_and_an_unmarked_addition(correction):
+    wrong, corrected = READY_MADE_OBJECTS[correction]
+
+    async def scenario(site):
+        await site.roll(wrong, 1)
+        await site.roll(corrected, 2, 3)
+        for id in 1, 2:
+            await site.hosts[id].running.transfer(id)
+            await site.objects[id][0].add("pear")
+            with pytest.raises(VersionTooNew):
+                await site.objects[id][0].clear()
+        assert in_force(site) == {1}
+        await site.roll(corrected, 1)
+        assert [await site.objects[id][0].total() for id in (1, 2, 3)] == [3, 3, 3]
+        await site.objects[1][0].clear()
+
+    run(scenario)
