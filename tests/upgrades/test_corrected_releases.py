@@ -226,8 +226,14 @@ READY_MADE_OBJECTS = {
 }
 
 
-@pytest.mark.parametrize("correction", READY_MADE_OBJECTS)
-def test_correction_differs_in_a_ready_made_object_and_an_unmarked_addition(correction):
+@pytest.mark.parametrize(
+    ("correction", "transport"),
+    [
+        *((each, "tcp") for each in READY_MADE_OBJECTS),
+        pytest.param("an object less", "udp", marks=pytest.mark.ci),
+    ],
+)
+def test_correction_differs_in_a_ready_made_object_and_an_unmarked_addition(correction, transport):
     wrong, corrected = READY_MADE_OBJECTS[correction]
 
     async def scenario(site):
@@ -243,4 +249,4 @@ def test_correction_differs_in_a_ready_made_object_and_an_unmarked_addition(corr
         assert [await site.objects[id][0].total() for id in (1, 2, 3)] == [3, 3, 3]
         await site.objects[1][0].clear()
 
-    run(scenario)
+    run(scenario, transport=transport)

@@ -66,6 +66,7 @@ class _Envelope(msgspec.Struct, frozen=True):
     storage: Number = 0
     fixed: Number = 0
     has_catalog: bool = False
+    fixed_before: Number = 0
 
 
 class _Refusal(msgspec.Struct, frozen=True):
@@ -151,6 +152,7 @@ class Datagram:
             storage=envelope.storage,
             fixed=envelope.fixed,
             has_catalog=envelope.has_catalog,
+            fixed_before=envelope.fixed_before,
         )
 
     def message(self) -> Message | None:
@@ -227,6 +229,7 @@ def encode_datagram(hello: Hello, hears: bool, content: Message | Refusal | None
             hello.storage,
             hello.fixed,
             hello.has_catalog,
+            hello.fixed_before,
         )
     )
     rest = memoryview(text)[1:]
