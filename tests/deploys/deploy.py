@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+import re
 import traceback
 from collections import Counter
 from contextlib import suppress
@@ -117,6 +118,15 @@ class Deploy:
         if program is self.current.parent:
             return not self.candidates and manual.allows_return(self.current, is_in_force=True)
         return program is self.current or (program.parent is self.current and manual.allows(program))
+
+    def must_finalize(self, program):
+        """A migration fails if it would store equal values of a derived field that has a unique index."""
+        failure = self.hosts.any_node().status().upgrade.failed_migration or ""
+        if found := re.search(r"the rows (\d+) and (\d+) have the same (derived_\d+)", failure):
+            one, other = (self.model.possible(("rows", int(key), "number")) for key in found.group(1, 2))
+            if (found[3], "unique") in program.indexes and set(one) & set(other):
+                return False
+        return self.must_accept(program)
 
     def common_release(self):
         first, *others = map(self.hosts.program, self.hosts.members)
@@ -268,7 +278,7 @@ class Deploy:
             )
             await self.hosts.catch_up()
             self.require_running()
-            if self.hosts.version() < program.version and self.must_accept(program):
+            if self.hosts.version() < program.version and self.must_finalize(program):
                 raise Failure("allowed version refused", self.hosts.any_node().status().upgrade)
 
     async def join(self, program):
@@ -420,6 +430,6 @@ class Deploy:
             self.note("finalize")
         except RaftError as error:
             self.note(f"finalize -> {error!r}")
-            if (program := self.common_release()) and self.must_accept(program):
+            if (program := self.common_release()) and self.must_finalize(program):
                 raise Failure("allowed version refused", repr(error)) from None
         await self.hosts.catch_up()
