@@ -2,10 +2,9 @@
 
 import pytest
 
-from tests.upgrades.shop import OLD, run
+from tests.upgrades.shop import OLD, join, run
 from tests.upgrades.transactional_edits import changed
 from totora import ConfigurationError
-from totora.sim import Host
 
 HEAD = "from typing import NamedTuple\nfrom totora import Baseline, Removed"
 FIRST = HEAD + changed(OLD, {"class Mail:\n    id: int\n": "class Mail:\n    id: int\n    copy: int = 0\n"})
@@ -47,13 +46,13 @@ def test_removed_name_is_no_addition(why):
         world = cluster.world
         await cluster.start(removing, 1, 2, 3)
         await world.sleep(10)
-        world.addresses[4] = "host-4", world.addresses[1][1]
-        world.hosts[4] = host = Host(world, 4)
-        host.joins = True
-        await cluster.start(later, 4)
-        await world.hosts[1].running.members.add(4, host.address, voter=False)
+        host = await join(cluster, later)
         await world.sleep(3)
-        assert why in host.running.status().unusable
+        if why == "add Baseline":  # Its mark would make it skip the entries of the former queue.
+            assert not host.up
+            assert "add its Baseline()" in str(world.log)
+        else:
+            assert why in host.running.status().unusable
         with pytest.raises(ConfigurationError, match=why):
             await cluster.start(later, 3)
         await cluster.start(removing, 3)
