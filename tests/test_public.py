@@ -15,6 +15,7 @@ import totora.machines
 import totora.objects
 from totora import errors
 from totora.errors import (
+    AlreadyInEffect,
     ChangeFailed,
     CommandFailed,
     CommandInterrupted,
@@ -88,6 +89,7 @@ EXAMPLES: Final[list[RaftError]] = [
     LocalFailure("the database is locked"),
     TransferFailed("node 2 cannot be reached"),
     ChangeFailed("node 4 is too slow"),
+    AlreadyInEffect("node 4 votes already"),
     ConfigurationError("nodes lists no node"),
     StorageError("data/1/segment", None, "no space is left"),
     StorageError("data/1/segment", 4_096, "the checksum does not match"),

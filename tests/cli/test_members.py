@@ -49,8 +49,32 @@ def test_addresses_that_differ_from_the_stored_ones_can_be_stored(cluster: Clust
     ended = totora("members", "list", "--nodes", f"2=localhost:{port}")
     assert ended.lines[-2:] == [
         "--nodes has other addresses. If the nodes have moved, store them:",
-        f"totora members add 2 localhost:{port}",
+        f"totora members move 2=localhost:{port}",
     ]
+
+
+def test_change_in_effect_succeeds_with_if_needed(cluster: Cluster) -> None:
+    listed = members(cluster, "list")
+    address = "{}:{}".format(*cluster.addresses[2])
+    for words in (
+        f"add 2 {address}",
+        "promote 2",
+        "remove 9",
+        f"replace 9 2 {address}",
+        f"move 2={address}",
+        "lease off",
+    ):
+        assert members(cluster, *words.split(), "--if-needed") == listed
+
+
+@pytest.mark.ci
+def test_voter_is_demoted(tmp_path: Path) -> None:
+    with running_cluster(tmp_path) as cluster:
+        eventually_in_thread(
+            "the demotion", lambda: not totora("members", "demote", "3", "--nodes", cluster.node_list).code
+        )
+        assert roles(cluster) == {1: "voter", 2: "voter", 3: "learner"}
+        members(cluster, "demote", "3", "--if-needed")
 
 
 def test_status_explain(cluster: Cluster) -> None:
@@ -91,6 +115,7 @@ def test_leases_are_switched_on_and_off(tmp_path: Path) -> None:
         (["remove", "9"], "the members were not changed: node 9 is not a member"),
         (["promote", "2"], "the members were not changed: node 2 votes already"),
         (["replace", "9", "4", "127.0.0.1:4"], "the members were not changed: node 9 is not a member"),
+        (["move", "9=127.0.0.1:4"], "the members were not changed: node 9 is not a member"),
         (["lease", "off"], "the members were not changed: there are no leases already"),
         (["lease", "60"], "the members were not changed: a lease is shorter than election_min_s, 6 s"),
     ],
@@ -107,6 +132,7 @@ def test_rejected_change_is_reported(words: list[str], why: str, cluster: Cluste
         (["add", "4", "nowhere"], "'nowhere' is not host:port"),
         (["add", "0", "127.0.0.1:4"], "0 is not in the range x>=1"),
         (["add", "4", "10.0.0.4:7000"], "10.0.0.4:7000 is not a loopback address"),
+        (["move", "2=10.0.0.4:7000"], "10.0.0.4:7000 is not a loopback address"),
         (["expel", "4"], "No such command 'expel'"),
         (["lease", "0"], "0 is not between 0.001 and 1,000,000 seconds"),
         (["lease", "on"], "'on' is not a number of seconds"),

@@ -1,4 +1,4 @@
-"""Random runs of a cluster of cores, with all faults, proposals with sessions and retries, conditions and reads.
+"""Random runs of a cluster of cores, with all faults, proposals with sessions and retries, conditions, reads and demotions.
 
 At the end of a run all faults stop, and the cluster must recover. The seed determines the complete run. `python -m
 tests.core.runs SEED` prints a digest of all effects of the run.
@@ -15,7 +15,9 @@ from typing import Literal
 from totora.config import Settings
 from totora.core import effects as fx
 from totora.core import events as ev
+from totora.core.configuration import Change, Wanted
 from totora.core.effects import Persist
+from totora.core.rules import Rule
 
 from .cluster import Cluster
 
@@ -75,7 +77,9 @@ class Run:
             election_max_s=0.2,
             failover_delay_s=0.01,
         )
-        self.cluster = cluster(size, seed=seed, settings=settings)
+        self.cluster = cluster(
+            size, seed=seed, settings=settings, rules=dict.fromkeys(range(1, size + 1), Rule.DEMOTION)
+        )
         self.clients = [self.client() for _ in range(4)]
         self.asked: dict[tuple[object, int], Request] = {}
         self.requests: list[Request] = []
@@ -125,6 +129,15 @@ class Run:
         if self.requests and self.rng.random() < 0.2:
             self.ask(self.rng.choice(self.requests), self.rng.choice(leaders))  # a delayed duplicate
         self.outcomes()
+
+    def change_role(self) -> None:
+        """Ask a server that claims to be the leader to demote a voter, which may be itself, or to promote a learner."""
+        c = self.cluster
+        leader = self.rng.choice(c.leaders())
+        configuration = c.nodes[leader].configuration
+        id = self.rng.choice(list(c.nodes))
+        change = Change((Wanted(id, voter=id not in configuration.voters),), basis=configuration.version)
+        c.step(leader, ev.ChangeRequested(c.key(), change))
 
     def outcomes(self) -> None:
         """Process the responses to the clients."""
@@ -220,6 +233,8 @@ class Run:
                 self.work()
             elif kind < 0.45 and c.leaders():
                 c.step(rng.choice(c.leaders()), ev.AgeRequested())
+            elif kind < 0.47 and c.leaders():
+                self.change_role()
             elif kind < 0.55 and c.leaders():
                 c.read(rng.choice(c.leaders()))
             elif kind < 0.75:
@@ -260,6 +275,7 @@ class Run:
         self.outcomes()
         c.advance(500)
         assert len(c.leaders()) == 1, "a leader emerges"
+        assert c.nodes[c.leaders()[0]].configuration.is_voter(c.leaders()[0]), "no learner leads"
         assert not [r for client in self.clients for r in client.waiting], "every request has its outcome"
         last = c.nodes[c.leaders()[0]].log.last_index
         assert {node.commit_index for node in c.nodes.values()} == {last}, "all is committed everywhere"
@@ -277,7 +293,10 @@ class Run:
         c = self.cluster
         if len(c.leaders()) != 1 or any(client.waiting for client in self.clients):
             return False
-        last = c.nodes[c.leaders()[0]].log.last_index
+        leader = c.nodes[c.leaders()[0]]
+        if leader.configuration.is_changing or not leader.configuration.is_voter(leader.id):
+            return False
+        last = leader.log.last_index
         return all(node.commit_index == last for node in c.nodes.values())
 
     def check_requests(self) -> None:

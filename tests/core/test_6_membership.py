@@ -625,6 +625,36 @@ def test_6_duplicate_change_applies_once() -> None:
     assert len(refusals(c)) == 1
 
 
+def test_6_change_that_is_asked_again_after_its_first_step_waits_for_it() -> None:
+    """A caller repeats its request after a timeout, with the version that it lists then."""
+    c = elected_cluster(joiners=1)
+    c.partition({1, 2, 3}, {4})
+    ask(c, [wanted(4)], number=1)
+    c.deliver()
+    ask(c, [wanted(4)], number=2)
+    assert (done(c), refusals(c)) == ([], [])
+    reconnect(c)
+    c.advance(300)
+    assert len(done(c)) == 2
+
+
+def test_change_is_in_effect_only_if_no_step_of_it_remains() -> None:
+    first = elected_cluster().nodes[1].configuration
+    addition, removal = Change((wanted(4),)), Change(remove=(3,))
+    catching_up = first.begun(addition)
+    assert not first.is_in_effect(Change())
+    for change, unfinished in (
+        (addition, catching_up),
+        (addition, catching_up.joint()),
+        (removal, first.begun(removal)),
+    ):
+        assert not first.is_in_effect(change)
+        assert not unfinished.is_in_effect(change)
+        assert unfinished.outcome().is_in_effect(change)
+        assert unfinished.is_in_effect(Change((wanted(2),))), "this member is not affected"
+    assert not catching_up.is_in_effect(Change((wanted(4, voter=False),))), "it is about to vote"
+
+
 def test_6_stale_change_is_not_reapplied() -> None:
     """The change was completed and then reverted, so the delayed request no longer applies."""
     c = elected_cluster(joiners=1)
@@ -755,7 +785,10 @@ def test_invalid_cancellation_has_no_effect() -> None:
             "node 4 needs a host and a port from 1 to 65535, not ('host', 65536)",
         ),
         ([Wanted(2, "host")], [], "node 2 needs a host and a port from 1 to 65535, not ('host', None)"),
-        ([wanted(2, voter=False)], [], "node 2 votes: remove it, then add it as a learner"),
+        ([wanted(2, voter=False)], [], "node 2 votes: demote it to make it a learner"),
+        ([Wanted(1, "host", 2)], [], "host:2 is the address of node 2 already"),
+        ([Wanted(1, "host", 2), Wanted(2, "host", 3)], [], "host:3 is the address of node 3 already"),
+        ([Wanted(1, "host", 9), Wanted(2, "host", 9)], [], "host:9 is the address of node 1 already"),
         ([Wanted(4, "host", 2)], [], "host:2 is the address of node 2 already"),
         ([], [1, 2, 3], "a cluster needs a voter: add another one first"),
         ([wanted(4, voter=False)], [1, 2, 3], "a cluster needs a voter: add another one first"),
@@ -769,6 +802,15 @@ def test_invalid_change_is_refused(add: list[Wanted], remove: list[int], why: st
     ask(c, add, remove)
     assert refusals(c) == [why]
     assert c.nodes[1].log.last_index == before
+
+
+@pytest.mark.parametrize("ports", [{1: 2, 2: 1}, {1: 2, 2: 3, 3: 1}, {1: 2, 2: 9}])
+def test_members_take_each_others_addresses_in_one_entry(ports: dict[int, int]) -> None:
+    c = elected_cluster()
+    ask(c, [Wanted(id, "host", port) for id, port in ports.items()])
+    c.deliver()
+    assert len(done(c)) == len(steps(c)) == 1
+    assert {each.id: each.port for each in c.nodes[3].configuration.members} == {3: 3} | ports
 
 
 def test_address_of_removed_member_is_reusable() -> None:

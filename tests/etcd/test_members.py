@@ -12,6 +12,7 @@ from totora import ConfigurationError, Node, OutcomeUnknown, Settings
 from totora.aio.api.execution import marked
 from totora.etcd import Etcd
 from totora.etcd.server import listener
+from totora.etcd.server.members import Members
 
 
 async def change(member, method, address=None, **body):
@@ -43,6 +44,28 @@ def test_added_voter_is_promoted_after_a_restart(tmp_path):
             await eventually("connections", lambda: all(peer.linked for peer in member.node.status().peers))
             await change(member, "promote", ID=2)
             assert roles(member.node) == ["voter"] * 3
+
+    run(scenario())
+
+
+@pytest.mark.ci
+def test_added_voter_that_is_demoted_stays_a_learner(monkeypatch):
+    """The demotion follows the promotion before any node has removed the record that the member should vote."""
+
+    async def scenario():
+        nodes = free_addresses(2)
+        monkeypatch.setattr(Members, "_try_to_promote", lambda *_: asyncio.sleep(0))
+        async with (
+            serving(nodes={1: nodes[1]}, long_timeouts=True) as [member],
+            Node(2, nodes, objects=[Etcd()], join=True, settings=Settings(**TIMEOUTS)),
+        ):
+            await change(member, "add", nodes[2])
+            await member.node.members.promote(2)
+            await member.node.members.demote(2)
+            assert (await change(member, "list"))["members"][1]["isLearner"]
+            monkeypatch.undo()
+            await eventually("the end of the record", lambda: not member.kv.machine.members[-2].name)
+            assert roles(member.node) == ["voter", "learner"]
 
     run(scenario())
 

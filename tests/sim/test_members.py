@@ -12,7 +12,14 @@ from tests.sim.clients import client_of
 from totora.aio.remote.diagnosis import diagnose
 from totora.config import Settings
 from totora.core.configuration import Wanted
-from totora.errors import ChangeFailed, InvalidRequest, OutcomeUnknown, RaftError, Unavailable
+from totora.errors import (
+    AlreadyInEffect,
+    ChangeFailed,
+    InvalidRequest,
+    OutcomeUnknown,
+    RaftError,
+    Unavailable,
+)
 from totora.sim.env.disk import MemoryDisk
 from totora.sim.world import PORT, Host, World
 from totora.storage.rescue import rescue
@@ -314,6 +321,8 @@ def test_invalid_change_is_reported() -> None:
             await members.change([4])  # type: ignore[list-item]
         with pytest.raises(InvalidRequest, match="node 4 needs a host and a port"):
             await members.change([Wanted(4, "host")])
+        with pytest.raises(InvalidRequest, match="move takes addresses by id"):
+            await members.move([1, 2])  # type: ignore[arg-type]
         with pytest.raises(ChangeFailed, match="node 9 is not a member") as failed:
             await members.remove(9)
         assert failed.value.why == "node 9 is not a member"
@@ -467,3 +476,115 @@ def test_cluster_that_was_rescued_grows_again() -> None:
         await world.stop_all()
 
     play(scenario, joiners=2, settings=Settings(segment_bytes=256 << 10))
+
+
+@BOTH
+@pytest.mark.parametrize("entrance", ["leader", "follower", "client"])
+def test_change_in_effect_has_its_own_error_or_succeeds(entrance: str, settings: Settings) -> None:
+    async def repeat_each(world: World, members) -> None:
+        for change, arguments, options in (
+            (members.add, (4, world.addresses[4]), {"voter": False}),
+            (members.move, ({4: ("elsewhere", 1), 1: world.addresses[1]},), {}),
+            (members.move, ({4: world.addresses[4]},), {}),
+            (members.promote, (4,), {}),
+            (members.demote, (4,), {}),
+            (members.add, (4, world.addresses[4]), {}),
+            (members.replace, (4, 5, world.addresses[5]), {}),
+            (members.remove, (5,), {}),
+            (members.lease, (0.5,), {}),
+        ):
+            version = (await members.list()).version
+            after = await change(*arguments, **options, if_needed=True, timeout_s=30)
+            assert after.version == version + 1
+            with pytest.raises(AlreadyInEffect):
+                await change(*arguments, **options)
+            again = await change(*arguments, **options, if_needed=True)
+            assert (again.version, roles(again)) == (after.version, roles(after))
+
+    async def scenario(world: World) -> None:
+        await world.start_all()
+        leader = await world.elected_among(1, 2, 3)
+        if entrance == "client":
+            async with client_of(world, 1, 2, 3) as client:
+                await repeat_each(world, client.members)
+        else:
+            host = leader if entrance == "leader" else world.hosts[leader.id % 3 + 1]
+            await repeat_each(world, host.running.members)
+        await world.stop_all()
+
+    play(scenario, joiners=2, settings=settings)
+
+
+def test_only_what_is_as_requested_counts_as_in_effect() -> None:
+    """Node 4 never starts, so it is catching up. That does not concern a request for another member."""
+
+    async def scenario(world: World) -> None:
+        for id in (1, 2, 3):
+            await world.hosts[id].start()
+        members = (await world.elected_among(1, 2, 3)).running.members
+        with pytest.raises(OutcomeUnknown):
+            await members.add(4, world.addresses[4], timeout_s=1)
+        with pytest.raises(OutcomeUnknown):
+            await members.add(4, world.addresses[4], if_needed=True, timeout_s=1)
+        for change in (
+            members.add(4, world.addresses[4], voter=False, if_needed=True),
+            members.add(2, world.addresses[2], voter=False, if_needed=True),
+            members.add(2, ("elsewhere", 1), if_needed=True),
+            members.replace(3, 2, world.addresses[2], if_needed=True),
+            members.move({9: ("elsewhere", 1)}, if_needed=True),
+            members.change(if_needed=True),
+        ):
+            with pytest.raises(ChangeFailed) as failed:
+                await change
+            assert type(failed.value) is ChangeFailed
+        assert (await members.add(2, world.addresses[2], if_needed=True)).is_changing
+        await world.stop_all()
+
+    play(scenario, joiners=1)
+
+
+def test_change_that_is_only_appended_is_not_in_effect() -> None:
+    async def scenario(world: World) -> None:
+        await world.start_all()
+        leader = await world.elected_among(1, 2, 3)
+        members = leader.running.members
+        await world.sleep(1)
+        # The followers still confirm reads, but store nothing.
+        for host in world.hosts.values():
+            if host is not leader:
+                host.writer.stall()
+        adding = world.task(members.add(4, world.addresses[4], voter=False))
+        await world.until(lambda: leader.raft.configuration.member(4))
+        with pytest.raises(ChangeFailed) as failed:
+            await members.change([Wanted(4, voter=False)], if_needed=True)
+        assert type(failed.value) is ChangeFailed
+        for host in world.hosts.values():
+            host.writer.resume()
+        await adding
+        await members.change([Wanted(4, voter=False)], if_needed=True)
+        await world.stop_all()
+
+    play(scenario, joiners=1)
+
+
+@BOTH
+@pytest.mark.parametrize("leads", [False, True])
+def test_demoted_member_serves_and_stays_a_learner(leads: bool, settings: Settings) -> None:
+    async def scenario(world: World) -> None:
+        await world.start_all()
+        leader = await world.elected_among(1, 2, 3)
+        demoted = leader if leads else world.hosts[leader.id % 3 + 1]
+        appends = Appends(world)
+        assert roles(await demoted.running.members.demote(demoted.id))[demoted.id] == "learner"
+        await world.sleep(3)
+        await appends.end()
+        assert appends.longest_s < STALL_MAX_S
+        await world.stop_all()
+        await world.start_all()
+        await world.sleep(5)
+        status = demoted.running.status()
+        assert (status.role, status.member, status.removed) == ("follower", "learner", ())
+        assert await values(demoted) == appends.acknowledged
+        await world.stop_all()
+
+    play(scenario, settings=settings)

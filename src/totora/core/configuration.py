@@ -4,8 +4,8 @@ Each step is an entry in the log, so any leader can continue the change:
 
     wanted -> catching up (new voters receive the log) -> joint (both sets of voters must agree) -> settled
 
-Steps that a change does not need are skipped. Adding a learner, moving a member and setting the lease take one entry. The
-functions in this module have no side effects.
+Steps that a change does not need are skipped. Adding a learner, moving members and setting the lease take one entry. A removal
+or a demotion begins with the joint configuration. The functions in this module have no side effects.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ MEMBERS_MAX: Final = 31
 """The maximum number of members of a cluster, including learners."""
 
 REMOVED_MAX: Final = 32
-"""The maximum number of removed members whose IDs are stored."""
+"""The maximum number of removed or demoted members whose IDs are stored."""
 
 
 class Member(msgspec.Struct, frozen=True, array_like=True):
@@ -47,7 +47,8 @@ class Wanted(msgspec.Struct, frozen=True, array_like=True):
 
     host, port: its address. None: a member keeps its address. Set both or neither.
     voter: False: it receives the log but does not vote. None: it votes, but a member that gets a new address keeps its role.
-        `Members.change` decides this before it sends the change.
+        `Members.change` decides this before it sends the change. Only False without an address takes the vote of a voter, so
+        that a repeated request to add a learner cannot reverse its promotion.
     """
 
     id: NodeId
@@ -61,7 +62,7 @@ class Wanted(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Change(msgspec.Struct, frozen=True, array_like=True):
-    """A requested membership change: members to add, move or promote to voters, and members to remove, all in one step.
+    """A requested membership change: members to add, move, promote or demote, and members to remove, all in one step.
 
     basis: the `Configuration.version` for which the change is meant. So a repeated request takes effect once, and a late one
         never.
@@ -73,6 +74,10 @@ class Change(msgspec.Struct, frozen=True, array_like=True):
     basis: int = 0
     lease_ns: Number | None = None
 
+    @property
+    def is_empty(self) -> bool:
+        return not self.add and not self.remove and self.lease_ns is None
+
 
 class Configuration(msgspec.Struct, frozen=True, array_like=True):
     """The members of a cluster, as agreed through the log (thesis, chapters 4 and 6).
@@ -83,7 +88,7 @@ class Configuration(msgspec.Struct, frozen=True, array_like=True):
     version: the number of changes so far, including the current one.
     joining: learners that become voters when they have caught up.
     leaving: members that are removed when the change settles.
-    removed: the IDs of the members that were removed last.
+    removed: the IDs of the nodes that were removed last, from the cluster or only from its voters (`demoted`).
     lease_ns: the duration of a leader lease. For this time after a message of the leader, a voter votes for no other server. So
         the leader can answer reads alone for a part of it (thesis 6.4.1). 0: no leases.
     """
@@ -122,11 +127,27 @@ class Configuration(msgspec.Struct, frozen=True, array_like=True):
         """Whether a change of the voters has begun and is not settled."""
         return bool(self.voters_old or self.joining)
 
+    @property
+    def demoted(self) -> frozenset[NodeId]:
+        """The members that were demoted last, and that no change has asked to vote since."""
+        return frozenset(id for id in self.removed if self.member(id) is not None)
+
+    def demoted_by(self, change: Change) -> frozenset[NodeId]:
+        """The voters that the change turns into learners."""
+        return self.voters.intersection(wanted.id for wanted in change.add if not wanted.votes)
+
     def has(self, change: Change) -> bool:
         """Whether this configuration fulfils the change, or will do so when the current change settles."""
-        outcome = self.outcome()
-        members = all(map(outcome._has, change.add)) and not any(map(outcome.member, change.remove))
-        return members and change.lease_ns in (None, outcome.lease_ns)
+        return self.outcome()._fulfils(change)
+
+    def is_in_effect(self, change: Change) -> bool:
+        """Whether this configuration fulfils the change both before and after the current change settles."""
+        before = msgspec.structs.replace(self, voters=self.voters_old or self.voters)
+        return not change.is_empty and before._fulfils(change) and self.has(change)
+
+    def _fulfils(self, change: Change) -> bool:
+        members = all(map(self._has, change.add)) and not any(map(self.member, change.remove))
+        return members and change.lease_ns in (None, self.lease_ns)
 
     def _has(self, wanted: Wanted) -> bool:
         member = self.member(wanted.id)
@@ -143,7 +164,7 @@ class Configuration(msgspec.Struct, frozen=True, array_like=True):
 
     def _refusals(self, change: Change) -> Iterator[str]:
         added, gone = [wanted.id for wanted in change.add], set(change.remove)
-        if not added and not gone and change.lease_ns is None:
+        if change.is_empty:
             yield "nothing is to be changed"
         if change.lease_ns is not None and (added or gone):
             yield "the lease is changed by itself, without members"
@@ -157,7 +178,10 @@ class Configuration(msgspec.Struct, frozen=True, array_like=True):
             yield "each member can be named once"
         if unknown := sorted(id for id in gone if self.member(id) is None):
             yield f"node {unknown[0]} is not a member"
-        addresses = {member.address: member.id for member in self.members if member.id not in gone}
+        # The addresses that members give up are free in the same change, so that members can exchange them.
+        leave_address = gone | {wanted.id for wanted in change.add if wanted.host is not None}
+        addresses = {member.address: member.id for member in self.members if member.id not in leave_address}
+        demoted = self.demoted_by(change)
         for wanted in change.add:
             member = self.member(wanted.id)
             if member is None and wanted.host is None and wanted.port is None:
@@ -167,15 +191,18 @@ class Configuration(msgspec.Struct, frozen=True, array_like=True):
             if member is not None and self._has(wanted):
                 vote = "votes already" if wanted.votes else "is a learner already"
                 yield f"node {wanted.id} {vote}" + ("" if wanted.host is None else ", at this address")
-            if member is not None and wanted.id in self.voters and not wanted.votes:
-                yield f"node {wanted.id} votes: remove it, then add it as a learner"
+            if wanted.id in demoted and wanted.host is not None:
+                yield f"node {wanted.id} votes: demote it to make it a learner"
+            if demoted and wanted.votes and wanted.id not in self.voters:
+                # While the new voter catches up, no configuration would tell the next leader about the demotion.
+                yield f"a change that demotes a voter cannot add one: give node {wanted.id} its vote first"
             if wanted.host is not None and wanted.port is not None:
                 other = addresses.setdefault((wanted.host, wanted.port), wanted.id)
                 if other != wanted.id:
                     yield f"{format_address((wanted.host, wanted.port))} is the address of node {other} already"
         if len(addresses) > MEMBERS_MAX:
             yield f"a cluster has at most {MEMBERS_MAX} members"
-        if not self.voters - gone and not any(wanted.votes for wanted in change.add):
+        if not self.voters - gone - demoted and not any(wanted.votes for wanted in change.add):
             yield "a cluster needs a voter: add another one first"
 
     # -- changes
@@ -216,7 +243,7 @@ class Configuration(msgspec.Struct, frozen=True, array_like=True):
             else:
                 host, port = wanted.host or known.host, wanted.port or known.port
                 members[wanted.id] = Member(wanted.id, host, port, known.store_id)
-        asked = frozenset(wanted.id for wanted in change.add)
+        returning = {wanted.id for wanted in change.add if wanted.votes or self.member(wanted.id) is None}
         begun = msgspec.structs.replace(
             self,
             members=tuple(members.values()),
@@ -224,20 +251,28 @@ class Configuration(msgspec.Struct, frozen=True, array_like=True):
             lease_ns=self.lease_ns if change.lease_ns is None else change.lease_ns,
             joining=frozenset(wanted.id for wanted in change.add if wanted.votes) - self.voters,
             leaving=frozenset(change.remove),
-            removed=tuple(id for id in self.removed if id not in asked),
+            removed=tuple(id for id in self.removed if id not in returning),
         )
-        return begun if begun.joining else begun.joint()
+        return begun if begun.joining else begun.joint(self.demoted_by(change))
 
-    def joint(self) -> Configuration:
+    def joint(self, demoted: frozenset[NodeId] = frozenset()) -> Configuration:
         """Return the configuration in which the old and the new voters must agree (joint consensus, section 6).
 
         This is the next step when the new voters have caught up. If the set of voters stays the same, returns the settled
         configuration.
+
+        demoted: the voters that stay members without a vote.
         """
-        voters = (self.voters | self.joining) - self.leaving
+        voters = (self.voters | self.joining) - self.leaving - demoted
         if voters == self.voters:
             return self.settled()
-        return msgspec.structs.replace(self, voters=voters, voters_old=self.voters, joining=frozenset())
+        return msgspec.structs.replace(
+            self,
+            voters=voters,
+            voters_old=self.voters,
+            joining=frozenset(),
+            removed=self._removed_with(demoted),
+        )
 
     def settled(self) -> Configuration:
         """Return the last step of a change: only the new set of voters, without the removed members."""
@@ -247,8 +282,12 @@ class Configuration(msgspec.Struct, frozen=True, array_like=True):
             voters_old=frozenset(),
             joining=frozenset(),
             leaving=frozenset(),
-            removed=(*self.removed, *sorted(self.leaving))[-REMOVED_MAX:],
+            removed=self._removed_with(self.leaving),
         )
+
+    def _removed_with(self, ids: frozenset[NodeId]) -> tuple[NodeId, ...]:
+        earlier = (id for id in self.removed if id not in ids)
+        return (*earlier, *sorted(ids))[-REMOVED_MAX:]
 
     def abandoned(self) -> Configuration:
         """Return the configuration after a change is given up. The new voters remain learners, and no member is removed."""

@@ -6,7 +6,8 @@ would a replay of an old log. So each batch has a number, its rules, and code ch
     if running.rules >= Rule.TIMERS:
 
 Several names have the same number, because a release changes several things. Rules 0 are those of release 0.1.0, 1 to 3 came with
-0.2.0, 4 and 5 with 0.3.0, 6 with 0.4.0, 7 with 0.5.0, and 8 with 0.6.0. The meaning of a released number never changes.
+0.2.0, 4 and 5 with 0.3.0, 6 with 0.4.0, 7 with 0.5.0, 8 with 0.6.0, and 9 with 0.7.0. The meaning of a released number never
+changes.
 """
 
 from __future__ import annotations
@@ -128,6 +129,9 @@ class Rule(IntEnum):
     """An idempotency key keeps a third digest of its call, which leaves out all defaults."""
     LARGE_IMPORTS = 8
     """An import can send records that exceed an entry in pieces."""
+
+    DEMOTION = 9
+    """A voter can become a learner, and a leader that does so steps down."""
 
 
 RULES: Final[int] = max(Rule).value

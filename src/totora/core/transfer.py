@@ -56,7 +56,7 @@ def transfer_requested(state: State, event: TransferRequested) -> None:
 
 
 def retire(state: State, leader: Leader) -> None:
-    """Transfer the leadership, because this leader was removed from the cluster.
+    """Transfer the leadership, because this leader was removed or demoted.
 
     It steps down in any case, even if no voter is reachable or the transfer is given up (thesis 4.2.2).
     """
@@ -154,12 +154,12 @@ def link_lost(state: State, peer: NodeId) -> None:
 
 
 def _give_up(state: State, leader: Leader, transfer: Transfer, why: str) -> None:
-    """End the transfer, and remain the leader if this server is still a member.
+    """End the transfer, and remain the leader if this server is still a voter.
 
     The target may still start an election if it was asked to.
     """
     leader.transfer, leader.is_leaving = None, False
     for key in transfer.keys:
         state.emit(TransferRefused(key, why))
-    if state.is_removed:
+    if not state.may_campaign:
         follow(state, state.current_term, None)

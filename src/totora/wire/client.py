@@ -9,6 +9,7 @@ from ..core.batch import Batch
 from ..core.configuration import Change
 from ..core.summary import Snapshot
 from ..errors import (
+    AlreadyInEffect,
     ChangeFailed,
     Compacted,
     ConfigurationError,
@@ -408,6 +409,9 @@ def _described(error: RaftError) -> tuple[FailureKind, str, int, int]:
             return "snapshot", error.why, 0, 0
         case RepairFailed():
             return "repair", error.why, 0, 0
+        case AlreadyInEffect():
+            # Clients of earlier releases could not decode another kind. They ignore the number, and raise ChangeFailed.
+            return "change", error.why, 1, 0
         case ChangeFailed():
             return "change", error.why, 0, 0
         case NotYet():
@@ -442,7 +446,7 @@ def error_of(message: RequestFailed) -> RaftError:
         case "repair":
             return RepairFailed(message.text)
         case "change":
-            return ChangeFailed(message.text)
+            return AlreadyInEffect(message.text) if message.first else ChangeFailed(message.text)
         case "not_yet":
             return NotYet(message.text)
         case "configuration":

@@ -156,6 +156,35 @@ BUGS: Final = (
         unlikely="It needs a rare sequence of faults.",
     ),
     Bug(
+        "demoted_leader_stays",
+        "A leader that demoted itself steps down once the change is committed.",
+        "thesis 4.2.2",
+        [
+            (
+                membership._complete,
+                "not configuration.is_voter(state.id)",
+                "configuration.member(state.id) is None",
+            )
+        ],
+        violates=["not within N virtual seconds"],
+        tests=["test_6_demoted_leader_transfers_and_stays_a_learner"],
+        unlikely="The leader must demote itself, and no later fault may end its term.",
+    ),
+    Bug(
+        "demotion_without_joint_consensus",
+        "A voter loses its vote through a joint configuration, also if it stays a member.",
+        "paper 6",
+        [
+            (
+                Configuration.joint,
+                "voters_old=self.voters",
+                "voters_old=frozenset() if demoted else self.voters",
+            )
+        ],
+        violates=["Configuration"],
+        tests=["test_6_demoted_voter_gets_the_log_and_has_no_vote"],
+    ),
+    Bug(
         "learner_told_to_lead",
         "The leadership is transferred to voters only.",
         "thesis 3.10",

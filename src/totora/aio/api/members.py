@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
 from ...config import SECONDS_MAX, check_member
 from ...core.configuration import Change, Configuration, Wanted
-from ...errors import ConfigurationError, InvalidRequest
+from ...errors import AlreadyInEffect, ChangeFailed, ConfigurationError, InvalidRequest
 from ...types import NUMBER_MAX, Address, MemberRole, Membership, MemberStatus, NodeId
 from .backend import Backend
 
@@ -22,6 +22,8 @@ class Members:
     new node first receives the log, and votes once it has caught up, which may take long. If the request times out, it raises
     OutcomeUnknown, and the change continues. Raises ChangeFailed with the reason, InvalidRequest, Unavailable, Overloaded,
     NodeStopped.
+
+    A change that is in effect already raises AlreadyInEffect, a subclass of ChangeFailed. With `if_needed=True` it succeeds.
     """
 
     def __init__(self, backend: Callable[[], Backend]) -> None:
@@ -32,31 +34,67 @@ class Members:
         return await self._backend().members(timeout_s)
 
     async def add(
-        self, id: NodeId, address: Address, *, voter: bool | None = None, timeout_s: float | None = None
+        self,
+        id: NodeId,
+        address: Address,
+        *,
+        voter: bool | None = None,
+        if_needed: bool = False,
+        timeout_s: float | None = None,
     ) -> Membership:
         """Add a member, or change the address of one.
 
-        voter: False: add a learner, which receives the log but does not vote. By default the node becomes a voter, but a member
-            that gets a new address keeps its role. If you may repeat the move of a learner, pass False: its address is then
-            no longer new.
+        voter: False: add a learner, which receives the log but does not vote. This never demotes a voter. By default the node
+            becomes a voter, also if it is a learner at this address. Only a member that gets a new address keeps its role.
         """
-        return await self.change([Wanted(id, *_pair(address), voter)], timeout_s=timeout_s)
+        wanted = Wanted(id, *_pair(address), voter)
+        return await self.change([wanted], if_needed=if_needed, timeout_s=timeout_s)
 
-    async def promote(self, id: NodeId, *, timeout_s: float | None = None) -> Membership:
+    async def promote(
+        self, id: NodeId, *, if_needed: bool = False, timeout_s: float | None = None
+    ) -> Membership:
         """Turn a learner into a voter, once it has caught up."""
-        return await self.change([Wanted(id)], timeout_s=timeout_s)
+        return await self.change([Wanted(id)], if_needed=if_needed, timeout_s=timeout_s)
 
-    async def remove(self, id: NodeId, *, timeout_s: float | None = None) -> Membership:
+    async def demote(
+        self, id: NodeId, *, if_needed: bool = False, timeout_s: float | None = None
+    ) -> Membership:
+        """Turn a voter into a learner, which keeps its data and receives the log. A leader then transfers leadership."""
+        return await self.change([Wanted(id, voter=False)], if_needed=if_needed, timeout_s=timeout_s)
+
+    async def remove(
+        self, id: NodeId, *, if_needed: bool = False, timeout_s: float | None = None
+    ) -> Membership:
         """Remove a member. A leader first transfers leadership."""
-        return await self.change(remove=[id], timeout_s=timeout_s)
+        return await self.change(remove=[id], if_needed=if_needed, timeout_s=timeout_s)
 
     async def replace(
-        self, old: NodeId, new: NodeId, address: Address, *, timeout_s: float | None = None
+        self,
+        old: NodeId,
+        new: NodeId,
+        address: Address,
+        *,
+        if_needed: bool = False,
+        timeout_s: float | None = None,
     ) -> Membership:
         """Replace a member in one step, once the new one has caught up. The old one may have failed."""
-        return await self.change([Wanted(new, *_pair(address), voter=True)], [old], timeout_s=timeout_s)
+        wanted = Wanted(new, *_pair(address), voter=True)
+        return await self.change([wanted], [old], if_needed=if_needed, timeout_s=timeout_s)
 
-    async def lease(self, seconds: float | None, *, timeout_s: float | None = None) -> Membership:
+    async def move(
+        self, addresses: Mapping[NodeId, Address], *, if_needed: bool = False, timeout_s: float | None = None
+    ) -> Membership:
+        """Store the addresses of these members in one step, so they may have exchanged them. All keep their roles.
+
+        addresses: by ID. It may include members that have not moved.
+        """
+        requested = _at_addresses(addresses)
+        known = await self.list(timeout_s=timeout_s)
+        return await self._send(Change(_moves(requested, known), basis=known.version), if_needed, timeout_s)
+
+    async def lease(
+        self, seconds: float | None, *, if_needed: bool = False, timeout_s: float | None = None
+    ) -> Membership:
         """Set the duration of the leader lease, so that `Leased` reads need no round trip; None: turn leases off.
 
         After a failure of the leader, the next election starts that much later. The lease must be shorter than `election_min_s`,
@@ -64,7 +102,7 @@ class Members:
         """
         lease_ns = _lease_ns(seconds)
         known = await self.list(timeout_s=timeout_s)
-        return await self._backend().change(Change(basis=known.version, lease_ns=lease_ns), timeout_s)
+        return await self._send(Change(basis=known.version, lease_ns=lease_ns), if_needed, timeout_s)
 
     async def change(
         self,
@@ -72,9 +110,12 @@ class Members:
         remove: Iterable[NodeId] = (),
         *,
         version: int | None = None,
+        if_needed: bool = False,
         timeout_s: float | None = None,
     ) -> Membership:
-        """Make any change in one step: members to add, move or promote (`Wanted`), and members to remove.
+        """Make several changes in one step: members to add, move, promote or demote (`Wanted`), and members to remove.
+
+        A change that demotes a voter cannot add one.
 
         version: raise ChangeFailed if the members have changed since they had this `Membership.version`.
         """
@@ -86,7 +127,41 @@ class Members:
         known = await self.list(timeout_s=timeout_s)
         added = tuple(_with_role(wanted, known) for wanted in added)
         basis = known.version if version is None else version
-        return await self._backend().change(Change(added, removed, basis), timeout_s)
+        return await self._send(Change(added, removed, basis), if_needed, timeout_s)
+
+    async def _send(self, change: Change, if_needed: bool, timeout_s: float | None) -> Membership:
+        try:
+            return await self._backend().change(change, timeout_s)
+        except AlreadyInEffect:
+            if not if_needed:
+                raise
+        return await self.list(timeout_s=timeout_s)
+
+
+def _at_addresses(addresses: Any) -> list[Wanted]:
+    """Raises InvalidRequest unless these are valid addresses by ID."""
+    if not hasattr(addresses, "items"):
+        raise InvalidRequest(f"move takes addresses by id, as in {{2: (host, port)}}, not {addresses!r}")
+    requested = [Wanted(id, *_pair(address)) for id, address in addresses.items()]
+    for wanted in requested:
+        _check_wanted(wanted)
+    return requested
+
+
+def _moves(requested: list[Wanted], known: Membership) -> tuple[Wanted, ...]:
+    """The members that get another address, with their present roles. Raises ChangeFailed for a node that is no member."""
+    members = {member.id: member for member in known.members}
+    moved: list[Wanted] = []
+    unmoved: list[Wanted] = []
+    for wanted in requested:
+        member = members.get(wanted.id)
+        if member is None:
+            raise ChangeFailed(f"node {wanted.id} is not a member")
+        has_address = (member.host, member.port) == (wanted.host, wanted.port)
+        with_role = Wanted(wanted.id, wanted.host, wanted.port, voter=member.role != "learner")
+        (unmoved if has_address else moved).append(with_role)
+    # If none has moved, the cluster must still confirm that their addresses are committed.
+    return tuple(moved or unmoved)
 
 
 def _with_role(wanted: Wanted, known: Membership) -> Wanted:

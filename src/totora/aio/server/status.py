@@ -74,7 +74,7 @@ def describe(
         upgrade=upgrade,
         waiting_calls=waiting_calls,
         records_checksum=0 if replica is None else replica.context.local.records_checksum(),
-        removed=configuration.removed,
+        removed=tuple(id for id in configuration.removed if configuration.member(id) is None),
     )
     if replica is not None:
         status = _with_history(status, opened.snapshots, replica)

@@ -17,7 +17,7 @@ from ...errors import ChangeFailed, OutcomeUnknown
 from ...types import Address, Membership, NodeId, NodeStatus, format_address
 from ..support.cluster_options import ClusterOptions, cluster_options
 from ..support.exits import Commands, Failed
-from ..support.options import INDEX, Seconds, parse_address
+from ..support.options import INDEX, Seconds, parse_address, parse_nodes
 from ..support.running import ask
 from ..support.text import escape, is_colorful, table, to_json
 
@@ -36,11 +36,14 @@ class _Lease(ParamType[float | None]):
 
 ADDRESS: Final = click.argument("address", callback=lambda context, option, text: parse_address(text))
 CHANGES: Final = cluster_options(60.0, "Timeout for the command. The change continues after it.")
+IF_NEEDED: Final = click.option(
+    "--if-needed", is_flag=True, help="Succeed if the change is in effect already."
+)
 
 
 @click.group(cls=Commands)
 def members() -> None:
-    """List the members of the cluster, and add, promote, remove or replace them, or set the leader lease, while it runs.
+    """List the members of the cluster, and add, promote, demote, move, remove or replace them, or set the leader lease.
 
     First start a new node with the option --join. It receives the log, and votes once it has caught up. If the command times
     out, the change continues. A node that does not answer for ten election timeouts stays a learner: start it, and run the same
@@ -62,8 +65,11 @@ def members_list(options: ClusterOptions) -> None:
 @click.argument("id", type=INDEX)
 @ADDRESS
 @click.option("--learner", is_flag=True, help="The new member receives the log, but does not vote.")
+@IF_NEEDED
 @CHANGES
-def members_add(options: ClusterOptions, id: NodeId, address: Address, learner: bool) -> None:
+def members_add(
+    options: ClusterOptions, id: NodeId, address: Address, learner: bool, if_needed: bool
+) -> None:
     """Add node ID at ADDRESS (host:port), which was started with --join. If ID is a member, change its address; it keeps
     its role. A learner that already has this address is promoted, unless --learner is given.
 
@@ -72,54 +78,88 @@ def members_add(options: ClusterOptions, id: NodeId, address: Address, learner: 
     --json: as with list.
     """
     options.require_encryption(address)
+    voter = False if learner else None
     _change(
-        options, lambda members: members.add(id, address, voter=False if learner else None), new_member=id
+        options, lambda members: members.add(id, address, voter=voter, if_needed=if_needed), new_member=id
     )
 
 
 @members.command("promote", short_help="Turn a learner into a voter.")
 @click.argument("id", type=INDEX)
+@IF_NEEDED
 @CHANGES
-def members_promote(options: ClusterOptions, id: NodeId) -> None:
+def members_promote(options: ClusterOptions, id: NodeId, if_needed: bool) -> None:
     """Turn learner ID into a voter, once it has caught up.
 
     --json: as with list.
     """
-    _change(options, lambda members: members.promote(id), new_member=id)
+    _change(options, lambda members: members.promote(id, if_needed=if_needed), new_member=id)
+
+
+@members.command("demote", short_help="Turn a voter into a learner.")
+@click.argument("id", type=INDEX)
+@IF_NEEDED
+@CHANGES
+def members_demote(options: ClusterOptions, id: NodeId, if_needed: bool) -> None:
+    """Turn voter ID into a learner, which keeps its data and receives the log. If it is the leader, another node takes over.
+
+    --json: as with list.
+    """
+    _change(options, lambda members: members.demote(id, if_needed=if_needed))
+
+
+@members.command("move", short_help="Store new addresses of members.")
+@click.argument("addresses", callback=lambda context, option, text: parse_nodes(text))
+@IF_NEEDED
+@CHANGES
+def members_move(options: ClusterOptions, addresses: dict[NodeId, Address], if_needed: bool) -> None:
+    """Store the ADDRESSES of members (id=host:port,...) in one step, so they may have exchanged them. All keep their roles.
+    The list may include members that have not moved.
+
+    --json: as with list.
+    """
+    for address in addresses.values():
+        options.require_encryption(address)
+    _change(options, lambda members: members.move(addresses, if_needed=if_needed))
 
 
 @members.command("remove", short_help="Remove a member.")
 @click.argument("id", type=INDEX)
+@IF_NEEDED
 @CHANGES
-def members_remove(options: ClusterOptions, id: NodeId) -> None:
+def members_remove(options: ClusterOptions, id: NodeId, if_needed: bool) -> None:
     """Remove member ID. If it is the leader, another node takes over. The removed node logs that it was removed: stop it.
 
     Removing a node that is still catching up cancels the change that added it.
 
     --json: as with list.
     """
-    _change(options, lambda members: members.remove(id))
+    _change(options, lambda members: members.remove(id, if_needed=if_needed))
 
 
 @members.command("replace", short_help="Replace a member, also a failed one.")
 @click.argument("old", type=INDEX)
 @click.argument("new", type=INDEX)
 @ADDRESS
+@IF_NEEDED
 @CHANGES
-def members_replace(options: ClusterOptions, old: NodeId, new: NodeId, address: Address) -> None:
+def members_replace(
+    options: ClusterOptions, old: NodeId, new: NodeId, address: Address, if_needed: bool
+) -> None:
     """Replace member OLD with node NEW at ADDRESS (host:port) in one step, once NEW has caught up. NEW was started with --join.
     OLD may have failed.
 
     --json: as with list.
     """
     options.require_encryption(address)
-    _change(options, lambda members: members.replace(old, new, address), new_member=new)
+    _change(options, lambda members: members.replace(old, new, address, if_needed=if_needed), new_member=new)
 
 
 @members.command("lease", short_help="Set or turn off the leader lease.")
 @click.argument("seconds", type=_Lease())
+@IF_NEEDED
 @CHANGES
-def members_lease(options: ClusterOptions, seconds: float | None) -> None:
+def members_lease(options: ClusterOptions, seconds: float | None, if_needed: bool) -> None:
     """Set the leader lease to SECONDS, or turn it "off". With a lease, the leader answers lease reads without a round trip.
 
     After a failure of the leader, the next election starts that much later. SECONDS must be less than the setting election_min_s
@@ -127,7 +167,7 @@ def members_lease(options: ClusterOptions, seconds: float | None) -> None:
 
     --json: as with list.
     """
-    _change(options, lambda members: members.lease(seconds))
+    _change(options, lambda members: members.lease(seconds, if_needed=if_needed))
 
 
 def _change(
@@ -196,9 +236,10 @@ def _print(membership: Membership, options: ClusterOptions) -> None:
     if membership.lease_s is not None:
         print(f"\nleader lease: {membership.lease_s:g} s")
     moved = [
-        f"totora members add {member.id} {format_address(options.nodes[member.id])}"
+        f"{member.id}={format_address(options.nodes[member.id])}"
         for member in membership.members
         if options.nodes.get(member.id, (member.host, member.port)) != (member.host, member.port)
     ]
     if moved:
-        print("\n--nodes has other addresses. If the nodes have moved, store them:", *moved, sep="\n")
+        print("\n--nodes has other addresses. If the nodes have moved, store them:")
+        print("totora members move", ",".join(moved))

@@ -154,10 +154,14 @@ class Members:
             name="" if announced is None else announced.name,
             peer_urls=self._peer_urls.urls(member),
             client_urls=[] if announced is None else list(announced.client_urls),
-            is_learner=member.role == "learner" and not self._should_vote(member.id, [member]),
+            is_learner=member.role == "learner" and not self._awaits_vote(member),
         )
 
     # -- learners that should vote
+
+    def _awaits_vote(self, member: MemberStatus) -> bool:
+        """A demotion may follow the promotion before the record is removed. Then the member stays a learner."""
+        return self._should_vote(member.id, [member]) and member.id not in self._node.demoted
 
     def _should_vote(self, id: NodeId, members: Iterable[MemberStatus]) -> bool:
         record = self._store.announced.get(-id)
@@ -192,10 +196,10 @@ class Members:
         known = await self._current()
         if not self._should_vote(id, known.members):
             return
-        role = next((member.role for member in known.members if member.id == id), None)
-        if role in (None, "voter"):
+        member = next((each for each in known.members if each.id == id), None)
+        if member is None or member.role == "voter" or not self._awaits_vote(member):
             await self._store.announce(-id, "", [])
-        elif role == "learner" and self._is_connected(id):
+        elif member.role == "learner" and self._is_connected(id):
             await self._node.members.change([Wanted(id, voter=True)], version=known.version)
 
 

@@ -34,7 +34,10 @@ def is_majority_lost(injector: Injector) -> bool:
 
 @fault("members", (50, 3_000), weight=5)
 def _members(injector: Injector, rng: random.Random) -> Undo | None:
-    """Members are added, promoted, removed or replaced, sometimes several at once. The leader may lose power meanwhile."""
+    """Members are added, promoted, demoted, removed or replaced, sometimes several at once.
+
+    The leader may lose power meanwhile.
+    """
     configured = [host for host in injector.running() if host.raft.configuration.voters]
     if not configured:
         return None
@@ -94,6 +97,8 @@ def _random_change(injector: Injector, configuration: Configuration, rng: random
         add = new(one_of(others))
     elif kind < 0.4:
         add = tuple(map(Wanted, one_of(learners or voters)))
+    elif kind < 0.5:
+        add = tuple(Wanted(id, voter=False) for id in one_of(voters))
     elif kind < 0.65:
         remove = one_of(dead or members)
     elif kind < 0.9:

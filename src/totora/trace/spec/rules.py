@@ -17,7 +17,7 @@ RULES: Final = {
     "HandleRequestVoteRequest": "a node votes for a candidate of its term if it has not voted for another one, and "
     "if the candidate's log is at least as up to date as its own",
     "Timeout": "a node becomes a candidate by entering the next term and voting for itself, if it is a voter, or "
-    "was one and no committed configuration has removed it",
+    "was one and no committed configuration has removed or demoted it",
     "BecomeLeader": "a candidate becomes leader with the votes of a majority; its own vote counts once it is on "
     "stable storage",
     "Leader Completeness": "a leader has all entries that leaders of earlier terms committed",

@@ -19,6 +19,8 @@ from ....core.summary import RUNS_MAX, Snapshot
 from ....core.version_numbers import program_of
 from ....core.versions import is_comparison_due
 from ....errors import (
+    AlreadyInEffect,
+    ChangeFailed,
     ConfigurationError,
     NodeStopped,
     Overloaded,
@@ -298,6 +300,10 @@ class Requests:
             self._lifecycle.check_open()
         self._lifecycle.guard(self._engine.transfer, target, self.deadline_ns(timeout_s), resolve)
 
+    @property
+    def demoted(self) -> frozenset[NodeId]:
+        return self._engine.raft.configuration.demoted
+
     def members(self, timeout_s: float | None) -> asyncio.Future[Membership]:
         """The members. The read is linearizable."""
         future: asyncio.Future[Membership] = new_future()
@@ -320,8 +326,31 @@ class Requests:
     ) -> None:
         if not self._lifecycle.is_open:
             self._lifecycle.check_open()
-        self._engine.change(change, self.deadline_ns(timeout_s), partial(self._report_members, resolve))
+        deadline_ns = self.deadline_ns(timeout_s)
+
+        def ended(outcome: LogIndex | RaftError) -> None:
+            if not isinstance(outcome, ChangeFailed):
+                self._report_members(resolve, outcome)
+                return
+            # This node decides whether the change is in effect, because a leader of an earlier release does not say so.
+            try:
+                self._confirm_read(deadline_ns, partial(explain, outcome), LINEARIZABLE)
+            except RaftError:
+                resolve(outcome)
+
+        def explain(refusal: ChangeFailed, read: LogIndex | RaftError) -> None:
+            why = None if isinstance(read, RaftError) else self._why_in_effect(change)
+            resolve(refusal if why is None else AlreadyInEffect(why))
+
+        self._engine.change(change, deadline_ns, ended)
         self._flusher.flush_soon()
+
+    def _why_in_effect(self, change: Change) -> str | None:
+        """A sentence if the committed configuration fulfils the change, and no later one undoes that. None: otherwise."""
+        configurations = [each for _, each in self._engine.raft.log.summary.configurations]
+        if all(each.is_in_effect(change) for each in configurations):
+            return configurations[0].refusal(change)
+        return None
 
     def _report_members(
         self, resolve: Callable[[Membership | RaftError], None], outcome: LogIndex | RaftError

@@ -1,0 +1,145 @@
+"""Tests of voters that become learners (section 6, and thesis 4.2.2 for the leader)."""
+
+import pytest
+
+from totora.core import effects as fx
+from totora.core.configuration import Wanted
+from totora.core.messages import TimeoutNow
+from totora.core.roles import Follower
+from totora.core.rules import Rule
+
+from .changes import ask, wanted
+from .cluster import Cluster
+
+
+def elected_cluster(size=3, joiners=0, earlier=()):
+    """Node 1 leads. earlier: the nodes that run release 0.6.0."""
+    rules = {id: Rule.DEMOTION - (id in earlier) for id in range(1, size + joiners + 1)}
+    c = Cluster(size, is_founded=True, joiners=joiners, rules=rules)
+    c.elect(1)
+    c.advance(300)
+    return c
+
+
+def learner(id):
+    return Wanted(id, voter=False)
+
+
+def refusals(c):
+    return [effect.why for effect in c.found(1, fx.ChangeRefused)]
+
+
+def test_6_demoted_voter_gets_the_log_and_has_no_vote():
+    c = elected_cluster()
+    ask(c, [learner(3)])
+    c.deliver(lambda _: not c.nodes[1].configuration.voters_old)
+    assert c.nodes[1].configuration.voters_old == {1, 2, 3}, "the change begins with joint consensus"
+    c.advance(300)
+    assert len(c.found(1, fx.Changed)) == 1
+    assert (c.nodes[3].configuration.voters, c.nodes[3].is_removed) == ({1, 2}, False)
+    c.crash(2)
+    committed = c.nodes[1].commit_index
+    c.propose(1, b"x")
+    c.deliver()
+    assert (c.payloads(3), c.nodes[1].commit_index) == ([b"x"], committed)
+
+
+def test_6_demoted_leader_transfers_and_stays_a_learner():
+    c = elected_cluster()
+    ask(c, [learner(1)])
+    c.deliver()
+    assert len(c.found(1, fx.Changed)) == 1
+    assert c.leaders() in ([2], [3])
+    c.propose(c.leaders()[0], b"x")
+    c.advance(3_000)
+    assert (c.payloads(1), c.nodes[1].configuration.voters) == ([b"x"], {2, 3})
+    term = c.nodes[1].current_term
+    c.crash(2)
+    c.crash(3)
+    c.advance(5_000)
+    assert isinstance(c.nodes[1].role, Follower), "it starts no election"
+    assert c.nodes[1].current_term == term
+
+
+def test_6_demoted_leader_steps_down_if_its_transfer_fails():
+    c = elected_cluster()
+    ask(c, [learner(1)])
+    while not c.found(1, fx.Changed):
+        c.deliver(lambda e: not isinstance(e.message, TimeoutNow))
+    for _ in range(22):
+        c.drop(lambda e: isinstance(e.message, TimeoutNow))
+        c.deliver()
+        c.advance(50, deliver=False)
+    assert isinstance(c.nodes[1].role, Follower)
+
+
+def test_6_new_leader_completes_demotion():
+    c = elected_cluster(4)
+    ask(c, [learner(4)])
+    c.deliver(lambda _: not c.nodes[2].configuration.voters_old)
+    c.crash(1)
+    c.messages.clear()
+    leader = c.until_leader(within_ms=20_000)
+    c.advance(2_000)
+    configuration = c.nodes[leader].configuration
+    assert (configuration.voters, configuration.is_changing) == ({1, 2, 3}, False)
+    assert configuration.demoted == {4}
+
+
+def test_demotion_needs_a_majority_of_the_remaining_voters():
+    c = elected_cluster()
+    c.crash(3)
+    ask(c, [learner(2)])
+    c.advance(1_500)
+    assert "node 3 does not answer, and without it the voters 1, 3 could commit nothing" in refusals(c)[0]
+    assert c.nodes[1].configuration.version == 0
+
+
+@pytest.mark.parametrize(
+    ("add", "remove", "why"),
+    [
+        ([learner(1), learner(2), learner(3)], [], "a cluster needs a voter: add another one first"),
+        ([learner(1)], [2, 3], "a cluster needs a voter: add another one first"),
+        (
+            [learner(1), wanted(4)],
+            [],
+            "a change that demotes a voter cannot add one: give node 4 its vote first",
+        ),
+    ],
+)
+def test_invalid_demotion_is_refused(add, remove, why):
+    c = elected_cluster()
+    ask(c, add, remove)
+    assert refusals(c) == [why]
+
+
+@pytest.mark.parametrize("cancels", [False, True])
+def test_demotion_is_refused_while_a_member_has_an_earlier_release(cancels):
+    """That member could be elected during its own demotion, and would not step down."""
+    c = elected_cluster(joiners=1, earlier=[3])
+    if cancels:
+        c.crash(4)
+        ask(c, [wanted(4)], number=2)
+        c.deliver()
+    ask(c, [learner(2)], [4] if cancels else [])
+    (why,) = refusals(c)
+    assert why.startswith("a voter can be demoted once all members run totora 0.7.0")
+
+
+@pytest.mark.parametrize(
+    ("add", "remove", "demoted", "removed"),
+    [
+        ([Wanted(3, "other", 3, voter=False)], [], {3}, (3,)),
+        ([Wanted(3)], [], set(), ()),
+        ([], [3], set(), (3,)),
+    ],
+    ids=["move", "promotion", "removal"],
+)
+def test_member_counts_as_demoted_until_it_is_promoted_or_removed(add, remove, demoted, removed):
+    c = elected_cluster()
+    ask(c, [learner(3)])
+    c.advance(300)
+    ask(c, add, remove, number=2)
+    c.advance(300)
+    assert len(c.found(1, fx.Changed)) == 2
+    assert (c.nodes[1].configuration.demoted, c.nodes[1].configuration.removed) == (demoted, removed)
