@@ -132,6 +132,8 @@ class Rule(IntEnum):
 
     DEMOTION = 9
     """A voter can become a learner, and a leader that does so steps down."""
+    FINISHED_CALLS = 9
+    """A command or a hook of an object fails if it returns a coroutine or a generator, whose body has not run."""
 
 
 RULES: Final[int] = max(Rule).value

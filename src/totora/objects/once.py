@@ -15,10 +15,11 @@ from contextlib import suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from functools import partial
-from inspect import isasyncgen, isawaitable, iscoroutine, isgenerator
+from inspect import isawaitable, iscoroutine
 from typing import Final
 
 from ..aio.api.portal import Abandonable
+from ..deferred import require_finished
 from ..errors import ConfigurationError, InvalidRequest, LeaseLost, NotAppended, NotYet, RaftError
 from ..session.requests import timeout_ns_of
 from .collections import Dict
@@ -250,5 +251,4 @@ def _require_finished(result: object, remedy: str) -> None:
         if iscoroutine(result):
             result.close()
         raise ConfigurationError(remedy)
-    if isgenerator(result) or isasyncgen(result):
-        raise ConfigurationError("the job is a generator, so calling it has not run it: remove its `yield`")
+    require_finished("the job", result)

@@ -8,6 +8,7 @@ from copy import copy
 from functools import partial
 from typing import Any, TypeAlias, TypeVar
 
+from ...deferred import DEFERRED, require_finished, require_immediate
 from ...errors import ConfigurationError, RaftError
 from ...session.requests import Err, Ok, Result
 from ...wire.exceptions import RemoteTraceback
@@ -74,9 +75,24 @@ def asked(ask: Ask, settle: Callable[[asyncio.Future[Any], Any], None] = settle)
     return future
 
 
-def submitted(ask: Ask, respond: Callable[[Result[Any]], None]) -> None:
-    """Pass the outcome of a request to `respond`, as `Ok` or `Err`."""
+def submitted(ask: Ask, respond: Callable[[Result[Any]], object]) -> None:
+    """Pass the outcome of a request to `respond`, as `Ok` or `Err`. Raises ConfigurationError if a call would not run it."""
+    require_immediate("the callback", respond)
+
+    def deliver(outcome: object) -> None:
+        result = respond(Err(outcome) if isinstance(outcome, RaftError) else Ok(outcome))
+        if type(result) in DEFERRED:
+            _report_unfinished(result)
+
     try:
-        ask(lambda outcome: respond(Err(outcome) if isinstance(outcome, RaftError) else Ok(outcome)))
+        ask(deliver)
     except RaftError as error:
-        respond(Err(error))
+        deliver(error)
+
+
+def _report_unfinished(result: object) -> None:
+    """Nobody waits for a callback, and an exception would stop the node. So the event loop reports the error."""
+    try:
+        require_finished("the callback", result)
+    except ConfigurationError as error:
+        asyncio.get_running_loop().call_exception_handler({"message": str(error), "exception": error})

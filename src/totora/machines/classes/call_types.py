@@ -18,6 +18,7 @@ import msgspec
 
 from ...core.rules import Rule
 from ...core.version_numbers import joined
+from ...deferred import DEFERRED
 from ...errors import ConfigurationError, VersionTooNew
 from ...schema.annotations import require_safe
 from ...schema.decoding import decoder_of
@@ -45,6 +46,7 @@ from ..values.unset_fields import (
     set_added_fields,
 )
 from .conversion import transaction_for
+from .finished import require_finished_call
 from .metadata import is_ready_made
 from .replicated import Method, Replicated
 from .tables.results import as_dicts, encode_with_tables, with_table_as_dict
@@ -118,6 +120,8 @@ class CallType:
         if self.schema is not None and may_be_incomplete(self.returns):
             function = _with_complete_result(function)
         unchecked = function
+        if not is_ready_made(owner):
+            function = _requiring_finished(function, tag, changes=method.changes)
         if steps is None and may_change(self.returns):
             function = _copying_result(function, self.returns, tag, changes=method.changes)
         if replica.__totora_transactional__ and method.changes:
@@ -137,6 +141,18 @@ class CallType:
 
 def _first_step(steps: Callable[..., Steps[Any]]) -> Callable[..., Any]:
     return lambda *values: advance(steps(*values))
+
+
+def _requiring_finished(function: Callable[..., Any], name: str, *, changes: bool) -> Callable[..., Any]:
+    """Wrap a method so that it fails if it returns a coroutine or a generator."""
+
+    def run(*values: Any) -> Any:
+        result = function(*values)
+        if type(result) in DEFERRED:
+            require_finished_call(values[0], name, result, changes=changes)
+        return result
+
+    return run
 
 
 def _in_transaction(function: Callable[..., Any], *, writes: bool) -> Callable[..., Any]:
@@ -178,6 +194,9 @@ def _checking_result(
                 raise ValueError(f"it has more than {RESULT_DEPTH_MAX} levels")
             return _untyped_copy(result, encoded) if decode is None else decode(encoded)
         except Exception as error:
+            require_finished_call(
+                values[0], name, result, changes=True
+            )  # No coroutine or generator can be encoded.
             raise ConfigurationError(
                 f"{name} failed, because its result cannot be sent as {format_type(returns)}: {error}"
             ) from error

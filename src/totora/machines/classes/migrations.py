@@ -7,6 +7,7 @@ from collections.abc import Callable
 from typing import Final, TypeVar
 
 from ...core.version_numbers import program_of
+from ...deferred import is_asynchronous, is_generator
 from ...errors import ConfigurationError
 from ...schema.evolution import require_version
 from .marks import note_mark
@@ -16,7 +17,6 @@ F = TypeVar("F", bound=Callable[..., None])
 
 _ATTRIBUTE: Final = "__totora_migration__"
 _TABLE: Final = "__totora_migrated_table__"
-_DEFERRED: Final = inspect.CO_COROUTINE | inspect.CO_GENERATOR | inspect.CO_ASYNC_GENERATOR
 
 
 class MigrationFailed(ConfigurationError):
@@ -80,8 +80,12 @@ def table_of(function: object) -> str | None:
     return getattr(function, _TABLE, None)
 
 
+def _is_deferred(function: object) -> bool:
+    return is_asynchronous(function) or is_generator(function)
+
+
 def _is_plain_method(function: object, parameter_count: int) -> bool:
-    if not inspect.isfunction(function) or function.__code__.co_flags & _DEFERRED:
+    if not inspect.isfunction(function) or _is_deferred(function):
         return False
     return len(function_signature(function).parameters) == parameter_count
 
@@ -89,19 +93,10 @@ def _is_plain_method(function: object, parameter_count: int) -> bool:
 def require_plain_migrations(kind: type) -> None:
     """Raises ConfigurationError if a decorator above `@migration` keeps a call from running it."""
     for name in migrations_of(kind):
-        if getattr(kind, name).__code__.co_flags & _DEFERRED:
+        if _is_deferred(getattr(kind, name)):
             raise ConfigurationError(
                 f"a decorator makes the migration {kind.__name__}.{name} asynchronous or a generator: remove it"
             )
-
-
-def require_finished(result: object) -> None:
-    """Raises TypeError if the body of a migration has not run. Only the result shows whether a wrapper runs it."""
-    if inspect.iscoroutine(result):
-        result.close()
-    elif not (inspect.isgenerator(result) or inspect.isasyncgen(result)):
-        return
-    raise TypeError("its body has not run: remove `async` and `yield`")
 
 
 def migrations_of(kind: type, since: int = 1) -> dict[str, int]:

@@ -8,6 +8,7 @@ import warnings
 from collections.abc import Callable
 from typing import Any
 
+from ...deferred import require_synchronous
 from ...errors import ConfigurationError
 
 # Since Python 3.14, an annotation may name a class that is not defined yet.
@@ -41,11 +42,12 @@ def require_runnable(name: str, function: Any, *, changes: bool, is_own: bool) -
     The cache of a query only gives a warning, because it is correct if the result does not depend on the state.
     So does an inherited `async def`: each call of it fails with an error, and the rest of the class works.
     """
-    if inspect.iscoroutinefunction(function) or inspect.isasyncgenfunction(function):
-        text = f"{name} is asynchronous, but commands and queries run synchronously: remove `async`"
+    try:
+        require_synchronous(name, function)
+    except ConfigurationError as error:
         if is_own or hasattr(function, "__wrapped__"):
-            raise ConfigurationError(text)
-        warnings.warn(text, RuntimeWarning, stacklevel=1)
+            raise
+        warnings.warn(str(error), RuntimeWarning, stacklevel=1)
     if isinstance(function, classmethod) or not function_signature(function).parameters:
         raise ConfigurationError(f"{name} must be a method that takes self")
     if _is_cached(inspect.unwrap(function, stop=_is_cached)):

@@ -52,6 +52,7 @@ from ..transactions.transaction import current, writing
 from ..values.attributes import NOTHING_CHANGED, AttributeChanges, state_of
 from ..values.hints import shortened
 from .binding import NOT_SENT, Caller, own_io_of
+from .finished import call_hook
 from .marks import note_mark, require_visible
 from .metadata import Metadata, is_ready_made
 from .migrations import migrations_of, require_plain_migrations, table_of
@@ -135,7 +136,7 @@ class Replicated:
         )
         self.__totora__ = Metadata(name or type(self).__name__, version)
         self.__totora__.is_scratch = bool(RUNNING) and running_here() is not None
-        self.forget()
+        call_hook(self, "forget")
 
     def __repr__(self) -> str:
         """The name and the state. Long values are shortened."""
@@ -262,7 +263,7 @@ def prepare(replica: Replicated) -> None:
         replica.prepare()
         return
     before = dict(vars(replica))
-    replica.prepare()
+    call_hook(replica, "prepare")
     replica.__totora__.saved.derived.update(
         name for name, value in vars(replica).items() if name not in before or before[name] is not value
     )

@@ -17,6 +17,7 @@ from ...schema.catalog import VALUES, Catalog
 from ...schema.compatibility import SchemaComparison, Use
 from ...schema.reading import with_first_defaults
 from ...schema.schema import Schema
+from ..classes.finished import call_hook
 from ..classes.metadata import lifetime_of
 from ..classes.tables.store import Store
 from ..classes.transactional import atomic_transaction
@@ -304,7 +305,7 @@ def skip_numbers(state: LeaderState, next_number: int, on_error: Callable[[Excep
         }
         before = {table: state.rows[table].copy() for table in done.values()}
         try:
-            atomic_transaction(replica).run(replica.skip_numbers, (next_number,))
+            atomic_transaction(replica).run(call_hook, (replica, "skip_numbers", next_number))
         except Exception as error:
             on_error(error)
             if isinstance(error, VersionTooNew):

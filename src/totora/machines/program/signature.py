@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from inspect import iscoroutinefunction
 from typing import Any, Protocol, get_args, get_type_hints, runtime_checkable
 
 import msgspec
 
+from ...deferred import require_synchronous
 from ...errors import ConfigurationError
 from ...schema.catalog import ObjectTypes
 from ...schema.interface import Interface
@@ -117,10 +117,7 @@ def _annotated(kind: type, name: str) -> tuple[Any, Any]:
     method = getattr(kind, name, None)
     if method is None:
         raise ConfigurationError(f"{kind.__name__} is not a state machine: it has no {name}()")
-    if iscoroutinefunction(method):
-        raise ConfigurationError(
-            f"{kind.__name__}.{name} is asynchronous, but it runs synchronously: remove `async`"
-        )
+    require_synchronous(f"{kind.__name__}.{name}", method)
     try:
         hints = get_type_hints(method, include_extras=True)
     except (NameError, TypeError):

@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from itertools import filterfalse
 from typing import Final, Protocol, runtime_checkable
 
 from ...core.rules import Rule
 from ...core.version_numbers import includes, joined, library_of, library_version, program_of
+from ...deferred import require_finished
 from ..classes.events import skip_positions
+from ..classes.finished import call_hook, require_finished_hooks
 from ..classes.metadata import is_ready_made, lifetime_of, object_name
-from ..classes.migrations import MigrationFailed, require_finished, table_of
+from ..classes.migrations import MigrationFailed, table_of
 from ..classes.replicated import Replicated, prepare
 from ..classes.tables.migration import migrate_rows
 from ..classes.tables.store import stores_of
@@ -80,8 +83,10 @@ class Versions:
             each for each in self._program.listed.values() if not includes(version, lifetime_of(each).since)
         ]
         running = running_here()
+        results: list[tuple[Replicated, object]] = []
         for replica in self._objects.values():
-            replica.use_version(program_of(version))
+            use_version: Callable[[int], object] = replica.use_version
+            results.append((replica, use_version(program_of(version))))
             if (
                 running is not None
                 and running.rules < Rule.OWN_VERSION_ATTRIBUTE
@@ -89,6 +94,7 @@ class Versions:
             ):
                 # With rules 0, the library stored the version in this attribute, even if the class used it as state.
                 vars(replica)["_version"] = program_of(version)
+        require_finished_hooks("use_version", results)
 
     def _restrict(self, encoded: list[tuple[Draft, Encoded]], changes: list[Change]) -> None:
         """A migration may store the additions of all versions that come into force with its own."""
@@ -127,7 +133,7 @@ class Versions:
         names: set[str] = set()
         for replica in filter(self.is_removed, self._objects.values()):
             if not self._is_logged(replica):
-                replica.forget()
+                call_hook(replica, "forget")
             names |= {name for name, kind in self._program.stored.commands.items() if kind.replica is replica}
         if names:
             yield from self._program.timers.cancel_calls(names)
@@ -138,14 +144,17 @@ class Versions:
             self._group.next_number = next_number
         for stream in self._program.database.streams.values():
             stream.history.skip_to(next_number)
+        results: list[tuple[Replicated, object]] = []
         for replica in filterfalse(self._is_logged, self._objects.values()):
             skip_positions(replica, next_number)
+            skip: Callable[[int], object] = replica.skip_numbers
             if not isinstance(replica, Transactional):
-                replica.skip_numbers(next_number)
+                results.append((replica, skip(next_number)))
             elif (
                 type(replica).skip_numbers is not Replicated.skip_numbers
             ):  # A transaction ends `equal_rows`.
-                atomic_transaction(replica).run(replica.skip_numbers, (next_number,))
+                results.append((replica, atomic_transaction(replica).run(skip, (next_number,))))
+        require_finished_hooks("skip_numbers", results)
 
     def why_not_back(self, version: int, rules: int, *, runs_once: bool) -> str | None:
         """Why the release of the version in force may be unable to read the state, now or later; None: it can."""
@@ -188,7 +197,7 @@ def run_migration(replica: Replicated, name: str, version: int, *, is_tentative:
             return
         result = method()
         if HERE.call.new_command is not None or follows(Rule.FINISHED_MIGRATIONS):
-            require_finished(result)
+            require_finished("it", result)
         if not isinstance(replica, Transactional):
             _prepare_migrated(replica)
     except BaseException as error:

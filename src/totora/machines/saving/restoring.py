@@ -12,6 +12,7 @@ from ...core.version_numbers import program_of
 from ...errors import ConfigurationError
 from ..classes.conversion import follow_conversion
 from ..classes.events import event_log_at
+from ..classes.finished import call_hook
 from ..classes.metadata import saved_of
 from ..classes.replicated import Replicated, is_plain, prepare
 from ..classes.tables.attribute import row_attributes
@@ -38,7 +39,7 @@ def restore(objects: Mapping[str, Replicated], parts: Iterator[bytes], newest: i
     Raises ConfigurationError if the snapshot contains data that this program does not know.
     """
     for replica in objects.values():
-        replica.forget()
+        call_hook(replica, "forget")
     writer = 0
     corrections: list[Correction] = []
     first_parts: dict[Path, Any] = {}

@@ -7,6 +7,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from ...errors import ConfigurationError, SnapshotFailed
+from ..classes.finished import call_hook
 from ..classes.metadata import object_name, saved_of
 from ..classes.replicated import Replicated
 from ..classes.tables.store import stores_of
@@ -44,7 +45,7 @@ def begin(replica: Replicated) -> None:
         objects, edits = {name: replica}, Edits()
         restore(objects, edits.headers.read(own.beginning, objects), replica.program_version, edits)
     else:
-        replica.forget()
+        call_hook(replica, "forget")
 
 
 def require_former_set_up(replicas: Iterable[Replicated]) -> None:

@@ -11,7 +11,6 @@ import math
 import zlib
 from collections.abc import Callable, Iterator, Mapping, Sequence, Set
 from contextlib import suppress
-from inspect import isgeneratorfunction
 from itertools import chain
 from types import NoneType
 from typing import Any, Final, NamedTuple, TypeAlias
@@ -19,6 +18,7 @@ from typing import Any, Final, NamedTuple, TypeAlias
 import msgspec
 
 from ...core.version_numbers import program_of
+from ...deferred import require_finished
 from ...errors import SnapshotFailed
 from ...machines.classes.events import EncodedEvents
 from ...machines.classes.listing import Handle
@@ -26,6 +26,7 @@ from ...machines.classes.metadata import is_ready_made
 from ...machines.classes.replicated import Call, Replicated
 from ...machines.classes.transactional import Transactional
 from ...machines.every_node.plain_values import PlainValues
+from ...machines.hooks import begin_snapshot, require_runnable_hooks, run_query
 from ...machines.objects import Objects
 from ...machines.program.signature import signature_of
 from ...machines.snapshots.capture import Capture
@@ -142,7 +143,7 @@ class Replicas:
         if parts is None:
             return
         try:
-            restored.machine.restore(iter(parts))
+            require_finished("restore", restored.machine.restore(iter(parts)))
         except Exception as error:
             raise Divergence(f"node {id} could not restart from its own snapshot: {error!r}") from error
         restored.use_version(replica.version)
@@ -193,6 +194,7 @@ class _Replica:
         self.version = 1
         self.is_migrating = self.is_on_trial = False
         self.signature = signature_of(machine)
+        require_runnable_hooks(machine)
 
     def apply(self, command: Any) -> Any:
         self.applied += 1
@@ -213,21 +215,25 @@ class _Replica:
         return outcome
 
     def query(self, query: Any) -> Any:
-        return self.machine.query(query)
+        return run_query(self.machine, query)
+
+    def _call(self, name: str, argument: object) -> None:
+        """Call a method that has no result. The node sees only this wrapper, so it cannot check that the body has run."""
+        require_finished(f"{type(self.machine).__name__}.{name}", getattr(self.machine, name)(argument))
 
     def pass_time(self, age_ns: int) -> None:
         if isinstance(self.machine, TimedMachine):
             self.age_ns = age_ns
-            self.machine.pass_time(age_ns)
+            self._call("pass_time", age_ns)
 
     def use_version(self, version: int) -> None:
         self.version, self.is_on_trial = version, False
         if isinstance(self.machine, VersionedMachine):
-            self.machine.use_version(version)
+            self._call("use_version", version)
 
     def skip_numbers(self, next_number: int) -> None:
         if isinstance(self.machine, NumberingMachine):
-            self.machine.skip_numbers(next_number)
+            self._call("skip_numbers", next_number)
 
     def begin_term(self) -> None:
         if (begin_term := getattr(self.machine, "begin_term", None)) is not None:
@@ -256,10 +262,7 @@ class _Restorable(_Replica):
         return msgspec.msgpack.encode(("", "", self.applied))
 
     def snapshot(self) -> Iterator[bytes]:
-        head = self._head()
-        if isgeneratorfunction(self.machine.snapshot):
-            return chain((head,), list(self.machine.snapshot()))
-        return chain((head,), self.machine.snapshot())
+        return chain((self._head(),), begin_snapshot(self.machine))
 
     def capture(self) -> Capture:
         """Only called for replicated objects. A run must not depend on the hash seed, so sets are sorted."""
@@ -290,7 +293,7 @@ class _Restorable(_Replica):
 
     def restore(self, parts: Iterator[bytes]) -> None:
         self.applied = msgspec.msgpack.decode(next(parts))[2]
-        self.machine.restore(parts)
+        self._call("restore", parts)
 
 
 def _loss(machine: object) -> str | None:
@@ -308,7 +311,7 @@ def _verified_parts(id: NodeId, machine: SnapshotMachine[Any, Any, Any, Any]) ->
     """A snapshot; None: a custom state machine takes none now. Raises Divergence if objects cannot take one."""
     if not isinstance(machine, Objects):
         with suppress(Exception):  # A node logs such an error and continues.
-            return list(machine.snapshot())
+            return list(begin_snapshot(machine))
         return None
     try:
         capture = machine.capture()

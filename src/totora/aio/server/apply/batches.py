@@ -15,6 +15,7 @@ from typing import Any, Final, NamedTuple, NoReturn, TypeAlias
 from ....config import Settings
 from ....core.batch import Batch
 from ....core.rules import Rule
+from ....deferred import DEFERRED
 from ....errors import (
     CommandFailed,
     ConfigurationError,
@@ -106,7 +107,10 @@ class ExecutedBatches:
                     else:
                         long_calls.command = DECODING
                         long_calls.command = command = read(payload)
-                        done(apply(command))
+                        result = apply(command)
+                        if type(result) in DEFERRED:
+                            local.require_finished(result)
+                        done(result)
                 except Unfinished as unfinished:
                     progress.unfinished = self._finish_command(payload, unfinished.steps, outer)
                     return

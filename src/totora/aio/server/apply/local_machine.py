@@ -15,6 +15,7 @@ from ....core.batch import Batch
 from ....core.rules import Rule
 from ....core.summary import LogSummary
 from ....core.version_numbers import program_of
+from ....deferred import is_generator_expression, require_finished
 from ....errors import ConfigurationError
 from ....machines.builtin.set_aside import SetAside
 from ....machines.classes.metadata import is_ready_made
@@ -23,6 +24,7 @@ from ....machines.classes.stored_calls import name_of_command
 from ....machines.classes.timers import skip_timer
 from ....machines.effects.applying import EffectsApplier
 from ....machines.effects.recorder import may_run_commands
+from ....machines.hooks import run_query
 from ....machines.objects import Objects
 from ....machines.program.declarations import declarations_of
 from ....machines.program.signature import Signature
@@ -60,7 +62,8 @@ class LocalMachine:
         self.machine, self.codec, self.signature, self.is_dry_run = machine, codec, signature, is_dry_run
         self.program: Final = fingerprint_of(signature.classes)
         self.takes_snapshots: Final = isinstance(machine, SnapshotMachine)
-        self.start_command, self.start_query = machine.apply, machine.query
+        self.start_command = machine.apply
+        self.start_query: Callable[[Any], object] = partial(run_query, machine)
         self.rules, self.commands, self.depth_max = 0, codec.of_version(1), sys.maxsize
         self.replicas: Mapping[str, Replicated] = {}
         self.group: Group | None = None
@@ -106,6 +109,11 @@ class LocalMachine:
 
     def is_transactional(self, query: object) -> bool:
         return False
+
+    def require_finished(self, result: object) -> None:
+        """Raises ConfigurationError if this result of a command shows that its body has not run."""
+        if self.rules >= Rule.FINISHED_CALLS and not is_generator_expression(result):
+            require_finished(f"{type(self.machine).__name__}.apply", result)
 
     def skip(self, command: object) -> None:
         """This command is not executed, because it is in `Settings.skip_entries`."""

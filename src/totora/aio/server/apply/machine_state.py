@@ -17,6 +17,7 @@ from zlib import crc32
 
 from ....core.version_numbers import program_of
 from ....core.versions import known_here, require_known
+from ....deferred import require_finished
 from ....errors import ConfigurationError
 from ....machines.objects import Objects
 from ....machines.program.signature import Signature
@@ -114,7 +115,9 @@ class MachineState:
             )
         parts = self.restore_head(pieces)
         with marked():
-            machine.restore(self._measured(parts))
+            restore: Callable[[Iterator[bytes]], object] = machine.restore
+            # If its body has not run, the node must stop. It would serve the former state, and its next snapshot would save that.
+            require_finished(f"{type(machine).__name__}.restore", restore(self._measured(parts)))
 
     def restore_head(self, pieces: Iterator[bytes]) -> Iterator[bytes]:
         """Restore the time and the kept results. Returns the parts of the state machine."""

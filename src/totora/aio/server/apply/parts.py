@@ -5,10 +5,10 @@ from __future__ import annotations
 import zlib
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
-from inspect import isgeneratorfunction
 from itertools import chain
 from typing import Any, Final, NamedTuple
 
+from ....machines.hooks import begin_snapshot
 from ....machines.saving.footer import footer_of
 from ....machines.snapshots.capture import Capture
 from ....machines.snapshots.fragments import Fragment
@@ -41,9 +41,7 @@ class CustomCapture:
     wide_label: str | None = None
 
     def __init__(self, machine: SnapshotMachine[Any, Any, Any, Any]) -> None:
-        parts = machine.snapshot()
-        # A generator has not even begun: each of its parts would belong to a later state.
-        self._parts = iter(list(parts)) if isgeneratorfunction(machine.snapshot) else parts
+        self._parts = begin_snapshot(machine)
         self.checksums = self.compared_checksums = {WHOLE_SNAPSHOT: 0}
 
     def step(self) -> bool:

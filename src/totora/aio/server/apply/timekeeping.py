@@ -17,6 +17,7 @@ from ....core.batch import Batch, LogClock
 from ....core.roles import Leader
 from ....core.rules import Rule
 from ....core.version_numbers import program_of
+from ....deferred import DEFERRED, require_finished
 from ....machines.store.steps import Steps, finish
 from ....machines.transactions.local_failures import is_local
 from ....machines.transactions.running import RUNNING, Running, marked_steps
@@ -86,12 +87,12 @@ class MachineTime:
         """The next command is the first one of this version."""
         self.version = version
         if self._versioned is not None:
-            self._call(self._versioned.use_version, self._reported(version))
+            self._call("use_version", self._versioned.use_version, self._reported(version))
 
     def skip_numbers(self, next_number: int) -> None:
         """The cluster was restored from a backup, and the log continues at this index."""
         if self._numbering is not None:
-            self._call(self._numbering.skip_numbers, next_number)
+            self._call("skip_numbers", self._numbering.skip_numbers, next_number)
 
     @property
     def age_ns(self) -> int:
@@ -124,7 +125,7 @@ class MachineTime:
         if batch.term != self._log_clock.term and self._log_clock.term:
             self._election_ns = before_ns
             if self._begin_term is not None and batch.rules >= Rule.TERM_BEGINS:
-                self._call(self._begin_term)
+                self._call("begin_term", self._begin_term)
         if self._log_clock.advance(batch.term, batch.leader_time_ns) == before_ns:
             return False
         if self._in_steps is None or self._run is None:
@@ -140,11 +141,11 @@ class MachineTime:
         """Pass the age of the log to the state machine. It may get the same age twice."""
         age_ns = self._log_clock.age_ns
         if self._machine is not None and age_ns:
-            self._call(self._machine.pass_time, age_ns)
+            self._call("pass_time", self._machine.pass_time, age_ns)
 
     def next_deadline(self) -> int | None:
         """The age at which something expires next."""
-        return None if self._machine is None else self._call(self._machine.next_deadline)
+        return None if self._machine is None else self._call("next_deadline", self._machine.next_deadline)
 
     def step_ns(self, deadline_ns: int) -> int:
         """How long after the last batch the leader must append another one, if something expires at this age."""
@@ -153,14 +154,18 @@ class MachineTime:
             return step_ns
         return min(step_ns, max(FIRST_STEP_NS, self.age_ns - self._election_ns))
 
-    def _call(self, method: Callable[..., T], *arguments: int) -> T | None:
+    def _call(self, name: str, method: Callable[..., T], *arguments: int) -> T | None:
         if self._run is not None:
             RUNNING[self._run] = None
         try:
-            return method(*arguments)
+            result = method(*arguments)
+            if type(result) in DEFERRED:
+                require_finished(name, result)
         except Exception as error:
-            self.failed(method.__name__, error)
+            self.failed(name, error)
             return None
+        else:
+            return result
         finally:
             if self._run is not None:
                 del RUNNING[self._run]

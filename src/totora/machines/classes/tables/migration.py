@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
+from ....deferred import require_finished
 from ...store.steps import Steps
 from ...transactions.kept import MigrationWatch, undo
 from ...transactions.running import HERE
@@ -27,6 +28,7 @@ def migrate_rows(
         try:
             result = migrate(key, value := table.get(key))
             if result is not None and result is not value:
+                require_finished("it", result)
                 raise TypeError(
                     "it returned a value, which would be lost: change the record in place, or assign the row of the table"
                 )

@@ -1,0 +1,74 @@
+"""The methods of a user's state machine that a node calls, and the check that each call runs their bodies."""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Callable, Iterator
+from types import GeneratorType
+from typing import Any, Final, cast
+
+from ..deferred import DEFERRED, is_generator, require_finished, require_immediate, require_synchronous
+from ..ports import MACHINE_PROTOCOLS
+from .classes.replicated import Method, Replicated
+from .objects import Objects
+
+_ITERATED: Final = ("query", "snapshot")
+"""The methods of a custom state machine that may be generators. A node iterates over those at once."""
+
+_OBJECT_HOOKS: Final = ("forget", "prepare", "pass_time", "next_deadline", "use_version", "skip_numbers")
+
+
+def require_runnable_hooks(machine: object) -> None:
+    """Raises ConfigurationError if a node would call a method of this state machine, and its body would certainly not run."""
+    if isinstance(machine, Objects):
+        for replica in machine.listed.values():
+            _check_object(replica)
+        return
+    for name in _hooks_of(machine):
+        require = require_synchronous if name in _ITERATED else require_immediate
+        require(f"{type(machine).__name__}.{name}", getattr(machine, name))
+
+
+def _hooks_of(machine: object) -> Iterator[str]:
+    """The methods of the protocols that it has completely. Otherwise a method with such a name is the user's own."""
+    for protocol in MACHINE_PROTOCOLS:
+        methods = inspect.getmembers(protocol, inspect.isfunction)
+        names = [name for name, _ in methods if not name.startswith("_")]
+        if all(hasattr(machine, name) for name in names):
+            yield from names
+
+
+def _check_object(replica: Replicated) -> None:
+    kind = type(replica)
+    for name in _OBJECT_HOOKS:
+        require_immediate(f"{kind.__name__}.{name}", getattr(replica, name))
+    owners = {name: base for base in reversed(kind.__mro__) for name in vars(base)}
+    for name, owner in owners.items():
+        member = vars(owner)[name]
+        # A mixin may belong to a library and have methods that the program does not use. Only their calls fail.
+        if isinstance(member, Method) and issubclass(owner, Replicated):
+            require_immediate(f"{kind.__name__}.{name}", member.function)
+
+
+def run_query(machine: Any, query: object) -> object:
+    """Call `query` of a custom state machine. Raises ConfigurationError if it returns a coroutine, and its own errors."""
+    answer: object = machine.query(query)
+    return _finished(machine, "query", answer) if type(answer) in DEFERRED else answer
+
+
+def begin_snapshot(machine: Any) -> Iterator[bytes]:
+    """Call `snapshot` of a state machine. Raises the same errors."""
+    return cast("Iterator[bytes]", _finished(machine, "snapshot", machine.snapshot()))
+
+
+def _finished(machine: object, name: str, result: object) -> object:
+    """The result of one of the methods that may be generators."""
+    if not isinstance(result, GeneratorType):
+        require_finished(f"{type(machine).__name__}.{name}", result)
+        return result
+    items = cast("Iterator[object]", result)
+    method: Callable[..., object] = getattr(machine, name)
+    if is_generator(method) or is_generator(inspect.unwrap(method)):
+        # Its body has not even begun, so each of its items would belong to a later state.
+        return iter(list(items))
+    return items  # The method has run, and has returned the generator of another function.
