@@ -7,15 +7,18 @@ from totora.core.configuration import Wanted
 from totora.core.messages import TimeoutNow
 from totora.core.roles import Follower
 from totora.core.rules import Rule
+from totora.trace.spec.specification import Specification
 
 from .changes import ask, wanted
 from .cluster import Cluster
 
 
 def elected_cluster(size=3, joiners=0, earlier=()):
-    """Node 1 leads. earlier: the nodes that run release 0.6.0."""
+    """Node 1 leads, and the specification checks each step. earlier: the nodes that run release 0.6.0."""
     rules = {id: Rule.DEMOTION - (id in earlier) for id in range(1, size + joiners + 1)}
-    c = Cluster(size, is_founded=True, joiners=joiners, rules=rules)
+    c = Cluster(
+        size, is_founded=True, joiners=joiners, rules=rules, record=Specification(range(1, size + 1)).check
+    )
     c.elect(1)
     c.advance(300)
     return c

@@ -166,9 +166,7 @@ BUGS: Final = (
                 "configuration.member(state.id) is None",
             )
         ],
-        violates=["not within N virtual seconds"],
         tests=["test_6_demoted_leader_transfers_and_stays_a_learner"],
-        unlikely="The leader must demote itself, and no later fault may end its term.",
     ),
     Bug(
         "demotion_without_joint_consensus",
@@ -183,6 +181,7 @@ BUGS: Final = (
         ],
         violates=["Configuration"],
         tests=["test_6_demoted_voter_gets_the_log_and_has_no_vote"],
+        unlikely="Few of the changes in a run are demotions.",
     ),
     Bug(
         "learner_told_to_lead",

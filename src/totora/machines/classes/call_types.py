@@ -122,6 +122,7 @@ class CallType:
         unchecked = function
         if not is_ready_made(owner):
             function = _requiring_finished(function, tag, changes=method.changes)
+        only_finished = function
         if steps is None and may_change(self.returns):
             function = _copying_result(function, self.returns, tag, changes=method.changes)
         if replica.__totora_transactional__ and method.changes:
@@ -136,6 +137,9 @@ class CallType:
             function = _refusing_additions(function, self.types.result, tag)
         if replica.__totora_transactional__:
             function = _in_transaction(function, writes=method.changes)
+        if method.changes and function is only_finished:
+            # No wrapper reads this result. The applier and `StoredCalls.start` check it, which saves a call for each command.
+            function = unchecked
         self.run: Callable[..., Any] = MethodType(function, replica)
 
 

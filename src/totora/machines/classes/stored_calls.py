@@ -11,6 +11,7 @@ from msgspec.structs import astuple
 
 from ...core.rules import Rule
 from ...core.version_numbers import includes, joined, library_of, library_version, program_of
+from ...deferred import DEFERRED
 from ...errors import CommandFailed, ConfigurationError, InvalidRequest, VersionTooNew
 from ...schema.depth import CALL_DEPTH_MAX
 from ...wire.entries import EntryCodec, EntryReader
@@ -24,6 +25,7 @@ from ..values.written import before_rules_7
 from ..values.written.check import Checks
 from ..values.written.messages import MessageCodec
 from .call_types import CallType
+from .finished import require_finished_call
 from .idempotency import KEYS
 from .metadata import name_of_call
 from .parameters import require_arguments
@@ -55,7 +57,11 @@ class StoredCalls:
 
     def start(self, command: Any) -> Any:
         """Execute a decoded command. Raises `steps.Unfinished` if it needs further steps."""
-        return self._run[type(command)](*astuple(command))
+        result = self._run[type(command)](*astuple(command))
+        if type(result) in DEFERRED:
+            name = type(command).__name__
+            require_finished_call(self.commands[name].replica, name, result, changes=True)
+        return result
 
     def encode(self, replica: Any, method: str, args: Sequence[Any], kwargs: Mapping[str, Any]) -> bytes:
         """Encode a call that a command makes. Raises TypeError, InvalidRequest and VersionTooNew as for other callers."""

@@ -18,7 +18,7 @@ from typing import Any, Final, NamedTuple, TypeAlias
 import msgspec
 
 from ...core.version_numbers import program_of
-from ...deferred import require_finished
+from ...deferred import DEFERRED, require_finished
 from ...errors import SnapshotFailed
 from ...machines.classes.events import EncodedEvents
 from ...machines.classes.listing import Handle
@@ -204,6 +204,7 @@ class _Replica:
             self._replicas.applied(self, command, {"raised": f"{type(error).__name__}: {error}"})
             raise
         compared = result.digest if isinstance(result, KeptOutcome) else result
+        compared = DEFERRED.get(type(result), compared)  # It has no value to compare, and the node checks it.
         self._replicas.applied(self, command, {"result": plain(compared)})
         return result
 

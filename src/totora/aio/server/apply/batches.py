@@ -109,7 +109,7 @@ class ExecutedBatches:
                         long_calls.command = command = read(payload)
                         result = apply(command)
                         if type(result) in DEFERRED:
-                            local.require_finished(result)
+                            local.require_finished(command, result)
                         done(result)
                 except Unfinished as unfinished:
                     progress.unfinished = self._finish_command(payload, unfinished.steps, outer)

@@ -110,10 +110,13 @@ class LocalMachine:
     def is_transactional(self, query: object) -> bool:
         return False
 
-    def require_finished(self, result: object) -> None:
+    def require_finished(self, command: object, result: object) -> None:
         """Raises ConfigurationError if this result of a command shows that its body has not run."""
         if self.rules >= Rule.FINISHED_CALLS and not is_generator_expression(result):
-            require_finished(f"{type(self.machine).__name__}.apply", result)
+            require_finished(self._method_of(command), result)
+
+    def _method_of(self, command: object) -> str:
+        return f"{type(self.machine).__name__}.apply"
 
     def skip(self, command: object) -> None:
         """This command is not executed, because it is in `Settings.skip_entries`."""
@@ -213,6 +216,9 @@ class LocalObjects(LocalMachine):
 
     def is_transactional(self, query: object) -> bool:
         return self.objects.kind_of_query(type(query)).replica.__totora_transactional__
+
+    def _method_of(self, command: object) -> str:
+        return type(command).__name__
 
     def skip(self, command: object) -> None:
         skip_timer(self.replicas, command)
