@@ -1,10 +1,34 @@
 #!/bin/sh
-# simulate.sh SEED MINUTES: random runs from this seed on. Without a seed, it is made from the commit and the time.
+# simulate.sh SEED MINUTES: random runs and generated deploys from this seed on.
+# Without a seed, it is made from the commit and the time.
 set -eu
-seed=$1 minutes=$2
+seed=$1
+minutes=$2
 if [ -z "$seed" ]; then
     commit=$(git rev-parse --short=7 HEAD 2>/dev/null || echo 0)
     seed=$(((0x$commit << 20) + $(date +%s) % (1 << 20)))
 fi
-printf '%-9s %s\n' simulate "seeds from $seed on, all workloads, $minutes minutes"
-exec .venv/bin/totora simulate --seeds "$seed:" --minutes "$minutes"
+jobs=$(getconf _NPROCESSORS_ONLN)
+failed=
+
+# Otherwise Ctrl-C would end only the current part.
+trap 'exit 130' INT
+
+# part NAME SHARE COMMAND...: runs on all cores, for this share of the time.
+# A failure does not stop the later parts, because they find other faults.
+part() {
+    name=$1
+    limit=$(LC_ALL=C awk -v minutes="$minutes" -v share="$2" 'BEGIN { print minutes * share }')
+    shift 2
+    printf '%-9s %s\n' simulate "$name, seeds from $seed on, $limit minutes"
+    "$@" --seeds "$seed:" --minutes "$limit" --jobs "$jobs" || failed="${failed:+$failed, }$name"
+}
+
+part 'random runs' 0.5 .venv/bin/totora simulate
+part 'deploys' 0.3 .venv/bin/python -m tests.deploys
+part 'additive deploys' 0.2 .venv/bin/python -m tests.deploys --additive
+
+if [ -n "$failed" ]; then
+    echo "error: failed: $failed" >&2
+    exit 1
+fi

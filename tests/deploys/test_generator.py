@@ -1,14 +1,19 @@
-"""The generator, the model and the shrinker of the generated deploys."""
+"""The generator, the model, the shrinker and the search of the generated deploys."""
 
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
+from functools import partial
+from itertools import count
 
 import pytest
 
+from tests.deploys import __main__ as command_line
 from tests.deploys import manual, source
 from tests.deploys.deploy import run
 from tests.deploys.edits import EDITS, Edit
 from tests.deploys.model import Failure, Model, compare_indexes
 from tests.deploys.plans import Plan, Release, Step, generate, generate_additive
+from tests.deploys.search import Outcome, search, until
 from tests.deploys.shrink import shrink
 
 
@@ -121,3 +126,26 @@ def test_shrinker_keeps_only_what_a_failure_needs():
     assert [[edit.kind for edit in each.edits] for each in plan.releases] == [["use enum"], ["remove member"]]
     assert [replace(each, host=0) for each in plan.steps] == [Step("kill", release=1)]
     assert "-    member_c" in str(plan)
+
+
+def test_search_without_an_end_stops_at_its_time_limit():
+    seconds = count()
+    with ThreadPoolExecutor(2) as pool:
+        seeds = until(4, command_line.seed_range("7:"), clock=seconds.__next__)
+        outcomes = list(search(partial(pool.submit, Outcome), seeds, jobs=2))
+    assert sorted(each.seed for each in outcomes) == [7, 8, 9]
+
+
+def test_search_goes_on_after_a_crash_and_says_how_to_repeat_it(capsys):
+    def outcome_of(seed):
+        if seed == 1:
+            raise LookupError
+        return Outcome(seed)
+
+    with ThreadPoolExecutor(1) as pool:
+        outcomes = search(partial(pool.submit, outcome_of), range(3), jobs=1)
+        has_failed = command_line.summarize(outcomes, "deploys --additive")
+    output = capsys.readouterr().out
+    assert has_failed
+    assert "deploys --additive --seed 1 --shrink" in output
+    assert "1 of 3 runs failed" in output

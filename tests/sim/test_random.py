@@ -46,6 +46,7 @@ def test_every_property_holds(seed: int) -> None:
 
 
 @pytest.mark.ci
+@pytest.mark.regression
 @pytest.mark.parametrize(
     "plan",
     FOUND_ELSEWHERE,
