@@ -23,6 +23,7 @@ from .bugs import (
     overload,
     progress,
     reads,
+    releases,
     repairs,
     replication,
     sessions,
@@ -54,6 +55,7 @@ AREAS: Final = {
     "effects": effects.BUGS,
     "overload": overload.BUGS,
     "progress": progress.BUGS,
+    "releases": releases.BUGS,
 }
 
 BUGS: Final = {bug.name: bug for bugs in AREAS.values() for bug in bugs}

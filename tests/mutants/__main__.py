@@ -1,20 +1,34 @@
-"""Count the random runs that it takes to find each seeded bug, or run the tests that the bugs name."""
+"""Check that the tests and the random runs detect the seeded bugs. The exit code is 1 if a check fails.
+
+Without --tests, --quick or --random, all three checks run.
+"""
 
 from __future__ import annotations
 
 import argparse
+import multiprocessing
 import os
 import statistics
 import sys
-from collections.abc import Iterator
-from concurrent.futures import as_completed
+from collections.abc import Iterable, Sequence
+from concurrent.futures import ProcessPoolExecutor, as_completed
+from typing import NamedTuple
 
 from tests import costs
+from tests.costs import Function
+from tests.levels import Level
 from tests.mutants import BUGS, Bug
 from tests.mutants.detectors import DETECTED_MIN, in_make_test, locations
-from tests.mutants.hunt import SEEDS_MAX, Catch, hunt
+from tests.mutants.hunt import Catch, hunt, runs_allowed
 from tests.mutants.named_tests import problem_of
 from totora.sim.workers import Workers
+
+
+class Trial(NamedTuple):
+    """A bug and a test that must detect it. functions: all with the name of that test."""
+
+    bug_name: str
+    functions: Sequence[Function]
 
 
 def describe(bugs: list[Bug]) -> None:
@@ -25,42 +39,59 @@ def describe(bugs: list[Bug]) -> None:
             print(f"  Random runs rarely find it: {bug.unlikely}")
 
 
-def run_tests(bugs: list[Bug]) -> bool:
-    os.environ["LEVEL"] = "ci"
-    problems = []
-    for bug in bugs:
-        for test in bug.tests:
-            problems.append(problem_of(bug, locations()[test]))
-            print(f"{bug.name}: {test} {problems[-1] or 'detects it'}", flush=True)
-    return not any(problems)
+def count_detections(trials: list[Trial], level: Level, jobs: int) -> int:
+    """Run the trials in new processes, because test modules read the level when they are imported."""
+    os.environ["LEVEL"] = level
+    detected = 0
+    # The processes of `Workers` are daemons, in which a test could not use `multiprocessing`.
+    pool = ProcessPoolExecutor(jobs, multiprocessing.get_context("spawn"))
+    try:
+        futures = [pool.submit(problem_of, *trial) for trial in trials]
+        for trial, future in zip(trials, futures, strict=True):
+            problem = future.result()
+            detected += problem is None
+            print(f"{trial.bug_name}: {trial.functions[0].name} {problem or 'detects it'}", flush=True)
+    finally:
+        pool.shutdown(cancel_futures=True)
+    return detected
 
 
-def run_quick_tests(bugs: list[Bug]) -> bool:
+def run_tests(bugs: list[Bug], jobs: int) -> bool:
+    """Each named test must fail with its bug."""
+    trials = [Trial(bug.name, locations()[test]) for bug in bugs for test in bug.tests]
+    detected = count_detections(trials, "ci", jobs)
+    print(f"{detected} of {len(trials)} named tests detect their bug")
+    return detected == len(trials)
+
+
+def run_quick_tests(bugs: list[Bug], jobs: int) -> bool:
     """Run each bug's test in `make test` at its small size, at which it may miss what it detects at the large one."""
-    os.environ["LEVEL"] = "quick"
-    tests, detected = in_make_test(costs.read()), 0
+    tests = in_make_test(costs.read())
+    trials = []
     for bug in bugs:
-        if bug.name not in tests:
+        if bug.name in tests:
+            trials.append(Trial(bug.name, tests[bug.name]))
+        else:
             print(f"{bug.name}: make test contains none of its tests", flush=True)
-            continue
-        problem = problem_of(bug, tests[bug.name])
-        detected += problem is None
-        print(f"{bug.name}: {tests[bug.name][0].name} {problem or 'detects it'}", flush=True)
-    print(f"make test detects {detected} of {len(bugs)} bugs")
+    detected = count_detections(trials, "quick", jobs)
+    print(f"make test detects {detected} of {len(bugs)} bugs, and must detect {DETECTED_MIN:.0%}")
     return detected >= DETECTED_MIN * len(bugs)
 
 
-def search(bugs: list[Bug], seeds: range, jobs: int) -> Iterator[Catch]:
-    """Yield the result of each search when it ends."""
+def run_searches(bugs: list[Bug], jobs: int, first_seed: int, runs: int | None) -> bool:
+    """Random runs must find each bug. runs: the limit for all bugs; None: each has its own."""
     workers = Workers(jobs)
     try:
-        for done in as_completed([workers.submit(hunt, bug.name, seeds) for bug in bugs]):
-            yield done.result()
+        futures = []
+        for bug in bugs:
+            seeds = range(first_seed, first_seed + (runs or runs_allowed(bug.name)))
+            futures.append(workers.submit(hunt, bug.name, seeds))
+        return report(done.result() for done in as_completed(futures))
     finally:
         workers.kill()
 
 
-def report(catches: Iterator[Catch]) -> bool:
+def report(catches: Iterable[Catch]) -> bool:
     runs, missed = [], 0
     for catch in catches:
         if catch.seed is None:
@@ -74,31 +105,45 @@ def report(catches: Iterator[Catch]) -> bool:
     return not missed
 
 
-def main() -> int:
+def parse(arguments: Sequence[str] | None) -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="python -m tests.mutants", description=__doc__)
     parser.add_argument("names", nargs="*", metavar="NAME", help="names of bugs; default: all")
     parser.add_argument("--jobs", type=int, default=1, help="processes")
-    parser.add_argument("--seeds", type=int, default=SEEDS_MAX, help="maximum number of runs for each bug")
-    parser.add_argument("--first-seed", type=int, default=0, help="the seed of the first run")
-    parser.add_argument("--tests", action="store_true", help="run the named tests instead of random runs")
+    parser.add_argument("--tests", action="store_true", help="run the named tests with each bug")
     parser.add_argument("--quick", action="store_true", help="count the bugs that make test detects")
+    parser.add_argument("--random", action="store_true", help="count the random runs that each bug needs")
+    parser.add_argument("--seeds", type=int, help="maximum number of random runs for each bug")
+    parser.add_argument("--first-seed", type=int, default=0, help="the seed of the first random run")
     parser.add_argument("--list", action="store_true", help="describe the bugs, and run nothing")
-    options = parser.parse_args()
-    if options.jobs < 1 or options.seeds < 1:
+    options = parser.parse_args(arguments)
+    if options.jobs < 1 or (options.seeds is not None and options.seeds < 1):
         parser.error("--jobs and --seeds are 1 or more")
     if unknown := [name for name in options.names if name not in BUGS]:
         parser.error(f"no such bug: {', '.join(unknown)}")
+    return options
+
+
+def main(arguments: Sequence[str] | None = None) -> int:
+    options = parse(arguments)
     bugs = [BUGS[name] for name in options.names or BUGS]
     if options.list:
         describe(bugs)
         return 0
-    if options.quick:
-        return 0 if run_quick_tests(bugs) else 1
-    if options.tests:
-        return 0 if run_tests(bugs) else 1
-    bugs = [bug for bug in bugs if options.names or bug.violates]
-    seeds = range(options.first_seed, options.first_seed + options.seeds)
-    return 0 if report(search(bugs, seeds, options.jobs)) else 1
+    runs_all = not (options.tests or options.quick or options.random)
+    failed = []
+    if (runs_all or options.tests) and not run_tests(bugs, options.jobs):
+        failed.append("--tests")
+    if (runs_all or options.quick) and not run_quick_tests(bugs, options.jobs):
+        failed.append("--quick")
+    if runs_all or options.random:
+        # A new bug names no property yet. A search for it by its name shows which one it violates.
+        is_requested = options.random and options.names
+        searched = [bug for bug in bugs if bug.violates or is_requested]
+        if not run_searches(searched, options.jobs, options.first_seed, options.seeds):
+            failed.append("--random")
+    if failed:
+        print(f"error: these checks failed: {', '.join(failed)}", file=sys.stderr)
+    return 1 if failed else 0
 
 
 if __name__ == "__main__":

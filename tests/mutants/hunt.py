@@ -13,9 +13,22 @@ from tests.mutants import BUGS
 from tests.mutants.bug import InvalidPatch
 from totora.sim.simulation import Plan, simulate
 
-__all__ = ["SEEDS_MAX", "Catch", "hunt", "plan_of"]
+__all__ = ["SEEDS_MAX", "Catch", "hunt", "plan_of", "runs_allowed"]
 
 SEEDS_MAX: Final = 500
+
+FREQUENT_SEEDS_MAX: Final = 30
+FREQUENT: Final = (
+    "vote_not_persisted",
+    "vote_leaves_before_it_is_durable",
+    "consent_claimed_without_it",
+    "pre_vote_counted_as_vote",
+    "read_without_a_majority",
+    "leader_counts_itself_before_its_sync",
+    "condition_not_checked",
+    "write_not_synced",
+)
+"""Bugs that most runs find. They get fewer runs, so that a simulator that has become much weaker is noticed."""
 
 
 @dataclass
@@ -31,6 +44,10 @@ class Catch:
     seed: int | None = None
     runs: int = 0
     violated: Counter[str] = field(default_factory=Counter)
+
+
+def runs_allowed(name: str) -> int:
+    return FREQUENT_SEEDS_MAX if name in FREQUENT else SEEDS_MAX
 
 
 def plan_of(name: str, seed: int) -> Plan:

@@ -13,7 +13,7 @@ import pytest
 
 from tests.costs import Function
 from tests.levels import level
-from tests.mutants import Bug
+from tests.mutants import BUGS, Bug
 from totora.errors import RaftError
 
 __all__ = ["ROOT", "problem_of"]
@@ -46,9 +46,9 @@ class _Plugin:
             raise
 
 
-def problem_of(bug: Bug, tests: Sequence[Function]) -> str | None:
+def problem_of(bug_name: str, tests: Sequence[Function]) -> str | None:
     """Return why these tests do not detect the bug. None: one of them does."""
-    plugin = _Plugin(bug)
+    plugin = _Plugin(BUGS[bug_name])
     arguments = [f"{ROOT / 'tests' / file}::{name}" for file, name in tests]
     if level() == "quick":
         arguments += ["-m", "not ci"]  # Naming a test would also run its marked cases.

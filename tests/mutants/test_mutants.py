@@ -1,4 +1,4 @@
-"""Each seeded bug breaks the property and the tests that it names."""
+"""The catalogue of seeded bugs, and the code that inserts them. `make mutants` checks that the bugs are detected."""
 
 from __future__ import annotations
 
@@ -7,14 +7,16 @@ import subprocess
 import sys
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 
 import pytest
 
 from tests import costs
 from tests.mutants import AREAS, BUGS, Bug
+from tests.mutants import __main__ as command_line
 from tests.mutants.bug import InvalidPatch
 from tests.mutants.detectors import DETECTED_MIN, in_make_test, locations
-from tests.mutants.hunt import hunt
+from tests.mutants.hunt import FREQUENT, Catch, hunt
 from tests.mutants.named_tests import ROOT
 from totora.core import quorum
 
@@ -24,43 +26,39 @@ pytestmark = [
     pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning"),
 ]
 
-FREQUENT = (
-    "vote_not_persisted",
-    "vote_leaves_before_it_is_durable",
-    "consent_claimed_without_it",
-    "pre_vote_counted_as_vote",
-    "read_without_a_majority",
-    "leader_counts_itself_before_its_sync",
-    "condition_not_checked",
-    "write_not_synced",
-)
-"""Bugs that most runs find. Any change of the code alters the runs, so a test for others would fail by chance."""
 
-
-def run(*arguments):
-    command = [sys.executable, "-m", "tests.mutants", *arguments]
+@pytest.mark.ci
+def test_command_runs_the_named_tests_of_a_bug():
+    command = [sys.executable, "-m", "tests.mutants", "--tests", AREAS["releases"][0].name]
     ended = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
     assert ended.returncode == 0, ended.stdout + ended.stderr
-    return ended.stdout
+    assert "1 of 1 named tests detect their bug" in ended.stdout
 
 
-@pytest.mark.ci
-def test_random_runs_find_frequent_bugs():
-    for name in FREQUENT:
-        catch = hunt(name, range(30))
-        assert catch.seed is not None, catch
+@pytest.mark.parametrize("failing", [None, "run_tests", "run_quick_tests", "run_searches"])
+def test_command_runs_every_check_and_fails_if_one_does(failing, monkeypatch):
+    checks = ["run_tests", "run_quick_tests", "run_searches"]
+    called = []
+
+    def check(name, *_):
+        called.append(name)
+        return name != failing
+
+    for name in checks:
+        monkeypatch.setattr(command_line, name, partial(check, name))
+    assert command_line.main([]) == (0 if failing is None else 1)
+    assert called == checks
 
 
-@pytest.mark.ci
-def test_search_reports_its_runs():
-    assert "1 of 1 bugs found" in run(FREQUENT[0], "--seeds", "30")
+def test_search_reports_its_runs_and_fails_for_a_missed_bug(capsys):
+    found = Catch("found", seed=2, runs=3)
+    assert command_line.report([found])
+    assert not command_line.report([found, Catch("missed", runs=500)])
+    assert "1 of 2 bugs found, the median within 3 runs" in capsys.readouterr().out
 
 
-@pytest.mark.ci
-@pytest.mark.parametrize("area", AREAS)
-def test_named_tests_fail(area):
-    output = run("--tests", *(bug.name for bug in AREAS[area]))
-    assert output.count("detects it") == sum(len(bug.tests) for bug in AREAS[area])
+def test_frequent_bugs_are_searched_for():
+    assert all(BUGS[name].violates for name in FREQUENT)
 
 
 def test_make_test_contains_a_named_test_of_most_bugs():
@@ -68,9 +66,9 @@ def test_make_test_contains_a_named_test_of_most_bugs():
     assert len(missing) <= (1 - DETECTED_MIN) * len(BUGS), "let these bugs name a cheaper test"
 
 
-@pytest.mark.ci
-def test_make_test_detects_most_bugs():
-    assert f" of {len(BUGS)} bugs" in run("--quick")
+def test_make_test_contains_a_named_test_of_every_bug_of_the_release_checks():
+    """Random runs have only one release, so nothing else would notice such a bug."""
+    assert {bug.name for bug in AREAS["releases"]} <= in_make_test(costs.read()).keys()
 
 
 @pytest.mark.parametrize("bug", BUGS.values(), ids=list(BUGS))

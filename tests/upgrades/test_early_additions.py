@@ -9,12 +9,8 @@ from copy import deepcopy
 import pytest
 
 from tests.upgrades.edits import objects_of
-from totora.machines.effects.agreement import Agreement
-from totora.machines.effects.catalog_changes import CatalogChanges
+from tests.upgrades.logs import Log
 from totora.machines.program.program import Program
-from totora.machines.program.release import conflicts
-from totora.machines.store.changes import CatalogAgreed, TypeAgreed
-from totora.schema.catalog import Catalog
 
 PROGRAM = """
 from msgspec import Struct
@@ -85,37 +81,8 @@ def program_of(types, place):
     return Program(objects_of(source), needs_marks=True)
 
 
-class Log:
-    def __init__(self, first):
-        self.catalog, self.agreed = None, {}
-        self.apply(first, self.changes(first).begin_copy())
-        self.apply(first, self.changes(first).end_copy(0))
-
-    def changes(self, leader):
-        self.apply(leader, ())
-        return CatalogChanges(leader, 1)
-
-    def apply(self, leader, changes):
-        for change in list(changes):
-            if isinstance(change, TypeAgreed):
-                self.agreed[change.owner, change.attribute] = change.agreed
-            elif isinstance(change, CatalogAgreed):
-                self.catalog = Catalog.decode(change.catalog)
-        leader.database.catalog, leader.database.agreed = self.catalog, dict(self.agreed)
-
-    def lead(self, leader, *, is_everywhere):
-        shared = {"have_types": is_everywhere, "have_tables": is_everywhere}
-        self.apply(leader, self.changes(leader).due(**shared))
-        assert not list(self.changes(leader).due(**shared)), "one entry declares everything"
-        agreement = Agreement(leader, 1, lambda: is_everywhere, {}, ())
-        agreement.note_common_types()
-        self.apply(leader, agreement.pending)
-
-    def conflicts(self, program):
-        return [each.text for each in conflicts(self.catalog, self.agreed, program.release)]
-
-
 @pytest.mark.ci
+@pytest.mark.regression
 @pytest.mark.parametrize("place", PLACES)
 @pytest.mark.parametrize("seed", [0, 1, 6, 18, 56])
 def test_canary_excludes_no_earlier_leader(seed, place):

@@ -312,3 +312,57 @@ def test_code_of_a_record_neither_resets_nor_rejects_a_stored_value():
         assert (await shop.state(0))[1] == before | {"n": 11}
 
     run_lacking("dataclass", "caller", 1, scenario, lambda new: new.replace('str = ""', 'str = ""' + code, 1))
+
+
+ORDERS = """
+from msgspec import Struct
+from totora import Table, Transactional, command, query
+
+class Order(Struct):
+    count: int
+    # field
+
+class Shop(Transactional):
+    orders: Table[int, Order]
+
+    @command
+    def save(self, id: int, order: Order) -> None:
+        self.orders[id] = order
+
+    @command
+    def move(self, id: int, order: Order) -> None:
+        del self.orders[id]
+        self.orders[id + 1] = order
+
+    @query
+    def get(self, id: int) -> Order | None:
+        return self.orders.get(id)
+
+def objects():
+    return [Shop()]
+
+Shop.Order = Order
+"""
+"""A program that starts much faster than `PROGRAM`, so that `make test` can afford its test."""
+
+
+def test_caller_that_lacks_a_field_does_not_reset_it():
+    new = ORDERS.replace("# field", "paid: int = 0")
+    cluster = Cluster()
+
+    async def scenario(_):
+        await cluster.deploy(new, 1, 2, 3)
+        await cluster.world.elected()
+        (shop,) = cluster.objects[1]
+        await shop.save(0, shop.Order(count=1, paid=70))
+        (old,) = await cluster.client(ORDERS)
+        try:
+            await old.save(0, old.Order(count=2))
+            assert await shop.get(0) == shop.Order(count=2, paid=70)
+            with pytest.raises(InvalidRequest):
+                await old.move(0, old.Order(count=2))
+            assert await shop.get(0) == shop.Order(count=2, paid=70)
+        finally:
+            await cluster.clients[0].stop()
+
+    cluster.world.run(scenario)

@@ -1,0 +1,157 @@
+"""Bugs in the checks of a release, and in what a leader stores while the members have different releases.
+
+Random runs have only one release, so these bugs name no property.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from tests.mutants.bug import Bug, Mistake
+from totora.machines.effects import agreement
+from totora.machines.effects.agreement import Agreement
+from totora.machines.effects.catalog_changes import CatalogChanges
+from totora.machines.effects.hidden_fields import HiddenFields
+from totora.machines.program import release
+from totora.machines.program.previous_release import PreviousRelease
+from totora.machines.program.usability import Usability
+from totora.schema.compatibility import SchemaComparison
+from totora.schema.upgrade import Upgrade
+
+__all__ = ["BUGS"]
+
+
+def _bug(name: str, breaks: str, mistake: Mistake, test: str, source: str = "design/schemas.md") -> Bug:
+    return Bug(name, breaks, source, [mistake], tests=[test])
+
+
+BUGS: Final = (
+    _bug(
+        "release_adds_and_lacks",
+        "A release that lacks an addition of another one adds nothing itself.",
+        (release.conflicts, "if added and lacking:", "if False:"),
+        "test_release_may_lack_an_addition_only_if_it_adds_nothing",
+    ),
+    _bug(
+        "stale_removal_of_a_field",
+        "A stored field is removed only by a version that is not in force yet.",
+        (release._losses, "0 < dict(record.removed).get(field, 0) <= version", "False"),
+        "test_removal_of_a_field_needs_a_version_that_is_not_in_force",
+    ),
+    _bug(
+        "stale_removal_of_an_attribute",
+        "A stored attribute is removed only by a version that is not in force yet.",
+        (release._missing, "release.removal_of(name) > version", "release.removal_of(name) >= version"),
+        "test_removal_of_an_attribute_needs_a_version_that_is_not_in_force",
+    ),
+    _bug(
+        "stale_removal_of_a_queue",
+        "A queue that is in use is removed only by a version that is not in force yet.",
+        (release.stale_removals, "is_removed(logged.version)", "is_removed(logged.version - 1)"),
+        "test_removal_of_a_queue_needs_a_version_that_is_not_in_force",
+    ),
+    _bug(
+        "required_field_may_be_lacked",
+        "A release has each field with which the version in force began, or declares its removal.",
+        (release._losses, "if agreed.required else ()", "if False else ()"),
+        "test_field_of_the_first_release_is_removed_only_with_a_mark",
+    ),
+    _bug(
+        "removed_field_returns_unmarked",
+        "A new field with the name of a removed one needs a mark.",
+        (release._reused_fields, "<= version:", "< version:"),
+        "test_name_of_a_removed_field_returns_only_with_a_mark",
+    ),
+    _bug(
+        "narrowing_without_a_migration",
+        "Only a release with a migration that has not run yet narrows the type of a row.",
+        (release.Release.migrates, "each > version", "each >= version"),
+        "test_type_of_a_row_narrows_only_with_a_migration",
+    ),
+    _bug(
+        "values_of_a_dictionary_narrow",
+        "A release reads every value of the agreed type of a dictionary.",
+        (release._unread, "narrowed(agreed, own)", "[]"),
+        "test_type_of_the_values_of_a_dictionary_never_narrows",
+    ),
+    _bug(
+        "late_mark_of_a_queue",
+        "The mark of a queue that is in use names no later version than the one in force.",
+        (release.late_marks, ".since) > logged.version", ".since) > logged.version + 1"),
+        "test_queue_in_use_gets_no_later_mark",
+    ),
+    _bug(
+        "data_directory_not_compared",
+        "A start compares the ready-made objects with those of the data directory.",
+        (Usability.conflicts_at_start, ", *Upgrade(former, own, version).conflicts()", ""),
+        "test_data_directory_refuses_an_unmarked_counter",
+    ),
+    _bug(
+        "migration_of_the_version_in_force",
+        "A new migration has a version that is not in force yet, because it would never run otherwise.",
+        (Upgrade._migrations, "version <= self._program", "version < self._program"),
+        "test_new_migration_needs_a_version_that_is_not_in_force",
+    ),
+    _bug(
+        "parameters_not_compared",
+        "The parameters of a command keep their types.",
+        (Upgrade._arguments, "for found in conflicts:", "for found in ():"),
+        "test_parameter_keeps_its_type",
+    ),
+    _bug(
+        "new_field_without_a_default",
+        "A new field has a constant default, because stored rows lack it.",
+        (SchemaComparison._added, "not field.is_needed_from(None)", "True"),
+        "test_new_field_of_a_row_needs_a_default",
+    ),
+    _bug(
+        "going_back_compared_in_reverse",
+        "Going back is promised only if the previous release can read what this one stores.",
+        (PreviousRelease._differences, "SchemaComparison(own, former,", "SchemaComparison(former, own,"),
+        "test_going_back_is_not_promised_if_every_node_can_store_a_wider_value",
+    ),
+    _bug(
+        "widening_before_all_members_agree",
+        "A value that needs a wider type is stored only when all members have that type.",
+        (Agreement._fitted, "self.do_members_agree() and ", ""),
+        "test_agreed_type_widens_only_when_all_members_have_it",
+    ),
+    _bug(
+        "widening_before_the_version",
+        "A value that needs a wider type is stored only when the version of its release is in force.",
+        (Agreement._fitted, "self._version < self._latest", "False"),
+        "test_wider_value_waits_for_the_version_of_its_release",
+    ),
+    _bug(
+        "additions_of_an_outnumbered_leader",
+        "A leader logs its additions only if a majority is known to stay usable.",
+        (CatalogChanges.due, "self._may_add(catalog) and not is_outnumbered", "self._may_add(catalog)"),
+        "test_additions_wait_until_a_majority_is_known_to_stay_usable",
+    ),
+    _bug(
+        "additions_become_required",
+        "An addition without a mark does not keep the previous release from returning.",
+        (CatalogChanges.due, "is_required=is_new_version", "is_required=True"),
+        "test_previous_release_can_return_after_additions_on_all_members",
+    ),
+    _bug(
+        "leader_overlooks_lacked_fields",
+        "A leader keeps the values of the stored fields that its release lacks.",
+        (agreement._hidden, "if found.dropped.get(records[old])", "if False"),
+        "test_leader_that_has_gone_back_knows_which_fields_it_must_keep",
+    ),
+    _bug(
+        "caller_resets_a_lacked_field",
+        "A record that replaces a stored one takes the values of the fields that its caller lacks.",
+        (HiddenFields._completed, "sorted(names & source.used.keys())", "()"),
+        "test_caller_that_lacks_a_field_does_not_reset_it",
+        "design/calls.md",
+    ),
+    _bug(
+        "copy_loses_a_lacked_field",
+        "A command is refused if it drops a record with values that its caller lacks, and creates one of that class.",
+        (HiddenFields.complete, "if self._created else ()", "if False else ()"),
+        "test_caller_that_lacks_a_field_does_not_reset_it",
+        "design/calls.md",
+    ),
+)

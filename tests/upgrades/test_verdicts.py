@@ -1,0 +1,270 @@
+"""The checks of a release refuse what would lose data, and accept the rest.
+
+These tests call the checks with a `Log`, without a cluster. So `make test` can afford them, and they detect the seeded
+bugs of the area `releases`.
+"""
+
+import pytest
+from msgspec.msgpack import encode
+
+from tests.upgrades.edits import EDITS, objects_of
+from tests.upgrades.guide import documented
+from tests.upgrades.logs import Log
+from tests.upgrades.transactional_edits import OWN_EDITS, transactional
+from totora import VersionTooNew
+from totora.core.rules import Rule
+from totora.machines.program.previous_release import PreviousRelease
+from totora.machines.program.program import Program
+from totora.machines.program.release import late_marks
+from totora.machines.store.changes import JobAdded
+from totora.schema.catalog import Release
+from totora.schema.conflicts import Missing
+
+
+def program_of(source):
+    return Program(objects_of(source), needs_marks=True)
+
+
+# -- the table of edits
+
+NOT_JUDGED_BY_TYPES = {
+    "add a `prepare()` that changes the state",  # A transactional class cannot have one.
+    "add a `__post_init__` that changes a field",  # Only a stored value shows it.
+    "convert a class with `converted=2`",  # The log of a plain class has no catalog.
+}
+EDITED = [(name, record) for name, edit in EDITS.items() for record in edit.records]
+
+
+def verdict(sources):
+    """Deploy each release but the last, and return whether a member can start with that one."""
+    *earlier, last = map(program_of, sources)
+    log = Log(earlier[0])
+    for program in earlier[1:]:
+        log.version = program.release.catalog.version
+        log.lead(program, is_everywhere=True)
+    return "refused" if log.conflicts_at_start(earlier[-1], last) else "kept"
+
+
+@pytest.mark.parametrize(("name", "record"), [each for each in EDITED if each[0] not in NOT_JUDGED_BY_TYPES])
+def test_edit_gets_the_documented_verdict(name, record):
+    sources = map(transactional, EDITS[name].releases(record))
+    assert verdict(sources) == documented(execute_on="leader")[name]["clean stop"]
+
+
+@pytest.mark.parametrize("name", [each for each in OWN_EDITS if each not in NOT_JUDGED_BY_TYPES])
+def test_edit_of_tables_and_jobs_gets_the_documented_verdict(name):
+    outcomes = documented("edit of a transactional class", "leader")
+    assert verdict(OWN_EDITS[name]) == outcomes[name]["clean stop"]
+
+
+# -- single rules
+
+SHOP = """
+from msgspec import Struct
+from totora import Baseline, Removed, Since, Table, Transactional, command, evolved, migration
+from totora.objects import Counter, Dict, Queue
+
+@evolved({marks})
+class Order(Struct):
+    {fields}
+
+class Shop(Transactional, {header}):
+    orders: Table[int, Order]
+    {attribute}
+
+    @command
+    def save(self, id: {id}) -> None: ...
+
+{methods}
+
+def objects(): return [Shop(), {more}]
+"""
+COUNT = "count: int"
+PAID = "count: int; paid: int = 0"
+OPTIONAL = "count: int | None"
+JOBS = "Queue(Order, 'jobs')"
+
+
+def shop(*, fields=COUNT, marks="", header="", attribute="", id="int", migrations=(), more=""):
+    methods = "\n".join(
+        f"    @migration({each})\n    def to_{each}(self) -> None: ..." for each in migrations
+    )
+    parts = {"fields": fields, "marks": marks, "header": header, "attribute": attribute, "id": id}
+    return program_of(SHOP.format(**parts, methods=methods, more=more))
+
+
+def missing(conflicts):
+    """The declarations that the conflicts ask for."""
+    return {each for conflict in conflicts for each in conflict.missing}
+
+
+def test_release_may_lack_an_addition_only_if_it_adds_nothing():
+    """Otherwise the two may be a rename, which would hide the stored values."""
+    log = Log(shop())
+    log.lead(shop(fields=PAID), is_everywhere=False)
+    assert not log.conflicts(shop())
+    conflicts = log.conflicts(shop(attribute="visits: int"))
+    assert missing(conflicts) == {Missing("type", "Order", "removed", "paid")}
+
+
+def test_removal_of_a_field_needs_a_version_that_is_not_in_force():
+    log = Log(shop(fields=PAID, migrations=[2]), version=2)
+    assert not log.conflicts(shop(marks="removed={'paid': 3}", migrations=[2]))
+    conflicts = log.conflicts(shop(marks="removed={'paid': 2}", migrations=[2]))
+    assert missing(conflicts) == {Missing("type", "Order", "removed", "paid")}
+
+
+def test_removal_of_an_attribute_needs_a_version_that_is_not_in_force():
+    log = Log(shop(attribute="visits: int", migrations=[2]), version=2)
+    assert not log.conflicts(shop(header="removed={'visits': 3}", migrations=[2]))
+    conflicts = log.conflicts(shop(header="removed={'visits': 2}", migrations=[2]))
+    assert missing(conflicts) == {Missing("class", "Shop", "removed", "visits")}
+
+
+def test_removal_of_a_queue_needs_a_version_that_is_not_in_force():
+    log = Log(shop(more=JOBS, migrations=[2]), version=2)
+    assert not log.conflicts(shop(more=f"Removed(3, {JOBS})", migrations=[2]))
+    conflicts = log.conflicts(shop(more=f"Removed(2, {JOBS})", migrations=[2]))
+    assert missing(conflicts) == {Missing("objects", "jobs", "Removed")}
+
+
+def test_field_of_the_first_release_is_removed_only_with_a_mark():
+    conflicts = Log(shop(fields=PAID)).conflicts(shop())
+    assert missing(conflicts) == {Missing("type", "Order", "removed", "paid")}
+
+
+def test_attribute_of_the_first_release_is_removed_only_with_a_mark():
+    conflicts = Log(shop(attribute="visits: int")).conflicts(shop())
+    assert missing(conflicts) == {Missing("class", "Shop", "removed", "visits")}
+
+
+def test_name_of_a_removed_field_returns_only_with_a_mark():
+    log = Log(shop(marks="removed={'paid': 2}"), version=2)
+    assert not log.conflicts(shop(fields=PAID, marks="added={'paid': 3}"))
+    conflicts = log.conflicts(shop(fields=PAID, migrations=[2], more="Baseline(2)"))
+    assert missing(conflicts) == {Missing("type", "Order", "added", "paid")}
+
+
+def test_type_of_a_row_narrows_only_with_a_migration():
+    log = Log(shop(fields=OPTIONAL, migrations=[2]), version=2)
+    assert not log.conflicts(shop(migrations=[2, 3]))
+    assert log.conflicts(shop(migrations=[2]))
+
+
+def test_type_of_the_values_of_a_dictionary_never_narrows():
+    """No migration rewrites them."""
+    log = Log(shop(more="Dict(int, 'items')"))
+    wider = shop(more="Dict(int | None, 'items')")
+    assert not log.conflicts(wider)
+    wider.too_narrow = frozenset({("items", "")})
+    log.lead(wider, is_everywhere=True)
+    assert log.conflicts(shop(more="Dict(int, 'items')"))
+
+
+def test_new_migration_needs_a_version_that_is_not_in_force():
+    queue = f"Since(2, {JOBS})"
+    log = Log(shop(more=queue), version=2)
+    assert not log.conflicts(shop(more=queue, migrations=[3]))
+    conflicts = log.conflicts(shop(more=queue, migrations=[2]))
+    assert missing(conflicts) == {Missing("migration", "Shop", "", value=2)}
+
+
+def test_migration_is_deleted_only_with_a_baseline():
+    log = Log(shop(migrations=[2, 3]), version=3)
+    assert not log.conflicts(shop(migrations=[3], more="Baseline(2)"))
+    assert missing(log.conflicts(shop(migrations=[3]))) == {Missing("objects", "", "Baseline", value=2)}
+
+
+def test_parameter_keeps_its_type():
+    log = Log(shop())
+    assert not log.conflicts(shop())
+    assert log.conflicts(shop(id="str"))
+
+
+def test_new_field_of_a_row_needs_a_default():
+    log = Log(shop())
+    assert not log.conflicts(shop(fields=PAID))
+    assert log.conflicts(shop(fields="count: int; paid: int"))
+    # A migration must read the rows before it can fill the field.
+    assert log.conflicts(shop(fields="count: int; paid: int", migrations=[2]))
+
+
+def test_queue_in_use_gets_no_later_mark():
+    log = Log(shop(more=JOBS, migrations=[2]), version=2)
+    assert not list(late_marks(log.catalog, shop(more=f"Since(2, {JOBS})").release))
+    assert list(late_marks(log.catalog, shop(more=f"Since(3, {JOBS})").release))
+
+
+def test_data_directory_refuses_an_unmarked_counter():
+    """Every node executes its commands, and only the directory records those."""
+    first = shop()
+    log = Log(first)
+    assert not log.conflicts_at_start(first, shop(more="Since(2, Counter('visits'))"))
+    conflicts = log.conflicts_at_start(first, shop(more="Counter('visits')"))
+    assert Missing("objects", "visits", "Since") in missing(conflicts)
+
+
+def test_going_back_is_not_promised_if_every_node_can_store_a_wider_value():
+    """Without a leader that executes commands, nothing refuses such a value."""
+    stored = {"Shop": shop().signature.objects["Shop"].attributes}
+
+    def obstacle(program):
+        previous = PreviousRelease(program.objects, program.signature.objects, latest=2, saves_since=1)
+        previous.releases = {1: Release(objects=stored)}
+        return previous.obstacle(1, Rule.MARKED_VALUES, agreed=None)
+
+    assert obstacle(shop(migrations=[2])) is None
+    assert obstacle(shop(fields=OPTIONAL, migrations=[2])) is not None
+
+
+# -- what a leader logs
+
+
+def add_job(log, leader, count, *, is_everywhere):
+    agreement = log.agreement(leader, is_everywhere=is_everywhere)
+    agreement.check([JobAdded("jobs", 1, encode({"count": count}), is_delayed=False)])
+    log.apply(leader, agreement.pending)
+
+
+def test_agreed_type_widens_only_when_all_members_have_it():
+    log = Log(shop(more=JOBS))
+    before = dict(log.agreed)
+    leader = shop(fields=OPTIONAL, more=JOBS)
+    add_job(log, leader, 1, is_everywhere=False)
+    with pytest.raises(VersionTooNew):
+        add_job(log, leader, None, is_everywhere=False)
+    assert log.agreed == before
+    add_job(log, leader, None, is_everywhere=True)
+    assert log.agreed != before
+
+
+def test_wider_value_waits_for_the_version_of_its_release():
+    log = Log(shop(more=JOBS))
+    leader = shop(fields=OPTIONAL, more=JOBS, migrations=[2])
+    with pytest.raises(VersionTooNew):
+        add_job(log, leader, None, is_everywhere=True)
+    log.version = 2
+    log.lead(leader, is_everywhere=True)
+    add_job(log, leader, None, is_everywhere=True)
+
+
+def test_additions_wait_until_a_majority_is_known_to_stay_usable():
+    log = Log(shop())
+    changes = log.changes(shop(attribute="visits: int"))
+    assert not list(changes.due(have_types=False, have_tables=False, is_outnumbered=True))
+    assert list(changes.due(have_types=False, have_tables=False))
+
+
+def test_previous_release_can_return_after_additions_on_all_members():
+    log = Log(shop())
+    log.lead(shop(fields=PAID, attribute="visits: int"), is_everywhere=True)
+    assert ("Shop", "visits") in log.agreed
+    assert not log.conflicts(shop())
+
+
+def test_leader_that_has_gone_back_knows_which_fields_it_must_keep():
+    log = Log(shop())
+    newer = shop(fields=PAID)
+    log.lead(newer, is_everywhere=True)
+    assert not log.agreement(newer, is_everywhere=True).hidden
+    assert log.agreement(shop(), is_everywhere=True).hidden == {("Shop", "orders"): {"Order"}}
