@@ -1,4 +1,4 @@
-"""Chooses the tests of `make test` and of CI from their recorded costs (docs/design/testing.md).
+"""Chooses the tests of each level from their recorded costs (docs/design/testing.md).
 
 The choice depends only on the costs, the collected tests and a seed. So all workers of pytest-xdist make the same one.
 Costs and budgets are in seconds of the reference machine.
@@ -17,9 +17,12 @@ from tests.costs import CHEAP, Cost, Costs, Function, function_of
 
 __all__ = [
     "Case",
+    "OverBudget",
     "Quotas",
     "by_function",
     "cheapest_detector",
+    "cost_s",
+    "for_all",
     "for_ci",
     "for_quick",
     "quick_quotas",
@@ -35,14 +38,28 @@ DETECTOR_MAX_S: Final = 3.0
 FILE_MAX_S: Final = 2.0
 """`make test` contains a case of each file, unless the cheapest one costs more than this."""
 
-CI_S: Final = 1_100.0
-"""The budget of the tests that CI runs after `make test`. Two cores need about ten minutes for it."""
+CI_S: Final = 800.0
+"""The budget of the tests that CI runs after `make test`. Two cores need about seven minutes for it."""
 
-ALWAYS_IN_CI: Final = ("tests/released/", "tests/test_pages.py::test_python_snippets_run")
-"""The compatibility tests. Those in tests/released leave out the snippets of a release that today's pages still have."""
+ROTATION_SHARE: Final = 0.25
+"""The share of that budget which the required cases must leave to the others."""
 
-PROCESS_MAX_S: Final = 30.0
-"""CI contains a case with real processes of each file, unless all cost more than this. Each folder has one in any case."""
+TURNS: Final = 20
+"""CI runs each test function for at least one of this many consecutive seeds."""
+
+PREVIOUS_RELEASE: Final = "fb31886"
+"""CI always runs the cases that name this release. Those of older releases rotate."""
+
+COMPATIBILITY: Final = "tests/released/"
+
+ALWAYS_IN_CI: Final = ("tests/released/stored/", "tests/test_pages.py::test_python_snippets_run")
+"""The data of all releases, and today's snippets: the tests of a release leave out those that today's pages still have."""
+
+FUNCTION_S: Final = 3.0
+"""`make test-all` adds further cases of a function as long as all its cases fit into this time."""
+
+SEEDS_MIN: Final = 3
+"""`make test-all` tries at least this many seeds of a function."""
 
 UNRECORDED_S: Final = 4.0
 """The assumed cost of a marked case that has not been measured."""
@@ -52,10 +69,21 @@ Quotas: TypeAlias = Mapping[Function, int]
 
 
 class Case(NamedTuple):
-    """A collected test. is_marked: whether it has the mark `ci`."""
+    """A collected test.
+
+    is_marked: whether it has the mark `ci`.
+    is_regression: whether it has the mark `regression`.
+    values: the name of each parameter, and a number for its value. Cases of one function share it if they share the value.
+    """
 
     id: str
     is_marked: bool = False
+    is_regression: bool = False
+    values: frozenset[tuple[str, int]] = frozenset()
+
+
+class OverBudget(Exception):
+    """The budget of CI is too small for its promises."""
 
 
 def by_function(cases: Iterable[Case]) -> dict[Function, list[Case]]:
@@ -63,6 +91,19 @@ def by_function(cases: Iterable[Case]) -> dict[Function, list[Case]]:
     for case in cases:
         found.setdefault(function_of(case.id), []).append(case)
     return found
+
+
+def cost_s(cases: Iterable[Case], costs: Costs) -> float:
+    """Return the cost of these cases at large sizes."""
+    return math.fsum(_each_s(case, costs) for case in cases)
+
+
+def _each_s(case: Case, costs: Costs) -> float:
+    entry = costs.get(function_of(case.id))
+    if entry is not None:
+        return entry.large.each_s
+    # Most unmarked functions without an entry are too cheap to be listed.
+    return UNRECORDED_S if case.is_marked else 0.0
 
 
 # -- make test -------------------------------------------------------------------------------------
@@ -127,36 +168,79 @@ def for_quick(cases: Iterable[Case], quotas: Quotas) -> set[Case]:
 def for_ci(
     cases: Sequence[Case], costs: Costs, quotas: Quotas, seed: int, budget_s: float = CI_S
 ) -> set[Case]:
-    """Return the cases that CI runs after `make test`: the required ones, and others as far as the budget allows."""
+    """Return the cases that CI runs after `make test`: the required ones, those of this seed's turn, and further ones.
+
+    budget_s: 0 asks for the required cases alone.
+
+    Raises OverBudget. That does not depend on the seed, so a change cannot pass or fail by chance.
+    """
     done = _done_by_quick(cases, costs, quotas)
-    functions = {case: function_of(case.id) for case in cases if case not in done}
-    cost_s = {
-        case: costs[function].large.each_s if function in costs else UNRECORDED_S
-        for case, function in functions.items()
-    }
-    # A case that costs four times as much is chosen half as often. So many cases run, and each gets its turn.
-    order = sorted(functions, key=lambda case: (_uniform(seed, case.id) * math.sqrt(cost_s[case]), case))
-    chosen = {
-        case
-        for case, function in functions.items()
-        if function not in costs or case.id.startswith(ALWAYS_IN_CI)
-    }
-    with_processes = [
-        case for case in order if case not in chosen and costs[functions[case]].starts_processes
-    ]
-    of_files = _first_of_each(
-        (functions[case].file, case) for case in with_processes if cost_s[case] <= PROCESS_MAX_S
-    )
-    of_folders = _first_of_each(
-        (functions[case].file.rpartition("/")[0], case) for case in [*of_files, *with_processes]
-    )
-    chosen.update(of_files, of_folders)
-    left_s = budget_s - math.fsum(cost_s[case] for case in chosen)
-    for case in order:
-        if case not in chosen and cost_s[case] <= left_s:
-            left_s -= cost_s[case]
+    left = [case for case in cases if case not in done]
+    required = {case for case in left if _is_required(case, costs)}
+    if budget_s == 0:
+        return required
+    others = [case for case in left if case not in required]
+    turns = _turns(others, costs, seed)
+    _check_budget(cost_s(required, costs), max(cost_s(turn, costs) for turn in turns), budget_s)
+    chosen = required.union(turns[seed % TURNS])
+    left_s = budget_s - cost_s(chosen, costs)
+    for case in _by_preference(others, costs, seed):
+        each_s = _each_s(case, costs)
+        if case not in chosen and each_s <= left_s:
+            left_s -= each_s
             chosen.add(case)
     return chosen
+
+
+def _is_required(case: Case, costs: Costs) -> bool:
+    if function_of(case.id) not in costs:  # A new test runs until its cost is known.
+        return True
+    if case.id.startswith(ALWAYS_IN_CI):
+        return True
+    return case.id.startswith(COMPATIBILITY) and PREVIOUS_RELEASE in case.id
+
+
+def _turns(cases: Iterable[Case], costs: Costs, seed: int) -> list[list[Case]]:
+    """Divide the functions into turns of about equal cost, with one case for each function.
+
+    The seed chooses only that case, so a function keeps its turn. It has its next case after `TURNS` seeds.
+    """
+    candidates = [each[seed // TURNS % len(each)] for each in by_function(cases).values()]
+    candidates.sort(key=lambda case: (-_each_s(case, costs), function_of(case.id)))
+    turns: list[list[Case]] = [[] for _ in range(TURNS)]
+    totals_s = [0.0] * TURNS
+    for case in candidates:
+        cheapest = totals_s.index(min(totals_s))
+        turns[cheapest].append(case)
+        totals_s[cheapest] += _each_s(case, costs)
+    return turns
+
+
+def _check_budget(required_s: float, turn_s: float, budget_s: float) -> None:
+    left_s = budget_s - required_s
+    if left_s < ROTATION_SHARE * budget_s:
+        raise OverBudget(
+            f"the required tests of CI cost {required_s:,.0f} s of its budget of {budget_s:,.0f} s, but must leave "
+            f"{ROTATION_SHARE:.0%} to the others. Record the costs of new tests with `make test-all RECORD=1`, "
+            "or make the compatibility tests cheaper"
+        )
+    if left_s < turn_s:
+        raise OverBudget(
+            f"CI needs {turn_s:,.0f} s to run each test function once in {TURNS} seeds, but the required tests leave "
+            f"{left_s:,.0f} s of its budget of {budget_s:,.0f} s. Make the most costly tests in tests/costs.txt cheaper"
+        )
+
+
+def _by_preference(cases: Iterable[Case], costs: Costs, seed: int) -> list[Case]:
+    """Order the cases for the rest of the budget: one with real processes from each folder, and then all."""
+    # A case that costs four times as much is chosen half as often, so that many cases run.
+    order = sorted(cases, key=lambda case: _uniform(seed, case.id) * math.sqrt(_each_s(case, costs)))
+    of_folders: dict[str, Case] = {}
+    for case in order:
+        function = function_of(case.id)
+        if costs[function].starts_processes:
+            of_folders.setdefault(function.file.rpartition("/")[0], case)
+    return [*of_folders.values(), *order]
 
 
 def _done_by_quick(cases: Sequence[Case], costs: Costs, quotas: Quotas) -> set[Case]:
@@ -173,11 +257,49 @@ def _is_same(small: Cost | None, large: Cost) -> bool:
     return small is None or (small.cases == large.cases and large.each_s <= 2 * small.each_s)
 
 
-def _first_of_each(pairs: Iterable[tuple[str, Case]]) -> list[Case]:
-    first: dict[str, Case] = {}
-    for group, case in pairs:
-        first.setdefault(group, case)
-    return list(first.values())
+# -- make test-all ---------------------------------------------------------------------------------
+
+
+def for_all(cases: Iterable[Case], costs: Costs, seed: int) -> set[Case]:
+    """Return the cases of `make test-all`: each function with each value of each parameter, but with few of its seeds.
+
+    The seed chooses how the values are combined.
+    """
+    chosen: set[Case] = set()
+    for function, all_cases in by_function(cases).items():
+        chosen.update(case for case in all_cases if case.is_regression or case.id.startswith(COMPATIBILITY))
+        if function in costs:
+            order = sorted(all_cases, key=lambda case: _uniform(seed, case.id))
+            chosen.update(_sample(order, costs[function].large.each_s))
+        else:  # It is cheap, or new.
+            chosen.update(all_cases)
+    return chosen
+
+
+def _sample(order: Sequence[Case], each_s: float) -> set[Case]:
+    """Return cases of one function that have each wanted value, and further ones for the time that is left."""
+    if len(order) * each_s <= FUNCTION_S:
+        return set(order)
+    chosen: set[Case] = set()
+    missing = _wanted_values(order)
+    while missing:
+        best = max(order, key=lambda case: len(case.values & missing))
+        chosen.add(best)
+        missing -= best.values
+    for case in order:
+        if not chosen or (len(chosen) + 1) * each_s <= FUNCTION_S:
+            chosen.add(case)
+    return chosen
+
+
+def _wanted_values(order: Sequence[Case]) -> set[tuple[str, int]]:
+    """Return the values of all parameters. A seed stands for no promise of its own, so the first few suffice."""
+    values = list(dict.fromkeys(value for case in order for value in sorted(case.values)))
+    seeds = [value for value in values if value[0] == "seed"]
+    return set(values) - set(seeds[SEEDS_MIN:])
+
+
+# -- the seed --------------------------------------------------------------------------------------
 
 
 def _uniform(seed: int, text: str) -> float:

@@ -5,6 +5,8 @@ from __future__ import annotations
 import os
 import random
 import shutil
+from collections import Counter
+from itertools import product
 from pathlib import Path
 
 import pytest
@@ -12,7 +14,21 @@ import pytest
 from tests import costs
 from tests.costs import CHEAP, Cost, Entry, Function, Measured, function_of, updated
 from tests.programs import Program
-from tests.selection import Case, cheapest_detector, for_ci, for_quick, quick_quotas
+from tests.released.release import RELEASES
+from tests.selection import (
+    ALWAYS_IN_CI,
+    FUNCTION_S,
+    PREVIOUS_RELEASE,
+    SEEDS_MIN,
+    TURNS,
+    Case,
+    OverBudget,
+    cheapest_detector,
+    for_all,
+    for_ci,
+    for_quick,
+    quick_quotas,
+)
 
 MARKED = Cost(0, 0.0)
 A, B = Function("a/test_a.py", "test_a"), Function("a/test_a.py", "test_b")
@@ -20,6 +36,10 @@ A, B = Function("a/test_a.py", "test_a"), Function("a/test_a.py", "test_b")
 
 def same(cases, each_s):
     return Entry(Cost(cases, each_s), Cost(cases, each_s))
+
+
+def marked(cases, each_s, *, processes=False):
+    return Entry(MARKED, Cost(cases, each_s), processes)
 
 
 def collected(recorded):
@@ -63,24 +83,115 @@ def test_cheapest_unmarked_detector_runs_completely():
     assert quick_quotas(recorded, [detector], budget_s=0) == {B: 0}
 
 
-def test_ci_keeps_its_budget_and_its_required_tests_and_rotates(suite):
-    cases, quotas = collected(suite), quick_quotas(suite, [], 5)
-    quick = for_quick(cases, quotas)
-    runs = [for_ci(cases, suite, quotas, seed, budget_s=40) for seed in range(30)]
+def test_ci_keeps_its_budget_and_repeats_nothing(suite):
+    cases = collected(suite)
+    quotas = quick_quotas(suite, [], 5)
+    for seed in range(TURNS):
+        chosen = for_ci(cases, suite, quotas, seed, budget_s=30)
+        assert 25 < total_s(chosen, suite) <= 30
+        assert not chosen & for_quick(cases, quotas)
+        assert chosen == for_ci(cases[:], suite, quotas, seed, budget_s=30)
+
+
+@pytest.mark.parametrize("first_seed", [0, 7, 392_682_842_954])
+def test_each_function_has_a_turn_in_any_consecutive_seeds(first_seed):
+    """The costly functions would rarely be chosen by chance, and the budget allows little more than the turns."""
+    rng = random.Random(first_seed)
+    recorded = {
+        Function(f"a/test_{number % 9}.py", f"test_{number}"): marked(
+            rng.randint(1, 9), rng.choice([0.125, 1, 25])
+        )
+        for number in range(120)
+    }
+    cases = collected(recorded)
+    budget_s = sum(entry.large.each_s for entry in recorded.values()) / TURNS + 25
+    seeds = range(first_seed, first_seed + TURNS)
+    runs = [for_ci(cases, recorded, {}, seed, budget_s) for seed in seeds]
+    assert {function_of(case.id) for chosen in runs for case in chosen} == recorded.keys()
+    assert all(total_s(chosen, recorded) <= budget_s for chosen in runs)
+
+
+def test_each_case_of_a_costly_function_has_a_turn():
+    recorded = {Function(A.file, f"test_{number}"): marked(3, 10) for number in range(TURNS)}
+    cases = collected(recorded)
+    runs = [for_ci(cases, recorded, {}, seed, budget_s=10) for seed in range(3 * TURNS)]
+    assert set().union(*runs) == set(cases)
+
+
+def test_ci_requires_all_data_and_the_programs_of_the_previous_release():
+    data = Function("released/stored/test_a.py", "test_data")
+    program = Function("released/test_a.py", "test_program")
+    recorded = {data: marked(2, 1), program: marked(2, 1)}
+    cases = [
+        Case(f"tests/{file}::{name}[{release}]", is_marked=True)
+        for file, name in recorded
+        for release in RELEASES[-2:]
+    ]
+    older_program = cases[2]
+    assert for_ci(cases, recorded, {}, 0, budget_s=0) == set(cases) - {older_program}
+    runs = [for_ci(cases, recorded, {}, seed, budget_s=4) for seed in range(TURNS)]
+    assert all(chosen >= set(cases) - {older_program} for chosen in runs)
+    assert any(older_program in chosen for chosen in runs)
+
+
+def test_required_tests_exist():
+    root = Path(__file__).parents[1]
+    assert RELEASES[-1] == PREVIOUS_RELEASE
+    for prefix in ALWAYS_IN_CI:
+        path, _, name = prefix.partition("::")
+        assert f"def {name}(" in (root / path).read_text() if name else any((root / path).glob("test_*.py"))
+
+
+@pytest.mark.parametrize("seed", [0, 1])
+def test_ci_refuses_required_tests_that_leave_less_than_a_quarter(seed):
+    recorded = {Function("released/stored/test_a.py", "test_a"): marked(1, 76), A: marked(1, 1)}
+    with pytest.raises(OverBudget, match="cost 76 s of its budget of 100 s"):
+        for_ci(collected(recorded), recorded, {}, seed, budget_s=100)
+    assert len(for_ci(collected(recorded), recorded, {}, seed, budget_s=102)) == 2
+
+
+@pytest.mark.parametrize("seed", [0, 1])
+def test_ci_refuses_a_function_that_would_never_fit(seed):
+    recorded = {A: marked(1, 101), B: marked(1, 1)}
+    with pytest.raises(OverBudget, match="needs 101 s"):
+        for_ci(collected(recorded), recorded, {}, seed, budget_s=100)
+
+
+def test_ci_prefers_a_test_with_processes_from_each_folder():
+    recorded = {Function("a/test_a.py", "test_cheap"): marked(200, 0.1)}
+    recorded |= {Function(f"{folder}/test_b.py", "test_b"): marked(1, 2, processes=True) for folder in "abc"}
+    for seed in range(TURNS):
+        chosen = for_ci(collected(recorded), recorded, {}, seed, budget_s=7)
+        assert sum("test_b" in case.id for case in chosen) == 3
+
+
+def table(name, **columns):
+    """Return a case for each combination. A column is the number of values of a parameter."""
+    rows = product(*([(column, value) for value in range(count)] for column, count in columns.items()))
+    return [Case(f"tests/{A.file}::{name}[{row}]", values=frozenset(row)) for row in rows]
+
+
+def test_all_runs_each_value_and_varies_the_combinations():
+    cases = table(A.name, edit=30, record=5, way=3)
+    runs = [for_all(cases, {A: same(len(cases), 0.5)}, seed) for seed in range(3)]
     for chosen in runs:
-        assert 35 < total_s(chosen, suite) <= 40
-        assert not chosen & quick
-        assert {case for case in cases if "released/" in case.id} <= chosen | quick
-        assert {function_of(case.id).file for case in chosen if case.is_marked} == {file for file, _ in suite}
-    assert quick.union(*runs) == set(cases)
-    assert for_ci(cases, suite, quotas, 0, budget_s=40) == runs[0]
+        assert len(chosen) == 30
+        assert len({value for case in chosen for value in case.values}) == 30 + 5 + 3
+    assert runs[0] != runs[1]
 
 
-def test_costly_process_test_is_required_only_if_its_folder_has_no_other():
-    costly, other = Entry(MARKED, Cost(1, 100), True), Function("a/test_b.py", "test_a")
-    for recorded, required in ({A: costly}, A), ({A: costly, other: Entry(MARKED, Cost(1, 5), True)}, other):
-        chosen = for_ci(collected(recorded), recorded, {}, 0, budget_s=0)
-        assert [function_of(case.id) for case in chosen] == [required]
+@pytest.mark.parametrize(("each_s", "count"), [(10, SEEDS_MIN), (FUNCTION_S / 8, 8), (FUNCTION_S / 64, 50)])
+def test_all_tries_few_seeds_unless_they_are_cheap(each_s, count):
+    assert len(for_all(table(A.name, seed=50), {A: same(50, each_s)}, 0)) == count
+
+
+def test_all_keeps_regressions_releases_new_tests_and_costly_functions():
+    released = Function("released/test_a.py", "test_a")
+    recorded = {A: same(50, 10), B: same(1, 500), released: same(50, 10)}
+    cases = [case._replace(is_regression=True) for case in table(A.name, seed=50)]
+    cases += collected({B: recorded[B], released: recorded[released]})
+    cases += table("test_new", seed=50)
+    assert for_all(cases, recorded, 0) == set(cases)
 
 
 @pytest.mark.parametrize("large", [Cost(3, 0.1), Cost(1, 1.0)], ids=["more cases", "longer"])
@@ -144,19 +255,24 @@ def project(tmp_path: Path):
     """A project with the support code of these tests, and with three tests of its own."""
     here, tests = Path(__file__).parent, tmp_path / "tests"
     shutil.copytree(here / "mutants", tests / "mutants", ignore=shutil.ignore_patterns("test_*"))
-    for name in ("__init__", "conftest", "costs", "levels", "programs", "reporting", "selection"):
+    for name in ("__init__", "choosing", "conftest", "costs", "levels", "programs", "reporting", "selection"):
         shutil.copy(here / f"{name}.py", tests)
-    (tmp_path / "pytest.ini").write_text("[pytest]\ntestpaths = tests\nmarkers = ci\n")
+    (tmp_path / "pytest.ini").write_text("[pytest]\ntestpaths = tests\nmarkers = ci\n alone\n regression\n")
     (tests / "test_sample.py").write_text(SAMPLE)
     (tests / "costs.txt").write_text("test_sample.py\n test_costly 1 500.0 1 500.0\n test_gone 1 1.0 1 1.0\n")
     return tmp_path
 
 
-def passed(project, level, *words):
+def run_pytest(project, level, *words):
     options = "-rp", "-p", "no:asyncio", f"--basetemp={project / 'temporary'}"
     with Program(["-m", "pytest", *options, *words], {**os.environ, "LEVEL": level}, cwd=project) as program:
         output = b"".join(program.communicate()).decode()
-    assert program.wait() == 0, output
+    return program.wait(), output
+
+
+def passed(project, level, *words):
+    code, output = run_pytest(project, level, *words)
+    assert code == 0, output
     return {line.partition("::test_")[2] for line in output.splitlines() if line.startswith("PASSED")}
 
 
@@ -174,6 +290,52 @@ def passed(project, level, *words):
 )
 def test_command_line_overrides_the_budget(project, level, words, expected):
     assert passed(project, level, *words.split()) == set(expected.split())
+
+
+TABLES = """
+import pytest
+
+@pytest.mark.parametrize("seed", range(9))
+def test_search(seed): pass
+
+@pytest.mark.regression
+@pytest.mark.parametrize("seed", range(9))
+def test_known(seed): pass
+
+@pytest.mark.parametrize("way", ["leader", "all", "plain"])
+@pytest.mark.parametrize("edit", [[1], [2], [3], [4]])
+def test_table(edit, way): pass
+
+@pytest.mark.alone
+def test_idle(): pass
+"""
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize(
+    ("words", "expected"),
+    [
+        ("-n 2", {"search": SEEDS_MIN, "known": 9, "table": 4}),
+        ("--every-case", {"search": 9, "known": 9, "table": 12}),
+        ("--alone", {"idle": 1}),
+    ],
+)
+def test_whole_suite_is_sampled_and_divided(project, words, expected):
+    (project / "tests/test_sample.py").write_text(TABLES)
+    lines = "".join(f" test_{name} 9 5.0 9 5.0\n" for name in ("search", "known", "table"))
+    (project / "tests/costs.txt").write_text(f"test_sample.py\n{lines}")
+    assert Counter(test.partition("[")[0] for test in passed(project, "all", *words.split())) == expected
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("workers", ["0", "2"])
+def test_full_budget_fails_the_run_with_a_message(project, workers):
+    many = "@pytest.mark.ci\n@pytest.mark.parametrize('number', range(999))\ndef test_many(number): pass\n"
+    (project / "tests/test_sample.py").write_text(SAMPLE + many)
+    code, output = run_pytest(project, "ci", "-n", workers)
+    assert code == pytest.ExitCode.USAGE_ERROR
+    assert "error: the required tests of CI cost 4,000 s" in output
+    assert "Traceback" not in output
 
 
 @pytest.mark.ci

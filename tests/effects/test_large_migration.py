@@ -19,6 +19,7 @@ def later_shop():
 
 
 @pytest.mark.ci
+@pytest.mark.alone
 def test_many_migrated_rows_commit_without_an_election(tmp_path):
     async def scenario(nodes):
         await nodes.start_nodes(shop, 1, 2, 3)

@@ -10,6 +10,7 @@ from totora import Client
 
 
 @pytest.mark.ci
+@pytest.mark.alone
 def test_many_changed_rows_commit_without_an_election(tmp_path):
     """LEVEL=all uses the default election timeout, so it needs a machine that does not stall the nodes."""
 

@@ -8,7 +8,6 @@ import pytest
 from msgspec.msgpack import encode
 
 from tests import probe
-from tests.levels import level
 from tests.upgrades.callers import Cluster
 from totora import ConfigurationError, InvalidRequest, RaftError
 from totora.machines.store.changes import RecordChange
@@ -92,13 +91,14 @@ async def learner(cluster, fields, kind):
     return cluster.objects[4]
 
 
-def sample(*columns):
+def combinations(*columns):
     """A set allows no field without a mark."""
-    cases = [each for each in product(*columns) if each[:2] != ("Set", "field")]
-    return cases if level() == "all" else cases[::7]
+    return [each for each in product(*columns) if each[:2] != ("Set", "field")]
 
 
-@pytest.mark.parametrize(("kind", "edit", "writer"), sample(["Dict", "Set"], EDITS, [client, held, learner]))
+@pytest.mark.parametrize(
+    ("kind", "edit", "writer"), combinations(["Dict", "Set"], EDITS, [client, held, learner])
+)
 def test_value_outside_the_agreed_type_is_refused(kind, edit, writer):
     old, new, values = EDITS[edit]
 
@@ -113,7 +113,7 @@ def test_value_outside_the_agreed_type_is_refused(kind, edit, writer):
     Cluster().run(scenario, release(old, kind))
 
 
-@pytest.mark.parametrize(("kind", "edit"), sample(["Dict", "Set"], WIDER))
+@pytest.mark.parametrize(("kind", "edit"), combinations(["Dict", "Set"], WIDER))
 def test_first_wider_value_ends_the_way_back(kind, edit):
     old, new, values = EDITS[edit]
 
