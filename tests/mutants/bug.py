@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from types import CodeType, FunctionType, TracebackType
 from typing import Any, Final, TypeAlias
 
+from totora.schema.analyses import forget_analyses
 from totora.sim.simulation import WorkloadName
 
 __all__ = ["Bug", "InvalidPatch", "Mistake"]
@@ -56,6 +57,9 @@ class Bug:
         watch = _CrashWatch()
         with ExitStack() as undo:
             undo.callback(watch.check, self.name)
+            # Kept results would hide a bug in the analysis of types, or outlive it.
+            forget_analyses()
+            undo.callback(forget_analyses)
             for function, source in self.sources().items():
                 undo.callback(setattr, function, "__code__", function.__code__)
                 undo.callback(function.__globals__.pop, _WATCH, None)

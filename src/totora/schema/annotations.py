@@ -5,7 +5,6 @@ from __future__ import annotations
 import dataclasses
 import inspect
 from collections.abc import Iterator
-from contextlib import suppress
 from types import BuiltinMethodType, UnionType
 from typing import (
     Annotated,
@@ -25,6 +24,7 @@ from typing import (
 
 import msgspec
 
+from .analyses import mark_provisional, once_per_type
 from .generics import arguments, filled_in
 from .models import is_model, model_hints
 
@@ -77,9 +77,11 @@ def field_hints(record: Any) -> dict[str, Any]:
         hints = get_type_hints(kind, include_extras=True).items()
         return {name: filled_in(hint, arguments(record, owners.get(name, kind))) for name, hint in hints}
     except (NameError, TypeError, AttributeError, SyntaxError):
+        mark_provisional()
         return {}
 
 
+@once_per_type
 def require_safe(hint: Any) -> None:
     """Raises TypeError if msgspec would corrupt memory for this annotation. The fields of models are checked separately."""
     _require_safe(hint, [])
@@ -87,8 +89,10 @@ def require_safe(hint: Any) -> None:
 
 def _require_safe(hint: Any, seen: list[Any]) -> None:
     members: list[Member] = []
-    with suppress(NameError):  # The value of an alias is evaluated only now, and msgspec reports the name.
+    try:
         members += members_of(hint)
+    except NameError:  # The value of an alias is evaluated only now, and msgspec reports the name.
+        mark_provisional()
     if any(map(_is_fixed_tuple, members)) and any(
         each.is_limited for each in members if each.kind is not tuple
     ):

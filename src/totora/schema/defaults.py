@@ -8,6 +8,7 @@ from typing import Any, Final
 import msgspec
 from msgspec import inspect as mi
 
+from .analyses import mark_provisional
 from .models import is_model, model_data
 from .type_info import fields_of, types_in
 
@@ -27,6 +28,7 @@ def default_of(field: mi.Field) -> bytes | None:
     try:
         return encode_default(factory()) if is_constant(factory) else COMPUTED
     except Exception:  # The factory is a class of the user, which may need arguments or create itself.
+        mark_provisional()
         return COMPUTED
 
 

@@ -20,6 +20,7 @@ from ..core.version_numbers import includes, is_undecided, library_of, program_o
 from ..errors import ConfigurationError
 from ..types import Number
 from .additions import addable_objects, shared_parts
+from .analyses import once_per_type
 from .catalog import Catalog, Command, ObjectTypes
 from .interface import Interface
 from .schema import Schema
@@ -418,6 +419,7 @@ _PLAIN: Final = frozenset((plain_types(str).fingerprint, plain_types(bytes).fing
 """The fingerprints that do not depend on the versions of Python and msgspec."""
 
 
+@once_per_type
 def json_schema_digest(entry_type: Any) -> bytes:
     """Compute `EntryTypes.fingerprint`. Raises TypeError for types without a JSON schema."""
     schema = schema_of(entry_type) if has_models(entry_type) else msgspec.json.schema(entry_type)

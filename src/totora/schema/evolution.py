@@ -9,6 +9,7 @@ import msgspec
 
 from ..core.version_numbers import PROGRAM_VERSION_MAX
 from ..errors import ConfigurationError
+from .analyses import forget_analyses
 
 C = TypeVar("C")
 
@@ -58,6 +59,7 @@ def evolved(
         if not isinstance(kind, type) or _ATTRIBUTE in vars(kind):
             raise ConfigurationError(f"use @evolved once, on a class: {kind!r}")
         setattr(kind, _ATTRIBUTE, Evolution(dict(added), dict(renamed), dict(removed), since))
+        forget_analyses()  # The class may be part of a type that was analysed without the declaration.
         return kind
 
     return declare

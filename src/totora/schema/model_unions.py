@@ -11,6 +11,7 @@ from msgspec import inspect as mi
 from .annotations import require_safe
 from .evolution import evolution_of
 from .field_types import StandIn, rewritten, union_of
+from .frozen_time import allow_frozen_annotations
 from .models import is_model
 
 
@@ -31,6 +32,7 @@ def with_unions(hint: Any) -> Any:
 
     Raises TypeError if members cannot be distinguished, or if msgspec would crash.
     """
+    allow_frozen_annotations()
     require_safe(hint)
     return rewritten(hint, _union) if "pydantic" in sys.modules else hint
 

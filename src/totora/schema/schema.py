@@ -152,7 +152,7 @@ class Schema(msgspec.Struct, frozen=True, omit_defaults=True, dict=True):
         return bool(left)
 
     @cached_property
-    def hashed_records(self) -> set[int]:
+    def hashed_records(self) -> frozenset[int]:
         """The indexes of the records inside the keys of dictionaries and the members of sets."""
         kinds = [self.kind, *(field.kind for record in self.records for field in record.fields)]
         found: list[int] = []
@@ -167,7 +167,7 @@ class Schema(msgspec.Struct, frozen=True, omit_defaults=True, dict=True):
                 for each in _records_in(field.kind)
                 if each not in found
             )
-        return set(found)
+        return frozenset(found)
 
     def at(self, version: int) -> Schema:
         """This type without the additions of later versions of the program."""

@@ -13,6 +13,7 @@ from msgspec import inspect as mi
 from msgspec.structs import replace
 
 from ..errors import ConfigurationError
+from .analyses import once_per_type
 from .defaults import default_of
 from .evolution import Evolution, evolution_of
 from .schema import Compound, Constant, Field, Kind, Record, Schema, members_of
@@ -35,11 +36,19 @@ def schema_of(kind: Any, name: str = "type", *, allows_custom: bool = False) -> 
     allows_custom: describe classes that msgspec does not know as "custom".
     """
     try:
-        reader = _Reader(allows_custom)
-        root = reader.read(type_info(kind))
+        return _schema_with_custom(kind) if allows_custom else _schema_without_custom(kind)
     except (TypeError, NotImplementedError, NameError) as error:
         raise unsupported(name, kind, error) from error
-    return Schema(root, tuple(reader.records))
+
+
+@once_per_type
+def _schema_with_custom(kind: Any) -> Schema:
+    return _Reader(allows_custom=True).schema(kind)
+
+
+@once_per_type
+def _schema_without_custom(kind: Any) -> Schema:
+    return _Reader(allows_custom=False).schema(kind)
 
 
 def unsupported(name: str, kind: Any, error: Exception) -> ConfigurationError:
@@ -90,6 +99,10 @@ class _Reader:
         self._allows_custom = allows_custom
         self.records: list[Record] = []
         self._numbers: dict[Any, int] = {}
+
+    def schema(self, kind: Any) -> Schema:
+        root = self.read(type_info(kind))
+        return Schema(root, tuple(self.records))
 
     def read(self, info: mi.Type) -> Kind:
         while isinstance(info, mi.Metadata):

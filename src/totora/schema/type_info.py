@@ -11,14 +11,13 @@ import dataclasses
 import sys
 from collections.abc import Callable, Iterator
 from enum import Enum
-from functools import lru_cache
 from typing import Any, Final, TypeAlias, cast, get_origin
 
 import msgspec
 from msgspec import inspect as mi
 
+from .analyses import mark_provisional, once_per_type
 from .field_types import Scalar, as_text, union_of
-from .frozen_time import allow_frozen_annotations
 from .model_unions import ModelUnion, with_unions
 from .models import is_model, model_hints
 
@@ -51,6 +50,7 @@ def type_info(hint: Any) -> mi.Type:
     models: dict[tuple[type, str | None], mi.Type] = {}
 
     def model_info(model: type, tag_field: str | None, tag: str | int | None) -> mi.Type:
+        mark_provisional()  # `model_rebuild` can complete or change a model.
         if (model, tag_field) not in models:
             models[model, tag_field] = (
                 mi.CustomType(model)
@@ -64,7 +64,6 @@ def type_info(hint: Any) -> mi.Type:
 
 def _expanded(hint: Any, model_info: Callable[[type, str | None, str | int | None], mi.Type]) -> mi.Type:
     """`msgspec.inspect.type_info` without stand-ins. model_info: the type for a model with a tag field and a tag."""
-    allow_frozen_annotations()
 
     def expand(part: Any) -> Any:
         match part:
@@ -139,7 +138,12 @@ def _check_field(hint: Any) -> None:
 
 def has_models(hint: Any) -> bool:
     """Whether an annotation contains a supported model."""
-    return "pydantic" in sys.modules and any(map(is_model, classes_in(hint)))
+    return "pydantic" in sys.modules and _has_models(hint)
+
+
+@once_per_type
+def _has_models(hint: Any) -> bool:
+    return any(map(is_model, classes_in(hint)))
 
 
 def children(info: mi.Type) -> Iterator[mi.Type]:
@@ -169,6 +173,7 @@ def types_in(hint: Any) -> list[mi.Type]:
     try:
         return list(walk(type_info(hint)))
     except (TypeError, ValueError, NotImplementedError):
+        mark_provisional()
         return []
 
 
@@ -182,19 +187,16 @@ def classes_in(hint: Any) -> list[type]:
     try:
         return [class_of(info) for info in types_in(hint) if isinstance(info, RecordInfo | mi.EnumType)]
     except NameError:
+        mark_provisional()
         return []
 
 
-def fields_of(kind: type) -> tuple[str, ...]:
+@once_per_type
+def fields_of(kind: Any) -> tuple[str, ...]:
     """The names of the fields of a record class, in the order of their definition; empty for other classes.
 
     Values of a typed dictionary are plain dictionaries, and those of a named tuple are also tuples.
     """
-    return _fields_of(cast(Any, kind))
-
-
-@lru_cache(maxsize=1_024)
-def _fields_of(kind: Any) -> tuple[str, ...]:
     if issubclass(kind, msgspec.Struct):
         return tuple(kind.__struct_fields__)
     if is_model(kind):

@@ -100,9 +100,10 @@ class CallType:
         # All classes that derive from a generic class share its methods, but have different argument types.
         key = (kind, tag) if scope else tag
         if key not in method.messages:
-            method.messages[key] = evolved(added=method.added, renamed=method.renamed)(
-                _message(tag, parameters, hints)
-            )
+            message = _message(tag, parameters, hints)
+            if method.added or method.renamed:  # Each declaration drops the analyses of all types.
+                evolved(added=method.added, renamed=method.renamed)(message)
+            method.messages[key] = message
         self.message: Any = method.messages[key]
         self.schema: Schema | None = None
         if method.changes and not is_ready_made(owner):

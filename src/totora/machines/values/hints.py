@@ -14,6 +14,7 @@ import msgspec
 from msgspec import inspect as mi
 
 from ...errors import ConfigurationError
+from ...schema.analyses import once_per_type
 from ...schema.field_types import as_text
 from ...schema.models import encode
 from ...schema.type_info import fields_of, model_problem, type_info, types_in
@@ -64,7 +65,14 @@ def custom_types(hint: Any) -> list[type]:
     """The types in an annotation that msgspec does not know. It accepts any class as a type, and fails only when it encodes or
     decodes a value. An invalid annotation, which msgspec refuses itself, contains none.
     """
+    if not _has_custom_types(hint):  # The usual answer can be kept, unlike a list of classes.
+        return []
     return list(dict.fromkeys(info.cls for info in types_in(hint) if isinstance(info, mi.CustomType)))
+
+
+@once_per_type
+def _has_custom_types(hint: Any) -> bool:
+    return any(isinstance(info, mi.CustomType) for info in types_in(hint))
 
 
 def refused(kinds: Collection[type], why: str) -> str:

@@ -19,6 +19,7 @@ from typing import Any, Final, TypeVar, cast, get_type_hints
 from msgspec import UNSET
 from msgspec import inspect as mi
 
+from ...schema.analyses import mark_provisional, once_per_type
 from ...schema.decoding import decoder_of
 from ...schema.evolution import evolution_of
 from ...schema.models import encode
@@ -30,6 +31,7 @@ T = TypeVar("T")
 _SCALARS: Final = frozenset((str, int, float, bool, bytes, NoneType))
 
 
+@once_per_type
 def has_added_fields(hint: Any) -> bool:
     """Whether values of this type may need `set_added_fields`."""
     return any(map(_added_defaults, classes_in(hint)))
@@ -48,11 +50,13 @@ def set_all_fields(value: object) -> None:
         _set(record, {name: decoded_default(kind, name) for name in class_defaults(kind)})
 
 
+@once_per_type
 def may_be_incomplete(hint: Any) -> bool:
     """Whether values of this type may contain a record with unset fields."""
     try:
         return _have_defaults(types_in(hint))
     except NameError:
+        mark_provisional()
         return True
 
 

@@ -1,0 +1,104 @@
+"""`once_per_type`: keeps the result of analysing a type, because the start of a node asks about each type many times.
+
+A result is found by the identity of the classes in a type, never by their names or by `==`. The cache refers to these
+classes only weakly, and a result must contain none, so it keeps no class alive.
+
+There is no lock, which a fork could leave locked. Threads that meet may repeat an analysis, with equal results.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Hashable
+from functools import wraps
+from types import GenericAlias, UnionType
+from typing import Any, Final, TypeAlias, TypeVar, Union, get_args, get_origin
+from weakref import ref
+
+R = TypeVar("R")
+
+RESULTS_MAX: Final = 2_048
+"""The maximum number of results of one analysis. Beyond it they are all dropped."""
+
+_Parts: TypeAlias = tuple[ref[Any], ...]
+"""The objects whose `id` is in a key. Once one of them is collected, a new object may get its `id`."""
+
+
+class _Cache:
+    """tables: the results of each analysis. period: is replaced when running analyses must not be kept."""
+
+    def __init__(self) -> None:
+        self.tables: list[dict[Hashable, Any]] = []
+        self.period = object()
+
+
+_CACHE: Final = _Cache()
+
+
+def once_per_type(analyse: Callable[[Any], R]) -> Callable[[Any], R]:
+    """Keep the results of a function of one annotation. Errors are not kept.
+
+    A result must be immutable, because callers share it, and must not refer to a class of the user.
+    """
+    table: dict[Hashable, tuple[R, _Parts]] = {}
+    _CACHE.tables.append(table)
+
+    @wraps(analyse)
+    def result_for(hint: Any) -> R:
+        # Some callers ask for each value, so a class gets its key without a call.
+        key = id(hint) if issubclass(type(hint), type) else _key_of(hint, [])
+        if (kept := table.get(key)) is not None:
+            result, parts = kept
+            for part in parts:
+                if part() is None:
+                    break
+            else:
+                return result
+        period = _CACHE.period
+        result = analyse(hint)
+        if period is _CACHE.period and (new_parts := _parts_of(hint)) is not None:
+            if len(table) >= RESULTS_MAX:
+                table.clear()
+            table[key] = (result, new_parts)
+        return result
+
+    return result_for
+
+
+def mark_provisional() -> None:
+    """Keep no result of the analyses that are running now, because a later one may find something else.
+
+    Call this where an analysis goes on after an error in an annotation: an unknown name may be defined later.
+    """
+    _CACHE.period = object()
+
+
+def forget_analyses() -> None:
+    """Drop all results, because a class or an analysis has changed."""
+    mark_provisional()
+    for table in _CACHE.tables:
+        table.clear()
+
+
+def _key_of(hint: Any, parts: list[Any]) -> Hashable:
+    """The key for an annotation. parts: receives the objects whose `id` is in the key.
+
+    `list[A]` and `A | B` are new objects each time, so their key consists of their parts. All other annotations count
+    by identity. `typing` reuses those that it creates, such as `Literal[1]`.
+    """
+    if hint is None or hint is ...:  # These exist for ever, and have no weak references.
+        return id(hint)
+    origin = get_origin(hint)
+    if type(hint) is GenericAlias or origin is Union or origin is UnionType:
+        return tuple([_key_of(each, parts) for each in (origin, *get_args(hint))])
+    parts.append(hint)
+    return id(hint)
+
+
+def _parts_of(hint: Any) -> _Parts | None:
+    """None: a part has no weak references, like the text in `list["Row"]`, so the result cannot be kept."""
+    parts: list[Any] = []
+    _key_of(hint, parts)
+    try:
+        return tuple(map(ref, parts))
+    except TypeError:
+        return None
