@@ -1,20 +1,52 @@
-"""Runs a test once for each release."""
+"""Runs a test once for each release. A test that concerns only some of them parametrizes `release` itself."""
+
+import os
+import tempfile
+from contextlib import suppress
+from pathlib import Path
 
 import pytest
 
 from tests.released.release import RELEASES, programs
 
 
-@pytest.fixture(
-    scope="module",
-    params=[*(pytest.param(name, marks=pytest.mark.ci) for name in RELEASES[:-1]), RELEASES[-1]],
-)
+@pytest.fixture(params=[*(pytest.param(name, marks=pytest.mark.ci) for name in RELEASES[:-1]), RELEASES[-1]])
 def release(request):
-    """The name of a release. The quick level tests only the latest one."""
+    """The commit of a release. The quick level tests only the latest one."""
     return request.param
 
 
-@pytest.fixture(scope="module")
-def released(release, tmp_path_factory):
-    """A folder with the programs of the release."""
-    return programs(tmp_path_factory.mktemp("released"), release)
+@pytest.fixture(scope="session")
+def programs_of(tmp_path_factory):
+    """A function that returns the folder with the programs of a release. Tests must not change that folder.
+
+    All tests and workers of a run share it, because Python needs seconds to compile a package at its first import.
+    """
+    shared = tmp_path_factory.getbasetemp()
+    if "PYTEST_XDIST_WORKER" in os.environ:
+        shared = shared.parent
+
+    def programs_of(release):
+        folder = shared / f"released-{release}"
+        if not folder.exists():
+            with tempfile.TemporaryDirectory(dir=shared) as scratch:
+                extracted = programs(Path(scratch) / release, release)
+                with suppress(OSError):  # Another worker may have been faster.
+                    extracted.rename(folder)
+        # Without the folder, a test would silently import the current package in place of the released one.
+        assert (folder / "src" / "totora").is_dir()
+        return folder
+
+    return programs_of
+
+
+@pytest.fixture
+def released(release, programs_of):
+    """The folder with the programs of the release."""
+    return programs_of(release)
+
+
+@pytest.fixture
+def package(released):
+    """The value of PYTHONPATH with which a program imports the totora of the release."""
+    return released / "src"

@@ -9,7 +9,7 @@ import shutil
 import pytest
 
 from support.ports import free_addresses
-from tests.released.release import programs, python
+from tests.released.release import python
 from tests.released.shelves import ROOT
 from totora.core.rules import RULES
 
@@ -19,9 +19,9 @@ pytestmark = pytest.mark.ci
 class Site:
     """Runs `tests.released.corrected`. The directory "empty" has no commands, and the release has worked in "worked"."""
 
-    def __init__(self, folder):
+    def __init__(self, folder, package):
         self.folder, self.port = folder, free_addresses(1)[1][1]
-        self.old = programs(folder / "released", "3341ce1") / "src"
+        self.old = package
         self.run(folder / "empty", source=self.old)
         self.expected = self.run(self.copy(folder / "empty", folder / "worked"), "work", source=self.old)
 
@@ -35,9 +35,9 @@ class Site:
         return seen
 
 
-@pytest.fixture(scope="module")
-def site(tmp_path_factory):
-    return Site(tmp_path_factory.mktemp("corrected"))
+@pytest.fixture(scope="module", params=["3341ce1"])
+def site(request, programs_of, tmp_path_factory):
+    return Site(tmp_path_factory.mktemp("corrected"), programs_of(request.param) / "src")
 
 
 def test_log_and_checkpoint_of_the_release_give_its_state(site, tmp_path):

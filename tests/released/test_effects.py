@@ -4,7 +4,7 @@ import pytest
 
 from support.ports import free_addresses
 from support.waiting import HANG_S
-from tests.released.release import RELEASES, programs, python
+from tests.released.release import python, since
 from totora import Node, Settings
 from totora.types import format_address
 
@@ -48,12 +48,11 @@ if __name__ == "__main__":
 
 
 @pytest.mark.ci
-@pytest.mark.parametrize("commit", RELEASES[3:])
-def test_earlier_client_gets_outcomes_and_reads_the_calls(commit, tmp_path):
+@pytest.mark.parametrize("release", since("3341ce1"))
+def test_earlier_client_gets_outcomes_and_reads_the_calls(package, tmp_path):
     (tmp_path / "ledger.py").write_text(PROGRAM)
     scope, nodes = {"__name__": __name__}, free_addresses(1)
     exec(PROGRAM, scope)  # noqa: S102 - the source above
-    old = programs(tmp_path / "released", commit) / "src"
     with Node(1, nodes, objects=[scope["ledger"]], settings=Settings(request_timeout_s=HANG_S)):
-        printed = python("ledger.py", f"1={format_address(nodes[1])}", cwd=tmp_path, source=old)
+        printed = python("ledger.py", f"1={format_address(nodes[1])}", cwd=tmp_path, source=package)
     assert printed.split() == ["Ledger.fill", "Ledger.fill", "(keys).once", "Ledger.pair", "Ledger.fill"]

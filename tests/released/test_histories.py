@@ -6,20 +6,15 @@ import msgspec
 import pytest
 
 from tests.released.histories import ALL, HISTORIES
-from tests.released.release import programs, python
+from tests.released.release import python
 from tests.sim.releases import logged
 from tests.upgrades.shop import Shops
 
-pytestmark = pytest.mark.ci
+pytestmark = [pytest.mark.ci, pytest.mark.parametrize("release", ["677a92c"])]
 
 
-@pytest.fixture(scope="module")
-def released(tmp_path_factory):
-    return programs(tmp_path_factory.mktemp("released"), "677a92c") / "src"
-
-
-def upgrade(name, released, path, scenario):
-    python("-m", "tests.released.histories", name, path, cwd=Path(__file__).parents[2], source=released)
+def upgrade(name, package, path, scenario):
+    python("-m", "tests.released.histories", name, path, cwd=Path(__file__).parents[2], source=package)
     cluster = Shops()
     for host, files in zip(cluster.hosts.values(), msgspec.msgpack.decode(path.read_bytes()), strict=True):
         for file_name, data in files.items():
@@ -35,7 +30,7 @@ def upgrade(name, released, path, scenario):
     cluster.world.run(main)
 
 
-def test_replicas_that_differ_are_reported(released, tmp_path):
+def test_replicas_that_differ_are_reported(package, tmp_path):
     async def scenario(cluster):
         assert "Shop.limit" in cluster.hosts[2].running.status().diverged
         await cluster.hosts[2].running.repair()
@@ -43,11 +38,11 @@ def test_replicas_that_differ_are_reported(released, tmp_path):
         assert logged(cluster.world, "catalog_stored")
         assert [await cluster.shop(id).is_used() for id in ALL] == [True] * 3
 
-    upgrade("split", released, tmp_path / "disks", scenario)
+    upgrade("split", package, tmp_path / "disks", scenario)
 
 
 @pytest.mark.parametrize("name", list(HISTORIES)[1:])
-def test_unchanged_program_gets_a_catalog_and_loses_nothing(name, released, tmp_path):
+def test_unchanged_program_gets_a_catalog_and_loses_nothing(name, package, tmp_path):
     (first, _), *_, (last, _) = HISTORIES[name]
 
     async def scenario(cluster):
@@ -59,4 +54,4 @@ def test_unchanged_program_gets_a_catalog_and_loses_nothing(name, released, tmp_
             assert await cluster.shop().is_used()
         assert await cluster.agreed() == "({1: 100, 2: 100}, 12)"
 
-    upgrade(name, released, tmp_path / "disks", scenario)
+    upgrade(name, package, tmp_path / "disks", scenario)

@@ -7,7 +7,7 @@ import pytest
 
 from support.ports import free_addresses
 from support.waiting import eventually_in_thread
-from tests.released.release import programs, python
+from tests.released.release import python, since
 from tests.released.shelves import Shelf, states
 
 pytestmark = pytest.mark.ci
@@ -20,8 +20,8 @@ class Forum(Shelf):
 class Site:
     """Three processes, each of which runs any release of the program with either totora."""
 
-    def __init__(self, stack, folder, commit="3016b68"):
-        self.released = programs(folder / "released", commit) / "src"
+    def __init__(self, stack, folder, package):
+        self.released = package
         self.stack, self.folder, self.nodes = stack, folder, {}
         self.ports = [port for _, port in free_addresses(3).values()]
         self.listed = ",".join(f"{id}=127.0.0.1:{port}" for id, port in enumerate(self.ports, start=1))
@@ -54,9 +54,10 @@ class Site:
         return self.totora(*words, "--nodes", self.listed, "--timeout", "60")
 
 
-def test_held_release_goes_back_to_3016b68(tmp_path):
+@pytest.mark.parametrize("release", ["3016b68"])
+def test_held_release_goes_back(package, tmp_path):
     with ExitStack() as stack:
-        site = Site(stack, tmp_path)
+        site = Site(stack, tmp_path, package)
         site.start("first", 1, 2, 3, is_old=True)
         assert site.ask_all("work a") == ["1"] * 3
 
@@ -146,19 +147,19 @@ with Node(1, {1: ("127.0.0.1", int(sys.argv[1]))}, objects=[bank := Bank()], dat
 """
 
 
-def test_class_that_is_converted_during_a_hold_of_the_rules_goes_back(tmp_path):
+@pytest.mark.parametrize("release", ["3016b68"])
+def test_class_that_is_converted_during_a_hold_of_the_rules_goes_back(package, tmp_path):
     """Its commands are refused. The table has several parts in the snapshot, and 3016b68 reads all of them."""
-    released = programs(tmp_path / "released", "3016b68") / "src"
     (tmp_path / "bank.py").write_text(CONVERSION)
     port, count = str(free_addresses(1)[1][1]), 20_000
     total = f"{count * (count + 1) // 2} None\n"
-    assert python("bank.py", port, str(count), cwd=tmp_path, source=released).endswith(total)
+    assert python("bank.py", port, str(count), cwd=tmp_path, source=package).endswith(total)
     held = python("bank.py", port, "1", cwd=tmp_path)
     assert "the release is held until `totora finalize`" in held
     assert held.endswith(total)
     for checkpoint in tmp_path.glob("data/*.checkpoint"):  # So only the snapshot has the state.
         checkpoint.unlink()
-    assert python("bank.py", port, "0", cwd=tmp_path, source=released).endswith(total)
+    assert python("bank.py", port, "0", cwd=tmp_path, source=package).endswith(total)
 
 
 REFUSAL = """
@@ -197,13 +198,13 @@ except RaftError as error:
 
 
 @pytest.fixture
-def stock(tmp_path):
+def stock(package, tmp_path):
     """Runs that program. Its plain class has begun the log with release 0.4.0, and has added 2**63."""
-    released, port = programs(tmp_path / "released", "3341ce1") / "src", str(free_addresses(1)[1][1])
+    port = str(free_addresses(1)[1][1])
     (tmp_path / "stock.py").write_text(REFUSAL)
 
     def run(words):
-        source = {"source": released} if "0.4.0" in words else {}
+        source = {"source": package} if "0.4.0" in words else {}
         return python("stock.py", port, *words.split(), cwd=tmp_path, **source)
 
     assert run("0.4.0 add much").endswith(f"{2**63}\n")
@@ -211,6 +212,7 @@ def stock(tmp_path):
 
 
 @pytest.mark.parametrize("last", ["0.4.0 converted crash", "converted held"])
+@pytest.mark.parametrize("release", ["3341ce1"])
 def test_command_that_a_conversion_of_the_previous_release_has_refused_stays_failed(stock, last):
     """The log has the version of the conversion, or a checkpoint follows the command."""
     crash = " crash" if "crash" in last else ""
@@ -219,22 +221,24 @@ def test_command_that_a_conversion_of_the_previous_release_has_refused_stays_fai
     assert stock("converted").endswith(f"{2**63}\n")
 
 
+@pytest.mark.parametrize("release", ["3341ce1"])
 def test_write_of_the_previous_release_survives_an_attempt_to_convert_it(stock):
     assert stock("0.4.0 add much crash").endswith(f"{2**64}\n")
     assert "cannot follow them" in stock("converted")
     assert stock("0.4.0").endswith(f"{2**64}\n")
 
 
+@pytest.mark.parametrize("release", ["3341ce1"])
 def test_previous_release_replays_the_commands_of_a_held_conversion(stock):
     assert stock("converted held add crash").endswith(f"{2**63 + 1}\n")
     assert stock("0.4.0 add").endswith(f"{2**63 + 2}\n")
     assert stock("converted").endswith(f"{2**63 + 2}\n")
 
 
-@pytest.mark.parametrize("commit", ["3016b68", "3341ce1", "677a92c"])
-def test_members_of_an_earlier_release_confirm_a_comparison(commit, tmp_path):
+@pytest.mark.parametrize("release", since("3016b68"))
+def test_members_of_an_earlier_release_confirm_a_comparison(package, tmp_path):
     with ExitStack() as stack:
-        site = Site(stack, tmp_path, commit)
+        site = Site(stack, tmp_path, package)
         site.start("first", 1, 2, 3, is_old=True)
         assert site.ask_all("work a") == ["1"] * 3
         site.start("second", 1, hold=False)

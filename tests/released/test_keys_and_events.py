@@ -5,9 +5,9 @@ import json
 import pytest
 
 from support.ports import free_addresses
-from tests.released.release import programs, python
+from tests.released.release import python
 
-pytestmark = pytest.mark.ci
+pytestmark = [pytest.mark.ci, pytest.mark.parametrize("release", ["3016b68"])]
 
 PROGRAM = r"""
 import json, logging, sys
@@ -84,11 +84,6 @@ with Client(nodes, **options) if data == "client" else Node(1, nodes, data_dir=d
 
 
 @pytest.fixture
-def old(tmp_path):
-    return programs(tmp_path / "released", "3016b68") / "src"
-
-
-@pytest.fixture
 def address():
     return f"127.0.0.1:{free_addresses(1)[1][1]}"
 
@@ -106,26 +101,26 @@ def evaluate(address, tmp_path, monkeypatch):
     return evaluate
 
 
-def test_retry_matches_across_the_upgrade_and_for_other_hash_seeds(evaluate, old):
-    first, count = evaluate("[*retries('old')], fail() and fail()", old)
+def test_retry_matches_across_the_upgrade_and_for_other_hash_seeds(evaluate, package, tmp_path):
+    first, count = evaluate("[*retries('old')], fail() and fail()", package)
     assert count == 4, "the release executes a call again if it cannot encode the error"
-    for checkpoint in (old.parents[1] / "data").glob("*.checkpoint"):
+    for checkpoint in (tmp_path / "data").glob("*.checkpoint"):
         checkpoint.unlink()
     retried, replayed, new, by_old_client = evaluate(
-        f"[*retries('old')], shop.counted.wait(), [*retries('new')], as_release({str(old)!r}, '[*retries(\"new\")]')"
+        f"[*retries('old')], shop.counted.wait(), [*retries('new')], as_release({str(package)!r}, '[*retries(\"new\")]')"
     )
     assert (retried, replayed, by_old_client) == (first, count, new)
     assert "reused" not in first + new
     assert evaluate("[*retries('new')]", seed=2) == new
 
 
-def test_only_a_restore_by_the_release_drops_its_events(evaluate, old, address, tmp_path):
+def test_only_a_restore_by_the_release_drops_its_events(evaluate, package, address, tmp_path):
     evaluate(
-        f"[*retries('a')], totora('backup', 'backup', '--nodes', '1={address}', '--timeout', '100')", old
+        f"[*retries('a')], totora('backup', 'backup', '--nodes', '1={address}', '--timeout', '100')", package
     )
-    for name, source, event in (("by_old", old, "compacted"), ("by_new", None, 1)):
+    for name, source, event in (("by_old", package, "compacted"), ("by_new", None, 1)):
         words = "restore", "backup", "--data", name, "--id", "1", "--address", address, "--write"
         python("-m", "totora.cli", *words, cwd=tmp_path, source=source)
         assert evaluate("first_event()", data=name) == event
     with pytest.raises(AssertionError, match="upgrade totora here"):
-        evaluate("first_event()", old, data="by_new")
+        evaluate("first_event()", package, data="by_new")

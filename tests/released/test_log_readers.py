@@ -33,7 +33,7 @@ asyncio.run(main())
 """
 
 
-def test_reader_gets_an_error_at_each_unknown_entry_and_can_continue(release, released, tmp_path):
+def test_reader_gets_an_error_at_each_unknown_entry_and_can_continue(release, package, tmp_path):
     """No entry is hidden from it, and the repetition of a call with a key does not look like a second call."""
     (tmp_path / "stock.py").write_text(inspect.getsource(inspect.getmodule(Objects)))
 
@@ -47,7 +47,7 @@ def test_reader_gets_an_error_at_each_unknown_entry_and_can_continue(release, re
             await objects.mails.put("delayed", delay_s=0.001)
             await eventually("the timer has run", lambda: objects.mails.machine.ready)
             words = "-c", READER, str(nodes[1][1])
-            return await asyncio.to_thread(python, *words, cwd=tmp_path, source=released / "src")
+            return await asyncio.to_thread(python, *words, cwd=tmp_path, source=package)
 
     # Later releases know keys, timers and delayed jobs.
     between = "unknown" if release in ("55eaf35", "23565f5") else "known"

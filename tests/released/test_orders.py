@@ -1,4 +1,4 @@
-"""Tests a rolling upgrade from 0.4.0 and 0.5.0 under load, with rows, jobs, timers, events and idempotency keys."""
+"""Tests a rolling upgrade from each release since 0.4.0 under load, with rows, jobs, timers, events and idempotency keys."""
 
 import json
 from contextlib import ExitStack
@@ -7,7 +7,7 @@ import pytest
 
 from support.ports import free_addresses
 from support.waiting import eventually_in_thread
-from tests.released.release import programs, python
+from tests.released.release import RULES_OF, python, since
 from tests.released.shelves import Shelf
 from totora.core.rules import RULES
 
@@ -26,9 +26,9 @@ class Process(Shelf):
 class Site:
     """Three nodes, and one client of each release. Only the current package gets a hold."""
 
-    def __init__(self, stack, folder, commit):
+    def __init__(self, stack, folder, package):
         self.stack, self.folder = stack, folder
-        self.old = programs(folder / "released", commit) / "src"
+        self.old = package
         self.ports = [port for _, port in free_addresses(3).values()]
         self.nodes = {}
         for id in (1, 2, 3):
@@ -87,19 +87,19 @@ class Site:
 
 
 @pytest.mark.ci
-@pytest.mark.parametrize(("commit", "rules"), [("3341ce1", 6), ("677a92c", 7)])
-def test_transactional_program_is_upgraded_and_one_node_goes_back(commit, rules, tmp_path):
+@pytest.mark.parametrize("release", since("3341ce1"))
+def test_transactional_program_is_upgraded_and_one_node_goes_back(release, package, tmp_path):
     with ExitStack() as stack:
-        site = Site(stack, tmp_path, commit)
+        site = Site(stack, tmp_path, package)
         site.work()
         site.replace(1, None)
         site.replace(2, None, is_killed=True)
-        site.check(rules)
+        site.check(RULES_OF[release])
         site.replace(3, None)
         site.nodes[2].get("snapshot")
         site.work()
         site.replace(2, site.old, is_killed=True)  # It reads a snapshot and a log of the current package.
-        site.check(rules)
+        site.check(RULES_OF[release])
         site.replace(2, None)
 
         listed = ",".join(f"{id}=127.0.0.1:{port}" for id, port in enumerate(site.ports, start=1))

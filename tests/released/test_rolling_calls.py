@@ -1,4 +1,4 @@
-"""A rolling upgrade from release 0.5.0 fails no call of an old or a new client."""
+"""A rolling upgrade from each release since 0.5.0 fails no call of an old or a new client."""
 
 import os
 from contextlib import ExitStack
@@ -8,16 +8,16 @@ import pytest
 from support.ports import free_addresses
 from support.waiting import HANG_S, eventually_in_thread
 from tests.programs import Program
-from tests.released.release import programs
-from totora import Client, NodeStatus
+from tests.released.release import RULES_OF, since
+from totora import Client, NodeStatus, __version__
 from totora.core.rules import RULES
 from totora.types import format_address
 
 PROGRAM = f"""
 import itertools, pathlib, sys, time
 from dataclasses import dataclass
+import totora
 from totora import Client, Context, Service, Settings, Table, Transactional, command, evolved, query
-from totora.core.rules import RULES
 from totora.objects import Queue
 
 @evolved(added=dict(note=2))
@@ -58,7 +58,7 @@ if __name__ == "shop":
     service = Service(shop, shared, *queues.values(), settings=settings)
 else:
     progress = pathlib.Path(sys.argv[2])
-    assert (RULES == 7) == (progress.name == "old")
+    assert (totora.__version__ == "{__version__}") == (progress.name == "new")
     with Client(sys.argv[1], objects=[shop, shared, *queues.values()], settings=settings), progress.open("ab", 0) as file:
         for number in itertools.count(1):
             name, order = progress.name, Order(number, "fragile" * (number % 2))
@@ -78,11 +78,11 @@ else:
 
 
 @pytest.mark.ci
-@pytest.mark.parametrize("leader_first", [True, False])
-def test_rolling_upgrade_serves_old_and_new_clients(leader_first, tmp_path):
+@pytest.mark.parametrize("leader_first", [True, False], ids=["leader first", "leader last"])
+@pytest.mark.parametrize("release", since("677a92c"))
+def test_rolling_upgrade_serves_old_and_new_clients(release, package, leader_first, tmp_path):
     (tmp_path / "shop.py").write_text(PROGRAM)
     nodes, running = free_addresses(3), {}
-    old = programs(tmp_path / "released", "677a92c") / "src"
     listed = ",".join(f"{id}={format_address(address)}" for id, address in nodes.items())
 
     def run(name, words, *paths):
@@ -116,10 +116,10 @@ def test_rolling_upgrade_serves_old_and_new_clients(leader_first, tmp_path):
     with ExitStack() as stack:
         observer = stack.enter_context(Client(nodes))
         for id in nodes:
-            start(id, old)
+            start(id, package)
         until_all("version 2 is in force", lambda each: each.upgrade.version_in_force == 2)
-        until_all("the nodes run 0.5.0", lambda each: each.upgrade.rules == 7)
-        for name, *paths in ("old", old), ("new",):
+        until_all("the old rules are in force", lambda each: each.upgrade.rules_in_force == RULES_OF[release])
+        for name, *paths in ("old", package), ("new",):
             (tmp_path / name).touch()
             run(name, ["-m", "shop", listed, str(tmp_path / name)], *paths)
         calls_continue()

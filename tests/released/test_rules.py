@@ -11,17 +11,16 @@ import pytest
 
 from support.ports import free_addresses
 from support.waiting import eventually_in_thread
-from tests.released.release import programs
 from tests.released.shelves import Shelf, states
 
 
 @pytest.mark.ci
-def test_replicas_agree_at_each_upgrade_step(tmp_path: Path) -> None:
+@pytest.mark.parametrize("release", ["55eaf35"])
+def test_replicas_agree_at_each_upgrade_step(package: Path, tmp_path: Path) -> None:
     """Commands call other commands without `.direct`, and the later program has renamed an attribute."""
-    released = programs(tmp_path / "released") / "src"
     ports = [port for _, port in free_addresses(3).values()]
     with ExitStack() as stack:
-        nodes = {id: Shelf(stack, released, id, tmp_path, *ports) for id in (1, 2, 3)}
+        nodes = {id: Shelf(stack, package, id, tmp_path, *ports) for id in (1, 2, 3)}
         for id in (2, 3, 1):
             for node in nodes.values():
                 assert node.ask("add_twice pear") == "done"

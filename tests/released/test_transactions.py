@@ -8,7 +8,6 @@ import pytest
 from support.ports import free_addresses
 from support.waiting import HANG_S, eventually_in_thread
 from tests.programs import Program
-from tests.released.release import programs
 from totora import Client, NodeStatus, Settings, VersionTooNew
 from totora.types import format_address
 
@@ -48,12 +47,12 @@ def have_joined(client):
 
 
 @pytest.mark.ci
-def test_error_names_the_older_member(tmp_path):
+@pytest.mark.parametrize("release", ["3016b68"])
+def test_error_names_the_older_member(package, tmp_path):
     (tmp_path / "ledger.py").write_text(PROGRAM)
     scope = {"__name__": __name__}
     exec(PROGRAM, scope)  # noqa: S102 - the source above
     ledger, nodes, running = scope["Ledger"](), free_addresses(3), {}
-    old = programs(tmp_path / "released", "3016b68") / "src"
     listed = ",".join(f"{id}={format_address(address)}" for id, address in nodes.items())
 
     def start(id, *paths):
@@ -78,7 +77,7 @@ def test_error_names_the_older_member(tmp_path):
 
     with ExitStack() as stack:
         for id in nodes:
-            start(id, old)
+            start(id, package)
         with Client(nodes, settings=SETTINGS) as observer:
             eventually_in_thread("all have joined", lambda: have_joined(observer), every_s=0.1)
         start(1)

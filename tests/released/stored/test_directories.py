@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import shutil
 from collections.abc import AsyncGenerator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
@@ -15,7 +14,7 @@ import pytest
 from support.ports import free_addresses
 from support.waiting import HANG_S, run
 from tests.cli.shell import totora
-from tests.released.release import CONTENT, HERE, RELEASES, data, programs, python
+from tests.released.release import CONTENT, data
 from tests.released.stock import Objects
 from totora import Node, Settings
 
@@ -49,7 +48,7 @@ async def read(node: Node[str]) -> list[tuple[int, int, str]]:
 def test_three_node_log_is_intact(release: str, tmp_path: Path) -> None:
     data(tmp_path, release, "log-1", "log-2", "log-3")
     expected = CONTENT["log"]
-    if release in RELEASES[3:]:  # Its leader has appended one more entry of its own.
+    if release in ("3341ce1", "677a92c"):  # Its leader has appended one more entry of its own.
         expected = expected | {"last": [20_003, 1, "last"]}
 
     async def scenario() -> None:
@@ -124,23 +123,3 @@ def test_backup_is_restored(release: str, tmp_path: Path) -> None:
     entries = asyncio.run(scenario())
     assert len(entries) == CONTENT["rotated"]["entries"]
     assert entries[-1][2].startswith(CONTENT["rotated"]["last"])
-
-
-@pytest.mark.ci
-@pytest.mark.parametrize(
-    ("name", "kind"),
-    [
-        *((name, "program") for name in RELEASES[2:]),
-        *((name, "tables") for name in RELEASES[3:]),
-        *((name, "effects") for name in RELEASES[4:]),
-    ],
-)
-def test_timers_events_keys_and_models_are_intact(name: str, kind: str, tmp_path: Path) -> None:
-    """The program that wrote them checks a stopped node, a killed one, and a restored backup.
-
-    kind: "program" has a plain class, and "tables" a transactional one. "effects" adds randomness and indexes.
-    """
-    for path in (f"{kind}.json", f"data/{kind}.tar.xz"):
-        shutil.copy(HERE / name / path, tmp_path)
-    program = programs(tmp_path / "released", name) / "write_program.py"
-    assert "open whole" in python(program, "check", tmp_path, kind, cwd=tmp_path)

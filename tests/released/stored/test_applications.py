@@ -1,0 +1,105 @@
+"""Tests the data of applications: that of a stopped node, of a killed one, and of a restored backup.
+
+The application and the script that reads its state are those that wrote the data. They run in the process of the test.
+"""
+
+import io
+import json
+import sys
+from contextlib import contextmanager, redirect_stdout
+from importlib.util import module_from_spec, spec_from_file_location
+from unittest.mock import patch
+
+import pytest
+
+from support.ports import free_addresses
+from support.waiting import HANG_S
+from tests.cli.shell import totora
+from tests.released.release import HERE, RULES_OF, data, since
+from tests.released.writers import definitions
+from totora import Node, Settings
+from totora.types import format_address
+
+pytestmark = pytest.mark.ci
+
+DIRECTORIES = "stopped", "killed", "restored"
+
+
+class Site:
+    """The `DIRECTORIES` of one kind of data. expected: what the release has read from them."""
+
+    def __init__(self, folder, release, kind):
+        self.folder = folder
+        self.nodes = free_addresses(1)
+        self.expected = json.loads((HERE / release / f"{kind}.json").read_text())
+        data(folder, release, kind)
+        words = "--data", folder / "restored", "--id=1", "--address", format_address(self.nodes[1]), "--write"
+        ended = totora("restore", folder / "backup", *words)
+        assert ended.code == 0, ended
+
+    @contextmanager
+    def node(self, directory, source, *, hold=False):
+        """Run a node of the application with this source, which scripts import as the module `state`."""
+        # Python caches compiled modules by their path, so each source gets a file of its own.
+        path = self.folder / f"state_{abs(hash(source))}.py"
+        path.write_text(source, "utf-8")
+        spec = spec_from_file_location("state", path)
+        state = module_from_spec(spec)
+        with pytest.MonkeyPatch.context() as modules:
+            modules.setitem(sys.modules, "state", state)
+            spec.loader.exec_module(state)
+            with Node(
+                1,
+                self.nodes,
+                objects=state.service.objects,
+                data_dir=self.folder / directory,
+                settings=Settings(request_timeout_s=HANG_S, hold=hold),
+            ) as node:
+                yield node
+
+
+def printed_by(script, *arguments):
+    """Run the source of a script, and return the JSON that it prints."""
+    with patch.object(sys, "argv", ["use.py", *arguments]), redirect_stdout(io.StringIO()) as output:
+        exec(script, {})  # noqa: S102 - a released program
+    return json.loads(output.getvalue())
+
+
+@pytest.mark.parametrize(
+    ("release", "kind"),
+    [
+        *((release, "program") for release in since("3016b68")),
+        *((release, "tables") for release in since("3341ce1")),
+        *((release, "effects") for release in since("677a92c")),
+    ],
+)
+def test_timers_events_keys_and_models_are_intact(release, kind, released, tmp_path):
+    """kind: "program" has a plain class, and "tables" a transactional one. "effects" adds randomness and indexes."""
+    writer = definitions(released / "write_program.py", kind)
+    site = Site(tmp_path, release, kind)
+    for directory in DIRECTORIES:
+        with site.node(directory, writer["STATE"]) as node:
+            assert printed_by(writer["USE"], "check", directory) == site.expected[directory], directory
+            assert node.status().diverged is None
+
+
+@pytest.mark.parametrize("hold", [False, True], ids=["upgraded", "held"])
+@pytest.mark.parametrize("release", since("fb31886"))
+def test_catalog_keeps_what_a_rollback_has_hidden(release, hold, released, tmp_path):
+    """The second version of the application added fields, a table and a queue. The first one wrote the data last.
+
+    So only the catalog has the types of these additions. The data also has a repeating timer and a failed one.
+    """
+    writer = definitions(released / "write_catalog.py", "catalog")
+    site = Site(tmp_path, release, "catalog")
+    for directory in DIRECTORIES:
+        for version in ("first", "second"):
+            with site.node(directory, writer["RELEASES"][version], hold=hold) as node:
+                assert printed_by(writer["USE"], "show") == site.expected[version], directory
+                status = node.status()
+                assert "no such rate" in status.failed_timers
+                assert status.diverged is None
+                if hold:
+                    assert status.upgrade.rules_in_force == RULES_OF[release]
+                if version == "second":
+                    printed_by(writer["USE"], "cancel")  # It fails unless the repeating timer exists.
