@@ -12,10 +12,11 @@ import pytest
 
 from tests import costs
 from tests.levels import level
-from tests.selection import Case, OverBudget, cost_s, for_all, for_ci, for_quick, rotation_seed
+from tests.selection import SEED, Case, OverBudget, cost_s, for_all, for_ci, for_quick, rotation_seed
 
 __all__ = ["Choosing", "is_narrowed"]
 
+_ROW: Final = "other parameters"
 _SUMMARY: Final = "selection"
 _REFUSAL: Final = "refused_selection"
 
@@ -97,12 +98,23 @@ def _cases_of(items: Sequence[pytest.Item]) -> dict[pytest.Item, Case]:
     numbers: dict[Hashable, int] = {}
     cases = {}
     for item in items:
-        parameters = item.callspec.params if hasattr(item, "callspec") else {}
-        values = frozenset(
-            (name, numbers.setdefault(_identity(value), len(numbers))) for name, value in parameters.items()
+        # Identities differ between the workers, but these numbers do not.
+        values = {(name, numbers.setdefault(each, len(numbers))) for name, each in _values_of(item).items()}
+        cases[item] = Case(
+            item.nodeid, _has_mark(item, "ci"), _has_mark(item, "regression"), frozenset(values)
         )
-        cases[item] = Case(item.nodeid, _has_mark(item, "ci"), _has_mark(item, "regression"), values)
     return cases
+
+
+def _values_of(item: pytest.Item) -> dict[str, Hashable]:
+    """Return the value of the seed and of each sampled parameter. All other parameters together form one row."""
+    parameters = item.callspec.params if hasattr(item, "callspec") else {}
+    sampled = {name for mark in item.iter_markers("sampled") for name in mark.args}
+    assert sampled <= parameters.keys(), f"the mark `sampled` of {item.nodeid} names only parameters"
+    sampled.add(SEED)
+    values = {name: _identity(value) for name, value in parameters.items() if name in sampled}
+    row = tuple(_identity(value) for name, value in parameters.items() if name not in sampled)
+    return {**values, _ROW: row}
 
 
 def _identity(value: object) -> Hashable:

@@ -16,6 +16,7 @@ from typing import Final, NamedTuple, TypeAlias
 from tests.costs import CHEAP, Cost, Costs, Function, function_of
 
 __all__ = [
+    "SEED",
     "Case",
     "OverBudget",
     "Quotas",
@@ -58,6 +59,9 @@ ALWAYS_IN_CI: Final = ("tests/released/stored/", "tests/test_pages.py::test_pyth
 FUNCTION_S: Final = 3.0
 """`make test-all` adds further cases of a function as long as all its cases fit into this time."""
 
+SEED: Final = "seed"
+"""The name of a parameter whose values stand for no promise of their own."""
+
 SEEDS_MIN: Final = 3
 """`make test-all` tries at least this many seeds of a function."""
 
@@ -73,7 +77,7 @@ class Case(NamedTuple):
 
     is_marked: whether it has the mark `ci`.
     is_regression: whether it has the mark `regression`.
-    values: the name of each parameter, and a number for its value. Cases of one function share it if they share the value.
+    values: its row of parameters, its seed, and each parameter with the mark `sampled`: a name, and a number for the value.
     """
 
     id: str
@@ -261,9 +265,9 @@ def _is_same(small: Cost | None, large: Cost) -> bool:
 
 
 def for_all(cases: Iterable[Case], costs: Costs, seed: int) -> set[Case]:
-    """Return the cases of `make test-all`: each function with each value of each parameter, but with few of its seeds.
+    """Return the cases of `make test-all`: each function with each of its `Case.values`, but with few of its seeds.
 
-    The seed chooses how the values are combined.
+    The seed chooses how these values are combined.
     """
     chosen: set[Case] = set()
     for function, all_cases in by_function(cases).items():
@@ -293,9 +297,9 @@ def _sample(order: Sequence[Case], each_s: float) -> set[Case]:
 
 
 def _wanted_values(order: Sequence[Case]) -> set[tuple[str, int]]:
-    """Return the values of all parameters. A seed stands for no promise of its own, so the first few suffice."""
+    """Return all values of these cases, but only the first few seeds."""
     values = list(dict.fromkeys(value for case in order for value in sorted(case.values)))
-    seeds = [value for value in values if value[0] == "seed"]
+    seeds = [value for value in values if value[0] == SEED]
     return set(values) - set(seeds[SEEDS_MIN:])
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import random
+import re
 import shutil
 from collections import Counter
 from itertools import product
@@ -207,6 +208,19 @@ def test_unrecorded_tests_run_and_stale_entries_do_no_harm(suite):
     assert for_ci([new, marked], suite, quotas, 0, budget_s=0) == {marked}
 
 
+def test_no_seed_chooses_a_scenario():
+    """`make test-all` tries only a few seeds, so it would leave out some of the scenarios."""
+    choosing = [
+        f"{path.name}: {function.partition('(')[0]}"
+        for path in Path(__file__).parent.rglob("test_*.py")
+        for function in re.findall(
+            r"^def (test_\w+\([^)]*\bseed\b.*\n(?:[ )].*\n|\n)*)", path.read_text(), re.MULTILINE
+        )
+        if re.search(r"\bseed (%|//|==|<|>) ", function)
+    ]
+    assert not choosing, "give the scenario a parameter of its own"
+
+
 # -- recording -------------------------------------------------------------------------------------
 
 
@@ -257,7 +271,9 @@ def project(tmp_path: Path):
     shutil.copytree(here / "mutants", tests / "mutants", ignore=shutil.ignore_patterns("test_*"))
     for name in ("__init__", "choosing", "conftest", "costs", "levels", "programs", "reporting", "selection"):
         shutil.copy(here / f"{name}.py", tests)
-    (tmp_path / "pytest.ini").write_text("[pytest]\ntestpaths = tests\nmarkers = ci\n alone\n regression\n")
+    (tmp_path / "pytest.ini").write_text(
+        "[pytest]\ntestpaths = tests\nmarkers = ci\n alone\n regression\n sampled\n"
+    )
     (tests / "test_sample.py").write_text(SAMPLE)
     (tests / "costs.txt").write_text("test_sample.py\n test_costly 1 500.0 1 500.0\n test_gone 1 1.0 1 1.0\n")
     return tmp_path
@@ -302,6 +318,10 @@ def test_search(seed): pass
 @pytest.mark.parametrize("seed", range(9))
 def test_known(seed): pass
 
+@pytest.mark.parametrize(("edit", "way"), [(1, "leader"), (1, "all"), (2, "leader"), (2, "all")])
+def test_rows(edit, way): pass
+
+@pytest.mark.sampled("way")
 @pytest.mark.parametrize("way", ["leader", "all", "plain"])
 @pytest.mark.parametrize("edit", [[1], [2], [3], [4]])
 def test_table(edit, way): pass
@@ -315,14 +335,14 @@ def test_idle(): pass
 @pytest.mark.parametrize(
     ("words", "expected"),
     [
-        ("-n 2", {"search": SEEDS_MIN, "known": 9, "table": 4}),
-        ("--every-case", {"search": 9, "known": 9, "table": 12}),
+        ("-n 2", {"search": SEEDS_MIN, "known": 9, "rows": 4, "table": 4}),
+        ("--every-case", {"search": 9, "known": 9, "rows": 4, "table": 12}),
         ("--alone", {"idle": 1}),
     ],
 )
 def test_whole_suite_is_sampled_and_divided(project, words, expected):
     (project / "tests/test_sample.py").write_text(TABLES)
-    lines = "".join(f" test_{name} 9 5.0 9 5.0\n" for name in ("search", "known", "table"))
+    lines = "".join(f" test_{name} 9 5.0 9 5.0\n" for name in ("search", "known", "rows", "table"))
     (project / "tests/costs.txt").write_text(f"test_sample.py\n{lines}")
     assert Counter(test.partition("[")[0] for test in passed(project, "all", *words.split())) == expected
 

@@ -262,6 +262,7 @@ def wrapper_of(name, nodes, loop="uvloop"):
 
 @pytest.mark.parametrize("loop", PROGRAMS)
 @pytest.mark.parametrize("name", WRAPPERS)
+@pytest.mark.sampled("loop")
 def test_command_sees_the_same_as_under_flock_and_timeout(row, name, loop, nodes):
     observe, expected = row
     seen = observe(wrapper_of(name, nodes, loop))

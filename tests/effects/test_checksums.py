@@ -8,6 +8,7 @@ from random import Random
 import pytest
 
 from tests import probe
+from tests.levels import by_level
 from tests.sim.releases import back_up_and_restore, logged
 from totora import ConfigurationError, Replicated, Settings, Table, Transactional, command, query
 from totora.machines import Objects
@@ -158,8 +159,9 @@ def test_new_cluster_decodes_no_row_for_checksums_also_after_a_restart(snapshot_
     Shops(count=5, snapshot_bytes=snapshot_bytes).run(scenario)
 
 
-@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.ci) for seed in range(1, 4))])
-def test_rows_that_every_node_wrote_become_equal_beside_commands_and_crashes(seed, monkeypatch):
+@pytest.mark.parametrize("seed", range(by_level(quick=1, ci=2)))
+@pytest.mark.parametrize("ending", ["kill", "stop"])
+def test_rows_that_every_node_wrote_become_equal_beside_commands_and_crashes(seed, ending, monkeypatch):
     monkeypatch.setattr(row_ranges, "ROWS_MAX", 2)
     chance = Random(seed)
 
@@ -177,7 +179,7 @@ def test_rows_that_every_node_wrote_become_equal_beside_commands_and_crashes(see
             if step == 0:
                 assert not cluster.are_equal
                 host = await cluster.world.elected()
-                await host.stop() if seed % 2 else host.kill()
+                await host.stop() if ending == "stop" else host.kill()
                 await cluster.start(host.id)
         await cluster.world.until(lambda: cluster.are_equal)
         DECODED.clear()

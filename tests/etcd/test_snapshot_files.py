@@ -30,12 +30,14 @@ from totora.etcd.wire.protobuf import encode
 from totora.machines.store.steps import finish
 
 
-@pytest.mark.parametrize("seed", range(by_level(quick=4, ci=16)))
-def test_round_trip_keeps_everything(seed, monkeypatch):
-    rng = random.Random(seed)
-    if seed % 2:  # Each node has two children, so the trees have up to nine levels.
+@pytest.mark.parametrize("seed", range(by_level(quick=1, ci=4)))
+@pytest.mark.parametrize("is_deep", [False, True], ids=["flat", "deep"])
+@pytest.mark.parametrize("is_large", [False, True], ids=["small", "large"])
+def test_round_trip_keeps_everything(seed, is_deep, is_large, monkeypatch):
+    rng = random.Random(f"{seed} {is_deep} {is_large}")
+    if is_deep:  # Each node has two children, so the trees have up to nine levels.
         monkeypatch.setattr(writer, "NODE_BYTES", 0)
-    store = random_store(rng, rng.choice((0, 3, 60, 400, 400)), 1_400_000 if seed % 4 < 2 else 0)
+    store = random_store(rng, rng.choice((0, 3, 60, 400, 400)), 1_400_000 if is_large else 0)
     copy = imported(exported(store))
     assert visible(copy) == visible(store)
     assert visible(imported(exported(copy))) == visible(store)

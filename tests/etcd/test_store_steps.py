@@ -210,10 +210,11 @@ def hub_of(store):
     return watches.Watches(store, headers, 1 << 20)
 
 
-@pytest.mark.parametrize("seed", range(by_level(quick=2, ci=6)))
-def test_watches_change_during_steps(seed, monkeypatch):
+@pytest.mark.parametrize("seed", range(by_level(quick=1, ci=3)))
+@pytest.mark.parametrize("matches_max", [10, 10_000])
+def test_watches_change_during_steps(seed, matches_max, monkeypatch):
     rng, progress = random.Random(seed), kv.WatchRequest(progress_request=kv.WatchProgressRequest())
-    monkeypatch.setattr(watches, "MATCHES_MAX", 10 if seed % 2 else 10_000)
+    monkeypatch.setattr(watches, "MATCHES_MAX", matches_max)
     monkeypatch.setattr(watches, "PORTION", 20)
 
     async def scenario():

@@ -115,8 +115,8 @@ def test_crowded_leader_keeps_room_for_clients_without_another_node(monkeypatch)
 
 @pytest.mark.parametrize("method", ["add", "get"])
 @pytest.mark.parametrize("fault", ["pause", "cut"])
-@pytest.mark.parametrize("seed", range(3))
-def test_client_at_a_lost_leader_continues_right_after_the_election(seed, fault, method):
+@pytest.mark.parametrize(("seed", "begins_at_leader"), [(0, True), (1, False), (2, False)])
+def test_client_at_a_lost_leader_continues_right_after_the_election(seed, begins_at_leader, fault, method):
     """At a follower it would, so the move must not make a failover slower. The time is simulated."""
 
     async def scenario(world, client, counter):
@@ -136,7 +136,7 @@ def test_client_at_a_lost_leader_continues_right_after_the_election(seed, fault,
         lost.resume()
         world.heal()
 
-    run(scenario, seed, begins_at_leader=seed == 0)
+    run(scenario, seed, begins_at_leader=begins_at_leader)
 
 
 def test_change_of_the_members_during_a_move_delays_no_command():

@@ -16,6 +16,7 @@ def test_guide_lists_all_edits():
 
 
 @pytest.mark.parametrize(("name", "record", "how"), CASES[:: by_level(quick=13, ci=1)])
+@pytest.mark.sampled("record")
 def test_edit_has_documented_outcome(name, record, how):
     assert SITUATIONS[how](EDITS[name].releases(record)) == documented()[name][how]
 

@@ -362,9 +362,10 @@ def test_state_of_a_trial_is_not_saved_under_the_previous_version():
     run(scenario)
 
 
-@pytest.mark.parametrize("seed", range(by_level(quick=3, ci=12)))
+@pytest.mark.parametrize("seed", range(by_level(quick=2, ci=6)))
+@pytest.mark.parametrize("fault", ["cut off", "killed"])
 @pytest.mark.parametrize("source", [CORRECTED, BROKEN], ids=["corrected", "broken"])
-def test_leader_is_lost_during_a_trial(seed, source):
+def test_leader_is_lost_during_a_trial(seed, fault, source):
     """It is cut off or killed at a random moment of the attempt. The migrations take effect once, or not at all."""
 
     async def scenario(site):
@@ -379,7 +380,7 @@ def test_leader_is_lost_during_a_trial(seed, source):
         finalizing = world.task(attempt())
         await world.until(lambda: leader.raft.role.upgrade, step_s=1e-4)
         await world.sleep(chance.choice([0, 1e-4, 1e-3, 5e-3]) * chance.random())
-        if seed % 3 == 2:
+        if fault == "killed":
             leader.kill()
             await site.start(source, leader.id, hold=True)
         else:

@@ -283,8 +283,9 @@ def test_slow_migration_costs_no_leadership():
     run(scenario)
 
 
-@pytest.mark.parametrize("seed", range(by_level(quick=4, ci=24)))
-def test_attempt_is_interrupted_at_any_point(seed, small_pieces):
+@pytest.mark.parametrize("seed", range(by_level(quick=1, ci=6)))
+@pytest.mark.parametrize("fault", ["isolation", "transfer", "killed leader", "killed follower"])
+def test_attempt_is_interrupted_at_any_point(seed, fault, small_pieces):
     """The migrations take effect once or not at all, and the pieces of an attempt keep no node from saving its state."""
 
     async def scenario(site):
@@ -299,14 +300,14 @@ def test_attempt_is_interrupted_at_any_point(seed, small_pieces):
 
         finalizing, pieces = world.task(attempt()), chance.randrange(1, 30)
         await world.until(lambda: leader.raft.log.last_index >= last_index + pieces, step_s=1e-5)
-        if seed % 4 == 0:
+        if fault == "isolation":
             world.isolate(leader.id)
             await world.sleep(WINDOW_S)
             world.heal()
-        elif seed % 4 == 1:
+        elif fault == "transfer":
             await leader.running.transfer(other.id)
         else:
-            (killed := leader if seed % 4 == 2 else other).kill()
+            (killed := leader if fault == "killed leader" else other).kill()
             await world.sleep(2)
             await site.start(THIRD, killed.id, hold=True)
         await finalizing

@@ -67,6 +67,7 @@ def releases(site, mistake):
     "mistake", by_level(quick=["removed field", "code of a migration"], ci=list(MISTAKES))
 )
 @pytest.mark.parametrize("way", by_level(quick=["leader"], ci=list(WAYS)))
+@pytest.mark.sampled("leader", "hold")
 def test_version_waits_until_all_members_have_the_correction(way, mistake, leader, hold):
     site = Site(way)
     wrong, corrected = releases(site, mistake)

@@ -32,6 +32,7 @@ def in_both_ways(cases, step):
 
 
 @pytest.mark.parametrize(("name", "record", "how", "execute_on"), in_both_ways(COMMON, 31))
+@pytest.mark.sampled("record", "execute_on")
 def test_edit_has_the_outcome_of_a_plain_class(name, record, how, execute_on):
     releases = tuple(map(transactional, EDITS[name].releases(record)))
     if name == "remove a field with `removed=`" and execute_on == "leader":  # New rows lack it on all nodes.
@@ -42,6 +43,7 @@ def test_edit_has_the_outcome_of_a_plain_class(name, record, how, execute_on):
 
 
 @pytest.mark.parametrize(("name", "how", "execute_on"), in_both_ways(OWN, 13))
+@pytest.mark.sampled("execute_on")
 def test_own_edit_has_documented_outcome(name, how, execute_on):
     # By default, commands run once as soon as the program allows it.
     outcome = SITUATIONS[how](OWN_EDITS[name], "all" if execute_on == "all" else None)

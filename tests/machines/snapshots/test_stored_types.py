@@ -92,6 +92,7 @@ EDITS = {
 
 @pytest.mark.parametrize("record", RECORDS)
 @pytest.mark.parametrize("edit", EDITS)
+@pytest.mark.sampled("record")
 def test_edit_keeps_values_or_is_refused(edit, record):
     fields, declaration, named, positional, error = EDITS[edit]
     old, new = RECORDS[record]([SEAT, PAID]), evolved(**declaration)(RECORDS[record](fields))

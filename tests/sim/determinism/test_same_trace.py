@@ -49,6 +49,7 @@ def digest(transport: str, workload: str, seed: str) -> str:
         for transport in ("tcp", "udp")
     ],
 )
+@pytest.mark.sampled("transport")
 def test_trace_is_the_same_in_any_process(workload: str, transport: str) -> None:
     """In other processes, sets and dictionaries of strings have other orders."""
     hash_seed = {"tcp": "0", "udp": "4711"}[transport]
