@@ -638,6 +638,20 @@ def test_6_change_that_is_asked_again_after_its_first_step_waits_for_it() -> Non
     assert len(done(c)) == 2
 
 
+def test_6_request_that_the_change_in_progress_fulfils_waits_for_it() -> None:
+    """A second caller lists the new address before it is committed, and so words its request differently."""
+    c = elected_cluster()
+    ask(c, [Wanted(2, "host", 9)], number=1)
+    ask(c, [wanted(1), Wanted(2, "host", 9)], number=2)
+    assert (done(c), refusals(c)) == ([], [])
+    ask(c, number=3)
+    ask(c, [wanted(3)], number=4)
+    assert len(refusals(c)) == 2, "these do not depend on the change"
+    c.deliver()
+    assert len(done(c)) == 2
+    assert len(steps(c)) == 1
+
+
 def test_change_is_in_effect_only_if_no_step_of_it_remains() -> None:
     first = elected_cluster().nodes[1].configuration
     addition, removal = Change((wanted(4),)), Change(remove=(3,))

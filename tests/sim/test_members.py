@@ -555,8 +555,10 @@ def test_change_that_is_only_appended_is_not_in_effect() -> None:
                 host.writer.stall()
         adding = world.task(members.add(4, world.addresses[4], voter=False))
         await world.until(lambda: leader.raft.configuration.member(4))
+        with pytest.raises(OutcomeUnknown):
+            await members.change([Wanted(4, voter=False)], if_needed=True, timeout_s=0.2)
         with pytest.raises(ChangeFailed) as failed:
-            await members.change([Wanted(4, voter=False)], if_needed=True)
+            await members.change([Wanted(4, voter=False)], version=0, if_needed=True)
         assert type(failed.value) is ChangeFailed
         for host in world.hosts.values():
             host.writer.resume()
