@@ -7,6 +7,7 @@ from totora.core.configuration import Wanted
 from totora.core.messages import TimeoutNow
 from totora.core.roles import Follower
 from totora.core.rules import Rule
+from totora.storage.restoring import _single_member
 from totora.trace.spec.specification import Specification
 
 from .changes import ask, wanted
@@ -146,3 +147,11 @@ def test_member_counts_as_demoted_until_it_is_promoted_or_removed(add, remove, d
     c.advance(300)
     assert len(c.found(1, fx.Changed)) == 2
     assert (c.nodes[1].configuration.demoted, c.nodes[1].configuration.removed) == (demoted, removed)
+
+
+def test_restored_cluster_lists_a_demoted_member_once_as_removed():
+    c = elected_cluster()
+    ask(c, [learner(3)])
+    c.advance(300)
+    saved = c.nodes[1].configuration
+    assert _single_member(saved, saved.member(1), bytes(16)).removed == (2, 3)

@@ -213,7 +213,8 @@ def _fill(
 def _single_member(configuration: Configuration, single_member: Member, cluster_id: bytes) -> Configuration:
     """The configuration of the new cluster. All other members are listed as removed."""
     others = sorted(member.id for member in configuration.members if member.id != single_member.id)
-    gone = [id for id in (*configuration.removed, *others) if id != single_member.id]
+    earlier = [id for id in configuration.removed if id not in configuration.demoted]
+    gone = [id for id in (*earlier, *others) if id != single_member.id]
     return Configuration(
         (single_member,),
         frozenset((single_member.id,)),
