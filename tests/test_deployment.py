@@ -177,8 +177,13 @@ def test_documented_changes_of_members(hosts: dict[int, Host], tmp_path: Path) -
     assert done([*TOTORA, "certs", "node-4"], cwd=tmp_path)
     hosts[2].configure(4, JOIN + "TOTORA_NODES=1=10.0.0.1:7000,3=10.0.0.3:7000,4=10.0.0.4:7000")
     hosts[2].start()
-    for word, voters in ("replace", [1, 3, 4]), ("remove", [1, 3]), ("add", [1, 3, 4]):
-        hosts[1].run(block(MEMBERS, "sh", f"members {word}"))
+    for words, voters in (
+        ("members replace", [1, 3, 4]),
+        ("members remove", [1, 3]),
+        ("members add 4 10.0.0.4:7000\n", [1, 3, 4]),
+        ("members add 4 10.0.0.4:7000 --if-needed", [1, 3, 4]),
+    ):
+        hosts[1].run(block(MEMBERS, "sh", words))
         assert hosts[1].voters() == voters
     hosts[2].run(READY)
     assert hosts[2].visit() == 2

@@ -46,6 +46,7 @@ class Members:
 
         voter: False: add a learner, which receives the log but does not vote. This never demotes a voter. By default the node
             becomes a voter, also if it is a learner at this address. Only a member that gets a new address keeps its role.
+            So use `move` if you may repeat the change of an address.
         """
         wanted = Wanted(id, *_pair(address), voter)
         return await self.change([wanted], if_needed=if_needed, timeout_s=timeout_s)
