@@ -81,7 +81,7 @@ def require_finished(name: str, result: object) -> None:
         return
     if isinstance(result, CoroutineType):
         result.close()  # Otherwise Python also warns that it was never awaited.
-    remedy = "remove `async`" if isinstance(result, CoroutineType) else "remove `yield`"
+    remedy = "remove `async`" if isinstance(result, CoroutineType) else "remove `yield`, or return a list"
     raise ConfigurationError(f"{name} returned {what}, so its body has not run: {remedy}")
 
 

@@ -23,7 +23,7 @@ from totora import (
 )
 from totora.core import versions
 from totora.core.rules import Rule
-from totora.machines import Objects
+from totora.machines import LeaseHolder, Objects
 from totora.session.requests import IndexRange
 from totora.sim import Cluster
 from totora.sim.world import World
@@ -228,6 +228,23 @@ def of_migration(base, table=None):
     return make, lambda host: call(host, "write")
 
 
+def of_lease_holder():
+    def make(form, ran):
+        def lease_ended(self, lease):
+            ran.append("lease_ended")
+
+        def grant(self) -> None:
+            self.leases.grant(1_000)
+
+        return objects_of(LeaseHolder, {"lease_ended": form(lease_ended), "grant": command(grant)})
+
+    async def use(host):
+        await call(host, "grant")
+        await host.world.sleep(1)
+
+    return make, use
+
+
 def methods_in(kind):
     return [
         name for name, each in vars(kind).items() if inspect.isfunction(each) and not name.startswith("_")
@@ -242,6 +259,7 @@ PLAIN_HOOKS = sorted(set(methods_in(Replicated)) - {"bind"})
 HOOKS = {f"machine {name}": of_machine(name) for name in MACHINE_HOOKS}
 HOOKS |= {f"Replicated {name}": of_object(Replicated, name) for name in PLAIN_HOOKS}
 HOOKS["Transactional skip_numbers"] = of_object(Transactional, "skip_numbers")  # It may have no other hook.
+HOOKS["LeaseHolder lease_ended"] = of_lease_holder()
 HOOKS["Transactional row migration"] = of_migration(Transactional, "rows")
 for base in Replicated, Transactional:
     # The result of a call is checked in different ways, depending on its annotation.
@@ -287,15 +305,24 @@ def is_iterated(hook, body):
     return hook in ITERATED and body == "yield"
 
 
+def is_query_of_object(hook):
+    return hook.startswith(("Replicated query", "Transactional query"))
+
+
 def is_marked(hook):
-    return any(word in hook for word in ("command", "Replicated query", "Transactional query", "migration"))
+    return is_query_of_object(hook) or "command" in hook or "migration" in hook
+
+
+def may_be(hook, body):
+    """Whether a node is created although it is certain that the hook has this kind of body."""
+    return is_iterated(hook, body) or (is_query_of_object(hook) and body == "yield")
 
 
 @pytest.mark.parametrize("hook", HOOKS)
 def test_hook_that_certainly_would_not_run_is_refused(hook):
     # The marks take only functions.
     wrappers = {"bare": VISIBLE["bare"]} if is_marked(hook) else VISIBLE
-    cases = [(wrapper, body) for wrapper in wrappers for body in BODIES if not is_iterated(hook, body)]
+    cases = [(wrapper, body) for wrapper in wrappers for body in BODIES if not may_be(hook, body)]
     found = {
         (wrapper, body): outcome_of(hook, partial(VISIBLE[wrapper], BODIES[body])) for wrapper, body in cases
     }
@@ -325,6 +352,71 @@ def test_hook_whose_decorator_runs_it_works(hook):
 def test_entries_of_earlier_rules_keep_their_outcome(hook, monkeypatch):
     monkeypatch.setattr(versions, "RULES", Rule.FINISHED_CALLS - 1)
     assert outcome_of(hook, partial(HIDDEN["wraps"], generator)) == "never ran"
+
+
+@pytest.mark.parametrize("hook", list(filter(is_query_of_object, HOOKS)))
+def test_query_that_is_a_generator_gives_a_warning_and_its_calls_fail(hook):
+    with pytest.warns(RuntimeWarning, match=r"Subject\.run is a generator"):
+        assert outcome_of(hook, generator) == "failed"
+
+
+@pytest.mark.parametrize("base", [Replicated, Transactional])
+def test_other_methods_may_iterate_over_a_query(base):
+    def numbers(self):
+        yield from range(4)
+
+    def add_up(self) -> int:
+        return sum(self.numbers.direct())
+
+    async def scenario(world):
+        await world.start_all()
+        assert await call(world.hosts[1], "add_up") == 6
+        await world.stop_all()
+
+    members = {"numbers": query(numbers), "add_up": command(add_up)}
+    with pytest.warns(RuntimeWarning, match=r"only `\.direct` can call it"):
+        World(1, size=1, machine=lambda: objects_of(base, members)).run(scenario)
+
+
+HALVES = [
+    ("snapshot", "restore"),
+    ("restore", "snapshot"),
+    ("pass_time", "next_deadline"),
+    ("next_deadline", "pass_time"),
+]
+
+
+def machine_with(**members):
+    return type("Subject", (), {"apply": Machine.apply, "query": Machine.query} | members)()
+
+
+@pytest.mark.parametrize(("present", "missing"), HALVES)
+def test_half_of_a_protocol_gives_a_warning(present, missing):
+    machine = machine_with(**{present: getattr(Machine, present)})
+    with pytest.warns(RuntimeWarning, match=rf"never calls Subject\.{present}, .* has no {missing}\(\)"):
+        Node(1, {1: ("127.0.0.1", 1)}, machine=machine)
+
+
+@pytest.mark.parametrize(("present", "missing"), HALVES)
+def test_method_is_no_hook_if_the_other_half_is_none(present, missing, recwarn):
+    machine = machine_with(**{present: asynchronous(getattr(Machine, present)), missing: None})
+    Node(1, {1: ("127.0.0.1", 1)}, machine=machine)
+    assert not recwarn.list
+
+
+@pytest.mark.parametrize(("base", "required"), [(Replicated, Rule.FINISHED_CALLS), (Transactional, 0)])
+def test_failure_requires_its_rules_only_if_every_node_executes_the_command(base, required):
+    """Otherwise the log has the failure, so a cluster can still go back to the release before."""
+    make, _ = of_call(base, command, None)
+
+    async def scenario(world):
+        await world.start_all()
+        with pytest.raises(ConfigurationError, match="has not run"):
+            await call(world.hosts[1], "run", key="once")
+        assert world.hosts[1].machine.group.used_rules == required
+        await world.stop_all()
+
+    World(1, size=1, machine=lambda: make(partial(HIDDEN["wraps"], generator), [])).run(scenario)
 
 
 @pytest.mark.parametrize("wrap", [lambda function: function, decorated], ids=["bare", "wraps"])
@@ -360,8 +452,8 @@ def test_machine_may_return_lazy_values_and_have_other_asynchronous_methods():
         def numbers(self, count):
             yield from range(count)
 
-        async def restore(self):
-            """Without `snapshot`, this is no hook."""
+        async def save(self):
+            """This is no hook."""
 
     async def scenario(world):
         node = await world.hosts[1].start()

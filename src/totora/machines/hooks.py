@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import inspect
+import warnings
 from collections.abc import Callable, Iterator
 from types import GeneratorType
 from typing import Any, Final, cast
 
 from ..deferred import DEFERRED, is_generator, require_finished, require_immediate, require_synchronous
-from ..ports import MACHINE_PROTOCOLS
+from ..ports import MACHINE_PROTOCOLS, StateMachine
+from .builtin.leases import LeaseHolder
 from .classes.replicated import Method, Replicated
 from .objects import Objects
 
@@ -19,35 +21,66 @@ _OBJECT_HOOKS: Final = ("forget", "prepare", "pass_time", "next_deadline", "use_
 
 
 def require_runnable_hooks(machine: object) -> None:
-    """Raises ConfigurationError if a node would call a method of this state machine, and its body would certainly not run."""
+    """Raises ConfigurationError if a node would call a method of this state machine, and its body would certainly not run.
+
+    It only warns about a method that the program may use in another way.
+    """
     if isinstance(machine, Objects):
         for replica in machine.listed.values():
             _check_object(replica)
         return
-    for name in _hooks_of(machine):
-        require = require_synchronous if name in _ITERATED else require_immediate
-        require(f"{type(machine).__name__}.{name}", getattr(machine, name))
-
-
-def _hooks_of(machine: object) -> Iterator[str]:
-    """The methods of the protocols that it has completely. Otherwise a method with such a name is the user's own."""
     for protocol in MACHINE_PROTOCOLS:
-        methods = inspect.getmembers(protocol, inspect.isfunction)
-        names = [name for name, _ in methods if not name.startswith("_")]
-        if all(hasattr(machine, name) for name in names):
-            yield from names
+        names = _methods_of(protocol)
+        if all(callable(getattr(machine, name, None)) for name in names):
+            for name in names:
+                require = require_synchronous if name in _ITERATED else require_immediate
+                require(f"{type(machine).__name__}.{name}", getattr(machine, name))
+        else:
+            _warn_if_partial(machine, names)
+
+
+def _methods_of(protocol: type) -> list[str]:
+    methods = inspect.getmembers(protocol, inspect.isfunction)
+    return [name for name, _ in methods if not name.startswith("_")]
+
+
+def _warn_if_partial(machine: object, names: list[str]) -> None:
+    """A node calls the methods of a protocol only if all exist. One that is set to None was left out on purpose."""
+    optional = [name for name in names if name not in _methods_of(StateMachine)]
+    present = [name for name in optional if callable(getattr(machine, name, None))]
+    missing = [name for name in optional if not hasattr(machine, name)]
+    if present and missing:
+        kind = type(machine).__name__
+        _warn(
+            f"a node never calls {kind}.{present[0]}, because {kind} has no {missing[0]}(): add that method, or "
+            f"`{missing[0]} = None` if {present[0]}() has another purpose"
+        )
 
 
 def _check_object(replica: Replicated) -> None:
     kind = type(replica)
     for name in _OBJECT_HOOKS:
         require_immediate(f"{kind.__name__}.{name}", getattr(replica, name))
+    if isinstance(replica, LeaseHolder):
+        require_immediate(f"{kind.__name__}.lease_ended", replica.lease_ended)
     owners = {name: base for base in reversed(kind.__mro__) for name in vars(base)}
     for name, owner in owners.items():
         member = vars(owner)[name]
         # A mixin may belong to a library and have methods that the program does not use. Only their calls fail.
         if isinstance(member, Method) and issubclass(owner, Replicated):
-            require_immediate(f"{kind.__name__}.{name}", member.function)
+            _check_method(f"{kind.__name__}.{name}", member.function, changes=member.changes)
+
+
+def _check_method(name: str, function: object, *, changes: bool) -> None:
+    if changes or not is_generator(function):
+        require_immediate(name, function)
+    else:
+        # Other methods may iterate over this query, and a call that fails loses nothing.
+        _warn(f"{name} is a generator, so only `.direct` can call it: return a list, or remove @query")
+
+
+def _warn(text: str) -> None:
+    warnings.warn(text, RuntimeWarning, stacklevel=1)
 
 
 def run_query(machine: Any, query: object) -> object:

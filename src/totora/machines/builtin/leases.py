@@ -10,9 +10,11 @@ measures its time in `totora.objects.holding`.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
+from ...deferred import DEFERRED
 from ...schema.additions import LEASES
+from ..classes.finished import require_finished_hooks
 from ..classes.replicated import Replicated, command
 from ..store.containers.backlog import Backlog
 from ..store.containers.deadlines import Deadlines
@@ -61,9 +63,12 @@ class Leases(Replicated):
     @in_steps
     def pass_time(self, age_ns: int) -> Steps[None]:
         super().pass_time(age_ns)
+        unfinished: list[tuple[LeaseHolder, object]] = []
         for lease in self._deadlines.take_due(age_ns):
-            self._ended(lease)
+            unfinished += self._ended(lease)
             yield 1
+        # This comes last, so that the same leases end as under earlier rules.
+        require_finished_hooks("lease_ended", unfinished)
 
     def next_deadline(self) -> int | None:
         return self._deadlines.earliest()
@@ -90,7 +95,7 @@ class Leases(Replicated):
         if lease not in self.ttls:
             return False
         self._deadlines.drop(lease)
-        self._ended(lease)
+        require_finished_hooks("lease_ended", self._ended(lease))
         return True
 
     @command
@@ -110,7 +115,13 @@ class Leases(Replicated):
     def _renew(self, lease: int) -> None:
         self._deadlines.put(lease, self.log_age_ns + self.ttls[lease])
 
-    def _ended(self, lease: int) -> None:
+    def _ended(self, lease: int) -> list[tuple[LeaseHolder, object]]:
+        """Tell all holders. Returns those whose method has not run, each with its result."""
         del self.ttls[lease]
+        unfinished: list[tuple[LeaseHolder, object]] = []
         for holder in self.holders:
-            holder.lease_ended(lease)
+            lease_ended: Callable[[int], object] = holder.lease_ended
+            result = lease_ended(lease)
+            if type(result) in DEFERRED:
+                unfinished.append((holder, result))
+        return unfinished

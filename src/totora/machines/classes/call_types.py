@@ -199,9 +199,8 @@ def _checking_result(
                 raise ValueError(f"it has more than {RESULT_DEPTH_MAX} levels")
             return _untyped_copy(result, encoded) if decode is None else decode(encoded)
         except Exception as error:
-            require_finished_call(
-                values[0], name, result, changes=True
-            )  # No coroutine or generator can be encoded.
+            # No coroutine or generator can be encoded, so they are all found here.
+            require_finished_call(values[0], name, result, changes=True)
             raise ConfigurationError(
                 f"{name} failed, because its result cannot be sent as {format_type(returns)}: {error}"
             ) from error

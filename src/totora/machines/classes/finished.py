@@ -8,6 +8,7 @@ from typing import Any
 from ...core.rules import Rule
 from ...deferred import DEFERRED, is_generator_expression, require_finished
 from ..transactions.running import follows, running_here
+from ..transactions.transaction import current
 from .metadata import group_of
 
 
@@ -30,7 +31,14 @@ def require_finished_call(replica: Any, name: str, result: object, *, changes: b
     """Raises ConfigurationError if this result of a command or a query shows that its body has not run."""
     if type(result) not in DEFERRED or is_generator_expression(result) or not follows(Rule.FINISHED_CALLS):
         return
-    if changes and running_here() is not None:
+    if changes and _runs_on_every_node():
         # The state keeps the failure if the call has an idempotency key or belongs to a timer.
         group_of(replica).depend_on(Rule.FINISHED_CALLS)
     require_finished(name, result)
+
+
+def _runs_on_every_node() -> bool:
+    """Whether each node executes the current command. If the leader alone does, the log has its outcome."""
+    transaction = current()
+    is_recorded = transaction is not None and transaction.is_recorded
+    return running_here() is not None and not is_recorded
