@@ -146,6 +146,51 @@ def gevent():
         leases_of_greenlets(shop)
 
 
+def leading_in_greenlets():
+    """The node has a real thread, and wakes greenlets of this one. A greenlet that waits lets the others run."""
+    patch()
+    gevent, totora = import_module("gevent"), import_module("totora")
+    import_module("totora.aio.api.flag").SIGNAL_CHECK_S = 3_600  # Only a notice ends a wait.
+    nodes = import_module("support.ports").free_addresses(1)
+    entered = import_module("gevent.event").Event()
+
+    def job():
+        try:
+            with node.leading() as lead:
+                assert not lead.lost.wait(0.01)
+                entered.set()
+                assert lead.lost.wait()
+        except totora.LeaseLost:
+            return "lost"
+
+    with totora.Node(1, nodes, entry_type=str) as node:
+        working = gevent.spawn(job)
+        reading = gevent.spawn(lambda: [leader.id for leader in node.leaders()])
+        entered.wait()
+        node.wait(node.propose, "a")
+    assert working.get() == "lost"
+    assert 1 in reading.get()
+
+
+def leading_in_a_child():
+    """A forked child would never learn that the leadership has ended."""
+    totora, pytest = import_module("totora"), import_module("pytest")
+    nodes = import_module("support.ports").free_addresses(1)
+
+    def child():
+        assert lead.lost.wait()
+        with pytest.raises(totora.LeaseLost):
+            lead.check()
+        with pytest.raises(totora.NodeStopped, match="forked"), node.leading():
+            pass
+        with pytest.raises(totora.NodeStopped, match="forked"):
+            next(node.leaders())
+
+    with totora.Node(1, nodes, entry_type=str) as node, node.leading() as lead:
+        in_children(child)
+        lead.check()
+
+
 def fork_then_gevent():
     """As `gunicorn --preload -k gevent` does, with the certificates of the environment."""
     shop = new_shop()

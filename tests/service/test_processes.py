@@ -39,6 +39,12 @@ def test_program(name):
 
 
 @pytest.mark.ci
+@pytest.mark.parametrize("name", ["leading_in_greenlets", "leading_in_a_child"])
+def test_leadership_in_a_host_process(name):
+    run_module(PROGRAMS, name)
+
+
+@pytest.mark.ci
 @pytest.mark.parametrize("name", ["reentered", "greenlets_of_one_thread", "after_main_thread"])
 def test_first_call_opens_one_client(name, shop):
     run_module(PROGRAMS, name)

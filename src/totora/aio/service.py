@@ -11,7 +11,7 @@ from contextlib import AbstractContextManager, ExitStack, closing, contextmanage
 from dataclasses import replace
 from datetime import timedelta
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, Literal
+from typing import TYPE_CHECKING, Any, Final, Literal, NoReturn
 from weakref import WeakSet
 
 from ..config import Settings, checked_nodes, is_loopback, with_execute_on
@@ -29,6 +29,7 @@ from ..types import Address, NodeId, format_address
 from ..wire.exceptions import keeping_tracebacks
 from .api.cleanups import finish_cleanups
 from .api.execution import HelperThreads
+from .api.leadership import no_member
 from .api.portal import Portal
 from .client import Client
 from .system.clock import awake_ns
@@ -158,6 +159,14 @@ class Service:
                     if self._client is client:  # A signal handler may have opened the next one.
                         self._opened.pop(this_process(), None)
                         self._client = None
+
+    def leading(self) -> NoReturn:
+        """Raises ConfigurationError, because only a `Node` can lead. Use `Locks.election`."""
+        raise no_member("Service")
+
+    def leaders(self) -> NoReturn:
+        """Raises ConfigurationError, because only a `Node` is told of each leader. Use `Client.statuses`."""
+        raise no_member("Service")
 
     def _attach(self) -> None:
         for replica in self._replicas:

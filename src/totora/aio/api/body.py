@@ -1,4 +1,4 @@
-"""`Body`: the body of an `async with` block that is cancelled when its lock is lost, or its node stops."""
+"""`Body`: the body of an `async with` block that is cancelled when its lock or leadership is lost, or its node stops."""
 
 from __future__ import annotations
 
@@ -33,6 +33,9 @@ class Body:
         if current_loop() is not loop:
             with suppress(RuntimeError):  # The loop is closed.
                 loop.call_soon_threadsafe(self.cancel)
+        elif asyncio.current_task() is self._task:
+            # If the body ended without another `await`, Python before 3.13 would cancel the code after the block.
+            loop.call_soon(self.cancel)
         elif not self._has_ended:
             self.is_cancelled = True
             self._task.cancel()

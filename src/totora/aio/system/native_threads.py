@@ -60,6 +60,8 @@ class Signal(Protocol):
 
     def wait(self) -> None: ...
 
+    def wait_at_most(self, timeout_s: float) -> None: ...
+
 
 class _ThreadSignal:
     def __init__(self) -> None:
@@ -72,6 +74,9 @@ class _ThreadSignal:
     def wait(self) -> None:
         while not self._lock.acquire(True, SIGNAL_CHECK_S):
             pass
+
+    def wait_at_most(self, timeout_s: float) -> None:
+        self._lock.acquire(True, timeout_s)
 
 
 class _GreenletSignal:
@@ -87,6 +92,9 @@ class _GreenletSignal:
         with closing(self._loop.async_()) as watcher:
             watcher.start(lambda: None)
             self._event.wait()
+
+    def wait_at_most(self, timeout_s: float) -> None:
+        self._event.wait(timeout_s)
 
 
 def new_signal() -> Signal:

@@ -41,7 +41,14 @@ class CallGate:
         self.unusable: str | None = None
         """Why this release cannot use the state. The node refuses calls then, but goes on applying entries."""
         self.on_unusable: Callable[[bool], object] = lambda _: None
+        self.on_restricted: Callable[[], None] = lambda: None
+        """Called when `is_open` may have changed."""
         self.quarantine: str | None = None
+
+    @property
+    def is_open(self) -> bool:
+        """Whether calls are neither refused nor held."""
+        return self.refusal is None and not self._is_held
 
     def review(self) -> bool:
         """The state has changed. Call this before any query reads it. Returns whether it has become unusable."""
@@ -63,6 +70,7 @@ class CallGate:
             self.calls.hold()
         elif self.calls.is_held:
             self.release()
+        self.on_restricted()
 
     def release(self) -> None:
         if not self._is_held and not self._progress.suspended:

@@ -1,0 +1,258 @@
+"""`Leaders` and `Leading`: what a program learns about the leadership of its node, in any thread and on any event loop.
+
+    the node -> LeaderFeed.publish -> the latest `_Notice` -> each `Leaders` and `Leading`
+
+The node never runs code of a reader, and keeps nothing for one that does not wait. So a slow or forgotten reader costs nothing.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import dataclass
+from types import TracebackType
+from typing import Final, Protocol, Self
+
+from ...errors import ConfigurationError, LeaseLost, NodeStopped
+from ...types import Leader, Term
+from .body import Body
+from .flag import Flag, require_thread
+from .portal import Portal
+
+
+@dataclass(frozen=True, slots=True)
+class _Period:
+    """An uninterrupted time in which the node leads and is up to date.
+
+    Blocks wait for `ended` instead of comparing tokens, because a node that is repaired may lead again with the same token.
+    """
+
+    term: Term
+    token: int
+    ended: Flag
+
+
+@dataclass(frozen=True, slots=True)
+class _Notice:
+    """All that a reader needs, in one object, because the node may replace it between any two lines of another thread.
+
+    leader: None: the node has not opened its log yet, or has stopped.
+    period: None: the node does not lead, or is not up to date.
+    """
+
+    replaced: Flag
+    leader: Leader | None = None
+    period: _Period | None = None
+    stopped: NodeStopped | None = None
+
+
+class LeaderFeed:
+    """The latest leader that one node knows. Only the event loop of the node calls `publish` and `close`."""
+
+    def __init__(self, portal: Portal) -> None:
+        self.portal: Final = portal
+        self._notice = _Notice(Flag(portal))
+
+    def publish(self, leader: Leader) -> None:
+        """Tell all readers, unless nothing has changed or the feed is closed."""
+        notice = self._notice
+        if notice.stopped is None and leader != notice.leader:
+            self._replace(_Notice(Flag(self.portal), leader, self._period_of(leader)))
+
+    def _period_of(self, leader: Leader) -> _Period | None:
+        if leader.token is None:
+            return None
+        period = self._notice.period
+        if period is not None and period.term == leader.term:
+            return period  # Only the members have changed.
+        return _Period(leader.term, leader.token, Flag(self.portal))
+
+    def close(self, cause: BaseException | None) -> None:
+        """The node has stopped, or has failed to start. Only the first call counts."""
+        if isinstance(cause, asyncio.CancelledError):
+            cause = None  # A stop cancels the start, which is no failure.
+        if self._notice.stopped is None:
+            self._replace(_Notice(Flag(self.portal), stopped=NodeStopped(cause)))
+
+    def _replace(self, notice: _Notice) -> None:
+        former = self._notice
+        self._notice = notice
+        if former.period is not None and former.period is not notice.period:
+            former.period.ended.set()
+        former.replaced.set()
+
+    def latest(self) -> _Notice:
+        """Raises NodeStopped."""
+        self.portal.require_process()
+        notice = self._notice
+        if notice.stopped is not None:
+            raise NodeStopped(notice.stopped.cause)  # A new error, because each raise extends the traceback.
+        if self.portal.is_closed:
+            raise NodeStopped(RuntimeError("its event loop was closed"))
+        return notice
+
+
+class Leaders:
+    """An iterator over the present `Leader` and each change. Use `async for`, or `for` in a thread.
+
+    Nothing is queued: each step returns the latest value, and waits while that equals the previous one. So a slow reader
+    skips values, and never delays the node. The iterator needs no closing, and can be used again after a cancelled step.
+
+    It ends when the node stops, and raises NodeStopped if an error has stopped the node.
+    """
+
+    def __init__(self, feed: LeaderFeed) -> None:
+        self._feed: Final = feed
+        self._previous: Leader | None = None
+
+    def __iter__(self) -> Self:
+        return self
+
+    def __aiter__(self) -> Self:
+        return self
+
+    def __next__(self) -> Leader:
+        require_thread(self._feed.portal)
+        while isinstance(found := self._poll(StopIteration), Flag):
+            found.wait()
+        return found
+
+    async def __anext__(self) -> Leader:
+        while isinstance(found := self._poll(StopAsyncIteration), Flag):
+            await found.wait_async()
+        return found
+
+    def _poll(self, end: type[Exception]) -> Leader | Flag:
+        """The next value, or the flag to wait for. Raises `end` after a normal stop."""
+        try:
+            notice = self._feed.latest()
+        except NodeStopped as stopped:
+            if stopped.cause is None:
+                raise end from None
+            raise
+        if notice.leader is None or notice.leader == self._previous:
+            return notice.replaced
+        self._previous = notice.leader
+        return notice.leader
+
+
+class _Event(Protocol):
+    """The methods of `threading.Event` that do not change it."""
+
+    def is_set(self) -> bool: ...
+
+    def wait(self, timeout: float | None = None) -> bool: ...
+
+
+class Leading:
+    """A block that runs while its node leads and is up to date. Use it once, with `async with`, or `with` in a thread.
+
+    Entering waits without a limit, and raises NodeStopped if the node stops first. When the leadership ends, the body of
+    `async with` is cancelled, and the block raises LeaseLost. A thread cannot be cancelled, so the body of `with` must
+    watch `lost` or call `check`. Its block raises LeaseLost at the end.
+
+    Leaving the block does not give up the leadership. Several blocks of one node run at the same time, with the same token.
+    """
+
+    def __init__(self, feed: LeaderFeed) -> None:
+        self._feed: Final = feed
+        self._lost: Final = Flag(feed.portal)
+        self._is_used = False
+        self._period: _Period | None = None
+        self._body: Body | None = None
+
+    @property
+    def token(self) -> int:
+        """A fencing token, which is higher than that of each earlier leader, also after a restore from a backup.
+
+        A leader learns late that it was replaced. So send the token with every write, and let the receiver refuse a lower
+        token than it has seen.
+        """
+        return self._entered().token
+
+    @property
+    def term(self) -> Term:
+        """The term in which the node leads. It is no fencing token, because it can fall after a restore."""
+        return self._entered().term
+
+    @property
+    def lost(self) -> _Event:
+        """An event for threads, which is set when the leadership or the block has ended.
+
+        It has the methods `is_set()` and `wait(timeout=None)` of `threading.Event`. In a forked child it is always set.
+        """
+        return self._lost
+
+    def check(self) -> None:
+        """Raises LeaseLost if `lost` is set. In a thread, call this before each step that only the leader may take."""
+        period = self._entered()
+        if period.ended.is_set():
+            raise _lease_lost(period)
+        if self._lost.is_set():
+            raise LeaseLost("the block of leading() has ended")
+
+    def _entered(self) -> _Period:
+        if self._period is None:
+            raise ConfigurationError("leading() was not entered: use `async with`, or `with` in a thread")
+        return self._period
+
+    def __enter__(self) -> Self:
+        require_thread(self._feed.portal)
+        self._use()
+        while (notice := self._feed.latest()).period is None:
+            notice.replaced.wait()
+        self._begin(notice.period)
+        return self
+
+    async def __aenter__(self) -> Self:
+        self._use()
+        while (notice := self._feed.latest()).period is None:
+            await notice.replaced.wait_async()
+        self._body = Body()
+        self._begin(notice.period)
+        return self
+
+    def _use(self) -> None:
+        if self._is_used:
+            raise ConfigurationError("this block was entered before: call leading() for each block")
+        self._is_used = True
+
+    def _begin(self, period: _Period) -> None:
+        self._period = period
+        period.ended.add_callback(self._lose)
+
+    def _lose(self) -> None:
+        self._lost.set()
+        if (body := self._body) is not None:
+            body.cancel()
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
+    ) -> None:
+        if self._feed.portal.is_forked:
+            return  # The block belongs to the parent process.
+        period = self._entered()
+        period.ended.remove_callback(self._lose)
+        # Nothing tells this block about the leadership from now on, so threads that its body has started must end.
+        self._lost.set()
+        body = self._body
+        self._body = None
+        was_cancelled = body is not None and body.ended_by_cancel(error)
+        if was_cancelled or (error is None and period.ended.is_set()):
+            raise _lease_lost(period) from error
+
+    async def __aexit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
+    ) -> None:
+        self.__exit__(kind, error, traceback)
+
+
+def _lease_lost(period: _Period) -> LeaseLost:
+    return LeaseLost(f"the leadership of term {period.term} has ended, so another node may lead now")
+
+
+def no_member(what: str) -> ConfigurationError:
+    """The error of `leading` and `leaders` where there is no node."""
+    return ConfigurationError(
+        f"a {what} is no member of the cluster, so only a Node has leading() and leaders(): to run work in one process "
+        "at a time, use `locks.election(name)`, and to find the leader, use `Client.statuses()`"
+    )
