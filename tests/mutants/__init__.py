@@ -17,6 +17,7 @@ from .bugs import (
     effects,
     elections,
     holding,
+    leadership,
     leases,
     machine_versions,
     members,
@@ -38,6 +39,7 @@ __all__ = ["AREAS", "BUGS", "Bug", "seeded_bug"]
 AREAS: Final = {
     "elections": elections.BUGS,
     "transfers": transfers.BUGS,
+    "leadership": leadership.BUGS,
     "members": members.BUGS,
     "replication": replication.BUGS,
     "reads": reads.BUGS,

@@ -26,6 +26,7 @@ from ...types import LogIndex, NodeId, Term
 from ...wire.entries import EntryCodec
 from ..env.disk import MemoryDisk
 from ..world import Host, Machine, World, read_all
+from .leading import LeadingJobs
 
 TIMEOUT_S: Final = 60.0
 ADDED_MAX: Final = 2
@@ -50,10 +51,16 @@ class NewCluster:
 
     batches: the log of the original cluster, from index 1 to the end of the copy.
     entry: makes an entry to append through a node.
+    former_token: the highest token of `leading()` in the original cluster.
     """
 
     def __init__(
-        self, original: World, copy: DataCopy, batches: Sequence[Batch], entry: Callable[[NodeId], Any]
+        self,
+        original: World,
+        copy: DataCopy,
+        batches: Sequence[Batch],
+        entry: Callable[[NodeId], Any],
+        former_token: int,
     ) -> None:
         self._world = world = World(
             copy.seed,
@@ -64,6 +71,7 @@ class NewCluster:
             machine=original.machine,
         )
         world.record = lambda record: None  # Only a world with a trace collects the written batches.
+        self._jobs = LeadingJobs(world, former_token)
         self._first = world.hosts[copy.node]
         self._first.disk = copy.disk
         self._copy = copy
@@ -107,6 +115,7 @@ class NewCluster:
         for host in hosts:
             why = "has another state than the log of the original cluster leads to"
             require(_state(host.machine) == expected, "Restored State", host.id, why)
+        await self._jobs.check_recovery(TIMEOUT_S)
         await world.stop_all()
 
     async def _add(self, host: Host) -> None:

@@ -1,0 +1,54 @@
+"""Bugs in telling a program that its node leads."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from tests.mutants.bug import Bug
+from totora.aio.api.leadership import Leading
+from totora.aio.server.leader_notices import LeaderNotices
+
+__all__ = ["BUGS"]
+
+BUGS: Final = (
+    Bug(
+        "term_used_as_token",
+        "The token of a leader is higher than that of each earlier leader, also after a restore.",
+        "design/backup.md",
+        [(LeaderNotices.review, "token = role.first_index", "token = raft.current_term")],
+        violates=["a later leader has a higher token"],
+        tests=["test_token_rises_after_a_restore_although_the_term_falls"],
+    ),
+    Bug(
+        "token_from_the_start_of_the_log",
+        "The token of a leader is higher than that of each earlier leader.",
+        "fencing tokens",
+        [(LeaderNotices.review, "token = role.first_index", "token = raft.log.base_index + 1")],
+        violates=["a later leader has a higher token"],
+        tests=["test_transfer_moves_the_job_and_raises_the_token"],
+    ),
+    Bug(
+        "job_begins_at_the_election",
+        "A job begins when its node has applied the entries of all earlier terms.",
+        "guide/leadership.md",
+        [(LeaderNotices.review, " and not self.is_catching_up", "")],
+        violates=["a job begins when its node has applied the entries of all earlier terms"],
+        tests=["test_job_begins_when_the_machine_has_all_earlier_commands"],
+    ),
+    Bug(
+        "job_outlives_the_leadership",
+        "A job ends with the leadership of its node.",
+        "guide/leadership.md",
+        [(Leading._lose, "body.cancel()", "pass")],
+        violates=["a job ends with the leadership of its node"],
+        tests=["test_transfer_moves_the_job_and_raises_the_token"],
+    ),
+    Bug(
+        "quarantined_leader_runs_its_job",
+        "No job acts on a state that is known to be wrong.",
+        "guide/leadership.md",
+        [(LeaderNotices.review, "self._serves_calls and ", "")],
+        tests=["test_quarantine_ends_the_job_although_the_node_still_leads"],
+        unlikely="A quarantined leader hands over at once in random runs.",
+    ),
+)
