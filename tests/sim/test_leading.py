@@ -2,7 +2,7 @@
 
 import asyncio
 import random
-from contextlib import suppress
+from contextlib import AsyncExitStack, suppress
 from dataclasses import dataclass
 
 import pytest
@@ -342,3 +342,61 @@ def test_body_that_causes_the_loss_and_ends_at_once_leaves_no_cancellation_behin
 
     with Cluster(1, machine=Count) as cluster:
         cluster.start().call(close_gate)
+
+
+async def ignore_one_cancellation():
+    """`asyncio.wait_for` of Python 3.11 does this if its result arrives together with the cancellation."""
+    with suppress(asyncio.CancelledError):
+        await forever()
+
+
+@pytest.mark.parametrize("depth", [1, 2])
+@pytest.mark.parametrize("ignored", [1, 2])
+def test_body_that_misses_the_cancellation_is_cancelled_again(ignored, depth):
+    async def job(node):
+        with pytest.raises(LeaseLost):  # noqa: PT012
+            async with AsyncExitStack() as blocks:
+                for _ in range(depth):
+                    await blocks.enter_async_context(node.leading())
+                for _ in range(ignored):
+                    await ignore_one_cancellation()
+                await forever()
+        assert not asyncio.current_task().cancelling()
+        await asyncio.sleep(20)  # The code after the block is not cancelled.
+
+    with Cluster(3) as cluster:
+        running = cluster.spawn(job, at=cluster.start().leader())
+        cluster.advance(1).transfer()
+        cluster.advance(40)
+        assert running.done
+        running.result()
+
+
+def test_body_has_time_to_clean_up():
+    async def job(node):
+        with suppress(LeaseLost):
+            async with node.leading():
+                try:
+                    await forever()
+                finally:
+                    await asyncio.sleep(4.9)
+                    cleaned.append(True)
+
+    cleaned = []
+    with Cluster(3) as cluster:
+        cluster.spawn(job, at=cluster.start().leader())
+        cluster.advance(1).transfer()
+        cluster.expect(lambda: cleaned, "the cleanup ends", within=10)
+
+
+def test_block_names_the_failure_that_has_ended_it():
+    async def job(node):
+        with pytest.raises(LeaseLost, match="Input/output error"):
+            async with node.leading():
+                await forever()
+
+    with Cluster(1) as cluster:
+        running = cluster.start().spawn(job)
+        cluster.advance(5).host(1).fail_next("sync")
+        cluster.spawn(lambda node: node.propose("a"))
+        running.result()

@@ -12,16 +12,22 @@ from ..system.running_loop import current_loop
 class Body:
     """Create it in `__aenter__`, in the task that runs the body.
 
-    is_cancelled: `cancel` was called.
+    repeat_s: cancel the body again after each such time, until it has ended. None: cancel it once.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, *, repeat_s: float | None = None) -> None:
         task: asyncio.Task[Any] | None = asyncio.current_task()
         assert task is not None, "a coroutine runs in a task"
         self._task = task
         self._cancelled_before = task.cancelling()
-        self.is_cancelled = False
+        self._repeat_s = repeat_s
+        self._cancellations = 0
         self._has_ended = False
+
+    @property
+    def is_cancelled(self) -> bool:
+        """Whether `cancel` has reached the task."""
+        return self._cancellations > 0
 
     @property
     def task_has_ended(self) -> bool:
@@ -37,12 +43,17 @@ class Body:
             # If the body ended without another `await`, Python before 3.13 would cancel the code after the block.
             loop.call_soon(self.cancel)
         elif not self._has_ended:
-            self.is_cancelled = True
+            self._cancellations += 1
             self._task.cancel()
+            if self._repeat_s is not None and not self.task_has_ended:
+                loop.call_later(self._repeat_s, self.cancel)
 
     def ended_by_cancel(self, error: BaseException | None) -> bool:
         """Call it once in `__aexit__`. Whether the body ended because of `cancel`, and the task was not cancelled too."""
         self._has_ended = True
         if not self.is_cancelled or self._task is not asyncio.current_task():
             return False
-        return self._task.uncancel() <= self._cancelled_before and isinstance(error, asyncio.CancelledError)
+        for _ in range(self._cancellations):
+            self._task.uncancel()
+        is_cancelled_by_others = self._task.cancelling() > self._cancelled_before
+        return isinstance(error, asyncio.CancelledError) and not is_cancelled_by_others

@@ -18,6 +18,13 @@ from .body import Body
 from .flag import Flag, require_thread
 from .portal import Portal
 
+CANCEL_AGAIN_S: Final = 5.0
+"""The time that a cancelled body has for its cleanup, before it is cancelled again.
+
+A body can miss a cancellation, and would then run on a follower for ever. For example, `asyncio.wait_for` of Python 3.11 drops
+one that arrives together with its result.
+"""
+
 
 @dataclass(frozen=True, slots=True)
 class _Period:
@@ -79,6 +86,12 @@ class LeaderFeed:
         if former.period is not None and former.period is not notice.period:
             former.period.ended.set()
         former.replaced.set()
+
+    @property
+    def failure(self) -> BaseException | None:
+        """The error that has stopped the node. None: it runs, or was stopped normally."""
+        stopped = self._notice.stopped
+        return None if stopped is None else stopped.cause
 
     def latest(self) -> _Notice:
         """Raises NodeStopped."""
@@ -147,8 +160,8 @@ class Leading:
     """A block that runs while its node leads and is up to date. Use it once, with `async with`, or `with` in a thread.
 
     Entering waits without a limit, and raises NodeStopped if the node stops first. When the leadership ends, the body of
-    `async with` is cancelled, and the block raises LeaseLost. A thread cannot be cancelled, so the body of `with` must
-    watch `lost` or call `check`. Its block raises LeaseLost at the end.
+    `async with` is cancelled, again every 5 seconds until it ends, and the block raises LeaseLost. A thread cannot be
+    cancelled, so the body of `with` must watch `lost` or call `check`. Its block raises LeaseLost at the end.
 
     Leaving the block does not give up the leadership. Several blocks of one node run at the same time, with the same token.
     """
@@ -186,7 +199,7 @@ class Leading:
         """Raises LeaseLost if `lost` is set. In a thread, call this before each step that only the leader may take."""
         period = self._entered()
         if period.ended.is_set():
-            raise _lease_lost(period)
+            raise self._lease_lost(period)
         if self._lost.is_set():
             raise LeaseLost("the block of leading() has ended")
 
@@ -207,7 +220,7 @@ class Leading:
         self._use()
         while (notice := self._feed.latest()).period is None:
             await notice.replaced.wait_async()
-        self._body = Body()
+        self._body = Body(repeat_s=CANCEL_AGAIN_S)
         self._begin(notice.period)
         return self
 
@@ -238,16 +251,18 @@ class Leading:
         self._body = None
         was_cancelled = body is not None and body.ended_by_cancel(error)
         if was_cancelled or (error is None and period.ended.is_set()):
-            raise _lease_lost(period) from error
+            raise self._lease_lost(period) from error
 
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
         self.__exit__(kind, error, traceback)
 
-
-def _lease_lost(period: _Period) -> LeaseLost:
-    return LeaseLost(f"the leadership of term {period.term} has ended, so another node may lead now")
+    def _lease_lost(self, period: _Period) -> LeaseLost:
+        ended = f"the leadership of term {period.term} has ended"
+        if (failure := self._feed.failure) is not None:
+            return LeaseLost(f"{ended}, because {NodeStopped(failure)}")
+        return LeaseLost(f"{ended}, so another node may lead now")
 
 
 def no_member(what: str) -> ConfigurationError:

@@ -20,7 +20,8 @@ class LeaderNotices:
     each later leader has the entry too, and begins after it (section 5.4.1). The term would not do: a restored cluster
     continues with the term of its backup, but skips all indexes that the old cluster may have used (`core.skipping`).
 
-    applied_index: returns the last entry whose effect the state has. gate: None: the node has no state machine.
+    applied_index: returns the last entry whose effect the state has.
+    gate: None: the node has no state machine.
     is_catching_up: the node leads and has not applied its first entry. Only then do new entries need a `review`.
     """
 
@@ -42,7 +43,7 @@ class LeaderNotices:
         self.review()
 
     def begin_stop(self) -> None:
-        """End the blocks before the node hands over, so that they do not overlap with those of its successor."""
+        """Tell the blocks before the node hands over, so that they can end before those of its successor begin."""
         self._is_running = False
         self.review()
 
@@ -56,8 +57,8 @@ class LeaderNotices:
             if self._serves_calls and not self.is_catching_up:
                 token = role.first_index
         # A removed node hears of no later leader, so the last one that it knew would stay for ever.
-        is_cut_off = raft.is_removed and not isinstance(role, roles.Leader)
-        leader_id = None if is_cut_off else raft.leader_id
+        has_left = raft.is_removed and not isinstance(role, roles.Leader)
+        leader_id = None if has_left else raft.leader_id
         members = membership_of(raft.configuration).members
         self._feed.publish(Leader(id=leader_id, term=raft.current_term, members=members, token=token))
 
