@@ -10,8 +10,10 @@ from __future__ import annotations
 import argparse
 import multiprocessing
 import os
+import sys
 import threading
 from contextlib import suppress
+from multiprocessing.connection import Connection
 from pathlib import Path
 
 import msgspec
@@ -54,18 +56,17 @@ def append_ticks(id: int, requests: Requests[Tick], responses: Responses[Tick]) 
                     print(f"node {id} got no confirmation: {error}", flush=True)
 
 
-def stop_with_parent(requests: Requests[Tick]) -> None:
-    if (parent := multiprocessing.parent_process()) is not None:
-        parent.join()
-        requests.close()
+def stop_with_parent(requests: Requests[Tick], parent: Connection) -> None:
+    parent.poll(timeout=None)  # Returns when the parent has closed its end of the pipe, or was killed.
+    requests.close()
 
 
-def run_node(id: int, nodes: dict[int, Address], folder: Path) -> None:
+def run_node(id: int, nodes: dict[int, Address], folder: Path, parent: Connection) -> None:
     settings = Settings(transport="udp")
     requests, responses = RaftNode.start(
         id, nodes, entry_type=Tick, data_dir=folder / str(id), settings=settings
     )
-    threading.Thread(target=stop_with_parent, args=(requests,), daemon=True).start()
+    threading.Thread(target=stop_with_parent, args=(requests, parent), daemon=True).start()
     with requests, suppress(NodeStopped, KeyboardInterrupt):
         while True:
             with suppress(LeaseLost):
@@ -81,12 +82,17 @@ def main() -> None:
     options = parser.parse_args()
     nodes = {id: ("127.0.0.1", port) for id, port in enumerate(options.ports, 1)}
     context = multiprocessing.get_context("spawn")
-    processes = [context.Process(target=run_node, args=(id, nodes, options.folder)) for id in nodes]
+    their_end, our_end = context.Pipe(duplex=False)
+    processes = [
+        context.Process(target=run_node, args=(id, nodes, options.folder, their_end)) for id in nodes
+    ]
     for process in processes:
         process.start()
-    with suppress(KeyboardInterrupt):
+    with our_end, suppress(KeyboardInterrupt):
         for process in processes:
             process.join()
+        if any(process.exitcode for process in processes):
+            sys.exit("all nodes have ended")
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""The example with three nodes over UDP goes on when its leader is killed."""
+"""The example with three nodes over UDP goes on when its leader is killed, and ends when it should."""
 
 import os
 import re
@@ -28,11 +28,15 @@ def is_free(address):
     return False
 
 
+def start(nodes, tmp_path):
+    ports = [str(port) for _, port in nodes.values()]
+    return Process(tmp_path / "out", "examples.udp_cluster", str(tmp_path / "data"), "--ports", *ports)
+
+
 @pytest.mark.ci
 def test_another_node_ticks_after_the_leader_is_killed(tmp_path):
     nodes = free_addresses(3)
-    ports = [str(port) for _, port in nodes.values()]
-    cluster = Process(tmp_path / "out", "examples.udp_cluster", str(tmp_path / "data"), "--ports", *ports)
+    cluster = start(nodes, tmp_path)
     try:
         old = eventually_in_thread("a leader ticks", lambda: ticks(cluster))[-1]
         assert not is_free(nodes[old["node"]]), "it listens for datagrams"
@@ -51,3 +55,31 @@ def test_another_node_ticks_after_the_leader_is_killed(tmp_path):
         cluster.end()
         eventually_in_thread("the nodes end with their parent", lambda: all(map(is_free, nodes.values())))
     assert not any("Traceback" in line for line in cluster.lines), cluster.lines
+
+
+def exit_code(cluster):
+    eventually_in_thread("the program ends", lambda: cluster.program.poll() is not None)
+    return cluster.program.poll()
+
+
+@pytest.mark.ci
+def test_interrupt_of_the_first_process_stops_the_nodes(tmp_path):
+    nodes = free_addresses(3)
+    cluster = start(nodes, tmp_path)
+    try:
+        cluster.says("tick")
+        os.kill(cluster.program.pid, signal.SIGINT)
+        assert exit_code(cluster) == 0
+    finally:
+        cluster.end()
+    assert all(map(is_free, nodes.values()))
+
+
+@pytest.mark.ci
+def test_program_fails_if_its_nodes_cannot_start(tmp_path):
+    (tmp_path / "data").touch()
+    cluster = start(free_addresses(3), tmp_path)
+    try:
+        assert exit_code(cluster) == 1
+    finally:
+        cluster.end()
