@@ -1,0 +1,230 @@
+"""The interface of state machines that keep their own data on disk (docs/guide/stored-machines.md).
+
+Only `StoredMachine` is required. Each other protocol describes optional methods, which the node finds by their names. A
+machine need not inherit from any of them.
+
+The node calls all methods in one thread of its own, one at a time and in the order of the log. That thread also reads the
+iterators that they return. Only the constructor runs elsewhere.
+
+    open -> claim -> describe_engine -> applied_index -> restore, if the data is older than the snapshot
+         -> transactions of commands, queries, and parts of snapshots -> close
+
+A stored machine may also be a `ports.VersionedMachine`, whose `use_version` must not change the data. It cannot be a
+`ports.TimedMachine` or a `ports.NumberingMachine`, because their methods change the data without an index.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import AbstractContextManager
+from typing import TYPE_CHECKING, Protocol, TypeVar, runtime_checkable
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+__all__ = [
+    "Claimable",
+    "Closable",
+    "Comparable",
+    "DescribesEngine",
+    "ForgetsResults",
+    "HasSnapshots",
+    "JudgesErrors",
+    "KeepsResults",
+    "Openable",
+    "RecallsResults",
+    "StoredMachine",
+    "Transacting",
+]
+
+CommandT_contra = TypeVar("CommandT_contra", contravariant=True)
+QueryT_contra = TypeVar("QueryT_contra", contravariant=True)
+ResultT_co = TypeVar("ResultT_co", covariant=True)
+AnswerT_co = TypeVar("AnswerT_co", covariant=True)
+
+
+class StoredMachine(Protocol[CommandT_contra, ResultT_co, QueryT_contra, AnswerT_co]):
+    """A state machine that stores its data together with the index of its last command.
+
+    It gets only the commands after that index, also after a restart. It need not sync: if a crash loses its last
+    transactions, it gets those commands again.
+    """
+
+    def applied_index(self) -> int:
+        """Return the index that is stored with the data; 0: no command is stored."""
+        ...
+
+    def apply(self, command: CommandT_contra, index: int, /) -> ResultT_co:
+        """Execute a committed command, and store its changes and its index in one transaction.
+
+        index: the position of the command in the log. Indexes rise, with gaps.
+
+        An error is the result of the command, unless it is a failure of the storage (`JudgesErrors`). A command that raises
+        one must leave the data as it was. It may store its index, if it does so on every node.
+        """
+        ...
+
+    def query(self, query: QueryT_contra, /) -> AnswerT_co:
+        """Answer a query from the data. Must not change it. Never called within `Transacting.transaction`."""
+        ...
+
+
+@runtime_checkable
+class Openable(Protocol):
+    """A stored machine that keeps its files where the node says. The simulator and `check_upgrade` need this."""
+
+    def open(self, directory: Path, /) -> None:
+        """Open or create the data. Called once, before all other methods. An error ends the start of the node.
+
+        directory: exists, and belongs to this machine alone. It is `machine` in the data directory, which the node has
+            locked. A node without `data_dir`, the simulator and `check_upgrade` give a temporary directory.
+
+        Backups do not contain these files, but a snapshot. So the directory is empty after `totora restore`.
+        """
+        ...
+
+
+@runtime_checkable
+class Closable(Protocol):
+    """A stored machine that releases its files when its node stops."""
+
+    def close(self) -> None:
+        """Called once, after all other methods, also if the node has failed. Not called if `open` has raised an error."""
+        ...
+
+
+@runtime_checkable
+class Claimable(Protocol):
+    """A stored machine that remembers to which data directory it belongs, so that the node refuses the data of any other.
+
+    Without this, the node refuses only data whose index does not fit its log.
+    """
+
+    def claim(self, owner: str, /) -> str:
+        """Store `owner` unless the data has one already, and return the stored one. Called once at each start.
+
+        owner: differs between nodes, between clusters, and after `totora restore`. So `restore` must keep the stored owner,
+            and must not take one from the snapshot.
+        """
+        ...
+
+
+@runtime_checkable
+class Transacting(Protocol):
+    """A stored machine that executes several commands in one transaction, which is much faster."""
+
+    def transaction(self) -> AbstractContextManager[object]:
+        """Return a context manager that commits at its end, and rolls back after an error.
+
+        Every call of `apply`, `keep_results` and `forget_results` is within it, and no other call except
+        `is_storage_failure`. So it suffices to store the last index at the end. An error of a command does not end the
+        block, so `apply` must undo that command itself, for example with a savepoint. If the block ends with an error, or
+        the context manager raises one, the node stops.
+        """
+        ...
+
+
+@runtime_checkable
+class RecallsResults(Protocol):
+    """A stored machine that can tell the result of a command from before its start.
+
+    A client repeats its request if a node ends between the transaction and the answer. The request takes effect once in
+    any case. But without this method or `KeepsResults`, the caller gets OutcomeUnknown if no other node has the result.
+    """
+
+    def result_at(self, index: int, /) -> object:
+        """Return what `apply` has returned for this index. Raises KeyError if that is not stored."""
+        ...
+
+
+@runtime_checkable
+class KeepsResults(Protocol):
+    """Like `RecallsResults`, but the node encodes the results, including errors. This needs `Transacting`."""
+
+    def keep_results(self, index: int, data: bytes, /) -> None:
+        """Store the results of the commands that were just applied. index: that of the first one.
+
+        The same index may come again, if all of its commands have failed and no later index was stored.
+        """
+        ...
+
+    def kept_results(self, index: int, /) -> bytes | None:
+        """Return the data that was stored with exactly this index; None: there is none."""
+        ...
+
+
+@runtime_checkable
+class ForgetsResults(Protocol):
+    """A stored machine that limits the results which it keeps for `RecallsResults` or `KeepsResults`."""
+
+    def forget_results(self, before_index: int, /) -> None:
+        """Remove the results with a lower index. The node asks for none of them again.
+
+        Nodes call this at different times, so results must be no part of `Comparable.content`. Snapshots need not contain
+        them either.
+        """
+        ...
+
+
+@runtime_checkable
+class JudgesErrors(Protocol):
+    """A stored machine that tells the failures of its storage from the errors of its commands.
+
+    A failure of the storage stops the node, which executes the command at its next start. As a result of the command, it
+    would let this replica differ from the others. `LocalFailure` and `MemoryError` in a command always stop the node.
+
+    Without this method, so does every `OSError`, and every error of a database driver such as `sqlite3`, except for
+    `IntegrityError` and `DataError`. Errors that have led to the raised one count too. A query stops the node only if the
+    disk is full or damaged.
+    """
+
+    def is_storage_failure(self, error: Exception, /) -> bool:
+        """Whether an error of `apply` or `query`, or one that has led to it, may not happen on the other nodes."""
+        ...
+
+
+@runtime_checkable
+class HasSnapshots(Protocol):
+    """A stored machine whose log can be compacted. New members, backups and repairs get its data in this form."""
+
+    def snapshot(self) -> Iterator[bytes]:
+        """Return the data and its index at this call, in parts of preferably less than 1 MiB.
+
+        Commands are executed between two parts, and must not change the later ones. So begin a read transaction before
+        you return. If this method is a generator function, commands wait until its last part instead. Equal data may give
+        different parts.
+
+        If the iterator has `close`, that is called at the end, also if not all parts were read. After an error the node
+        continues, and keeps its log.
+        """
+        ...
+
+    def restore(self, parts: Iterator[bytes], /) -> None:
+        """Replace the data and its index with those in these parts, which may be older. An error stops the node.
+
+        A crash or an error of the iterator must leave either the former data, or data whose `applied_index` is 0. Sync before
+        you return, because a crash could otherwise undo a repair. No iterator of this machine is open during the call.
+        """
+        ...
+
+
+@runtime_checkable
+class Comparable(Protocol):
+    """A stored machine whose replicas can be compared by their content, with `totora compare` and before a version rises."""
+
+    def content(self) -> Iterator[tuple[str, bytes]]:
+        """Return the data at this call, as pairs of a name and bytes. It is read in the same way as `HasSnapshots.snapshot`.
+
+        The name is that of a table, for example, and may be repeated. The node computes a checksum of all bytes with the same
+        name, and reports the names that differ. So equal data must give equal bytes, in the same order.
+        """
+        ...
+
+
+@runtime_checkable
+class DescribesEngine(Protocol):
+    """A stored machine whose results may depend on the version of a library."""
+
+    def describe_engine(self) -> str:
+        """Return a short text such as "SQLite 3.45.1". A node warns if that of another member differs."""
+        ...
