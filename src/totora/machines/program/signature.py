@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from inspect import iscoroutinefunction
+from inspect import Parameter, getattr_static, iscoroutinefunction, isfunction, signature
 from typing import Any, Protocol, get_args, get_type_hints, runtime_checkable
 
 import msgspec
@@ -41,6 +41,7 @@ class Signature(msgspec.Struct, frozen=True):
     saves_since: the last version that removed an attribute or a field. Before it, there are no snapshots.
     with_key: makes the command for a call with an idempotency key, from the key, the call, and its encoding.
     interface: the calls of the replicated objects.
+    is_stored: it keeps its own data on disk (`stored.StoredMachine`).
     """
 
     command: Any
@@ -64,6 +65,7 @@ class Signature(msgspec.Struct, frozen=True):
     with_key: Callable[[str, Any, bytes], Any] | None = None
     needs_marks: bool = True
     interface: Interface | None = None
+    is_stored: bool = False
 
 
 @runtime_checkable
@@ -79,20 +81,42 @@ def signature_of(machine: object) -> Signature:
     if isinstance(machine, Described) and not isinstance(machine, type):
         return machine.signature
     kind = machine if isinstance(machine, type) else type(machine)
-    command, result = _annotated(kind, "apply")
+    index = index_parameter(machine) if callable(getattr(kind, "applied_index", None)) else None
+    command, result = _annotated(kind, "apply", without=index)
     query, answer = _annotated(kind, "query")
     since, changed = versions_of(command, "since"), versions_of(command, "changed")
+    # The migrations of a `SqliteMachine` can add a version without a command.
+    own_version: int = getattr(kind, "__totora_version__", 1)
     return Signature(
         command,
         query,
         lambda command: result,
         lambda query: answer,
         frozenset((kind.__module__.partition(".")[0],)),
-        version=max([_declared_version(command), *since.values(), *changed.values()]),
+        version=max([own_version, _declared_version(command), *since.values(), *changed.values()]),
         since=since,
         classes=(kind, *classes_in(command)),
         result_types={"apply": fingerprint(result)},
+        is_stored=index is not None,
     )
+
+
+def index_parameter(machine: Any) -> Parameter | None:
+    """The parameter of `apply` that takes the index of a command, in a state machine or its class. None: there is none.
+
+    An optional parameter may serve another purpose, so its name must say that it is an index.
+    """
+    try:
+        parameters = signature(machine.apply).parameters.values()
+    except (AttributeError, TypeError, ValueError):  # It is missing, or it is not written in Python.
+        return None
+    has_self = isinstance(machine, type) and isfunction(getattr_static(machine, "apply"))
+    position = 2 if has_self else 1
+    positional = [each for each in parameters if each.kind <= Parameter.POSITIONAL_OR_KEYWORD]
+    if len(positional) <= position:
+        return None
+    second = positional[position]
+    return second if second.default is Parameter.empty or "index" in second.name else None
 
 
 def _declared_version(command: Any) -> int:
@@ -112,8 +136,8 @@ def versions_of(command: Any, name: str) -> dict[type, int]:
     return {kind: version for kind, version in declared.items() if isinstance(version, int) and version > 1}
 
 
-def _annotated(kind: type, name: str) -> tuple[Any, Any]:
-    """The types of the argument and the result of a method."""
+def _annotated(kind: type, name: str, without: Parameter | None = None) -> tuple[Any, Any]:
+    """The types of the argument and the result of a method. without: a parameter that is not that argument."""
     method = getattr(kind, name, None)
     if method is None:
         raise ConfigurationError(f"{kind.__name__} is not a state machine: it has no {name}()")
@@ -127,4 +151,6 @@ def _annotated(kind: type, name: str) -> tuple[Any, Any]:
         # An annotation contains a name that exists only for type checkers or within a function.
         return Any, Any
     returned = hints.pop("return", Any)
+    if without is not None:
+        hints.pop(without.name, None)
     return next(iter(hints.values()), Any), returned

@@ -1,0 +1,154 @@
+"""`Database` and `Cursor`: the part of the interface of `sqlite3` that commands and queries can use."""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from types import TracebackType
+from typing import Any, Final, NoReturn, Self, TypeAlias, TypeVar
+
+from .checked import CheckedConnection
+from .sql_text import statements_of
+
+T = TypeVar("T")
+
+Parameters: TypeAlias = Sequence[Any] | Mapping[str, Any]
+RowFactory: TypeAlias = Callable[[sqlite3.Cursor, tuple[Any, ...]], Any]
+
+_BLOCK_SAVEPOINT: Final = "totora_block"
+
+
+class Database:
+    """The `db` of a `SqliteMachine`. It works like a connection of `sqlite3`, but only within `apply` and `query`.
+
+    `with db:` undoes the changes of its block after an error, and commits nothing. Refused SQL raises
+    `sqlite3.NotSupportedError`.
+
+    row_factory: as in `sqlite3`, for example `sqlite3.Row`. Set it in your constructor.
+    """
+
+    __slots__ = ("_connection", "row_factory")
+
+    def __init__(self) -> None:
+        self.row_factory: RowFactory | None = None
+        self._connection: CheckedConnection | None = None
+
+    def execute(self, sql: str, parameters: Parameters = (), /) -> Cursor:
+        """Execute one statement."""
+        return Cursor(self).execute(sql, parameters)
+
+    def executemany(self, sql: str, parameters: Iterable[Parameters], /) -> Cursor:
+        """Execute one statement for each set of parameters."""
+        return Cursor(self).executemany(sql, parameters)
+
+    def executescript(self, script: str, /) -> Cursor:
+        """Execute several statements. Unlike in `sqlite3`, this commits nothing."""
+        return Cursor(self).executescript(script)
+
+    def cursor(self) -> Cursor:
+        return Cursor(self)
+
+    def commit(self) -> NoReturn:
+        raise sqlite3.NotSupportedError(
+            "totora commits a command after `apply` has returned: remove commit()"
+        )
+
+    def rollback(self) -> NoReturn:
+        raise sqlite3.NotSupportedError(
+            "totora undoes a command that raises an error: raise one instead of rollback()"
+        )
+
+    def __enter__(self) -> Self:
+        self.execute(f"SAVEPOINT {_BLOCK_SAVEPOINT}")
+        return self
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
+    ) -> None:
+        if error is not None:
+            self.execute(f"ROLLBACK TO {_BLOCK_SAVEPOINT}")
+        self.execute(f"RELEASE {_BLOCK_SAVEPOINT}")
+
+    def _call(self, connection: CheckedConnection, method: Callable[..., T], *arguments: object) -> T:
+        """Run a command or a query, whose statements go to this connection."""
+        self._connection = connection
+        try:
+            return connection.call(method, *arguments)
+        finally:
+            self._connection = None
+
+    def _current(self) -> CheckedConnection:
+        if self._connection is None:
+            raise sqlite3.ProgrammingError(
+                "`db` works only within apply() and query(): create tables with `tables`"
+            )
+        return self._connection
+
+
+class Cursor:
+    """The rows of a statement, as in `sqlite3.Cursor`. It is closed when its command or query ends."""
+
+    __slots__ = ("_cursor", "_database", "_total_rowcount")
+
+    def __init__(self, database: Database) -> None:
+        self._database = database
+        self._cursor: sqlite3.Cursor | None = None
+        self._total_rowcount: int | None = None
+        """Of all statements of `executemany`."""
+
+    def execute(self, sql: str, parameters: Parameters = (), /) -> Self:
+        if self._cursor is not None:
+            self.close()
+        self._cursor = self._database._current().execute(sql, parameters)
+        self._cursor.row_factory = self._database.row_factory
+        return self
+
+    def executemany(self, sql: str, parameters: Iterable[Parameters], /) -> Self:
+        total = 0
+        for each in parameters:
+            total += self.execute(sql, each).rowcount
+        self._total_rowcount = max(total, -1)  # Statements that count no rows have -1.
+        return self
+
+    def executescript(self, script: str, /) -> Self:
+        for statement in statements_of(script):
+            for _ in self.execute(statement):  # A SELECT runs only as far as it is read.
+                pass
+        return self
+
+    def fetchone(self) -> Any:
+        return None if self._cursor is None else self._database._current().fetch(self._cursor.fetchone)
+
+    def fetchmany(self, size: int = 1) -> list[Any]:
+        return [] if self._cursor is None else self._database._current().fetch(self._cursor.fetchmany, size)
+
+    def fetchall(self) -> list[Any]:
+        return [] if self._cursor is None else self._database._current().fetch(self._cursor.fetchall)
+
+    def __iter__(self) -> Self:
+        return self
+
+    def __next__(self) -> Any:
+        if self._cursor is None:
+            raise StopIteration
+        return self._database._current().fetch(next, self._cursor)
+
+    def close(self) -> None:
+        if self._cursor is not None:
+            self._cursor.close()
+        self._cursor = None
+        self._total_rowcount = None
+
+    @property
+    def rowcount(self) -> int:
+        if self._total_rowcount is not None:
+            return self._total_rowcount
+        return -1 if self._cursor is None else self._cursor.rowcount
+
+    @property
+    def lastrowid(self) -> int | None:
+        return None if self._cursor is None else self._cursor.lastrowid
+
+    @property
+    def description(self) -> Any:
+        return None if self._cursor is None else self._cursor.description

@@ -1,0 +1,121 @@
+"""The file of the database: how it is opened, and how another one replaces it in spite of crashes."""
+
+from __future__ import annotations
+
+import os
+import sqlite3
+from collections.abc import Generator
+from contextlib import closing, contextmanager
+from pathlib import Path
+from typing import Final
+
+FILE_NAME: Final = "state.sqlite"
+
+WRITER_CACHE_KIB: Final = 32 << 10
+READER_CACHE_KIB: Final = 8 << 10
+WAL_PAGES: Final = 16_384
+"""The size of the WAL at which SQLite copies it into the file. That needs syncs, so it is rarer than by default."""
+PAGE_BYTES: Final = 4_096
+LOCK_TIMEOUT_S: Final = 10.0
+"""How long to wait if another program has locked the file. Programs that only read do so for moments at most."""
+
+# A build of SQLite can change these defaults, and all replicas need the same.
+_COMMON_PRAGMAS: Final = (
+    "recursive_triggers = OFF",
+    "trusted_schema = ON",
+    "automatic_index = ON",
+    "mmap_size = 0",
+    "temp_store = FILE",
+)
+_NEW_FILE_PRAGMAS: Final = (f"page_size = {PAGE_BYTES}", "auto_vacuum = NONE")
+
+WRITER_PRAGMAS: Final = (
+    *_COMMON_PRAGMAS,
+    *_NEW_FILE_PRAGMAS,
+    "journal_mode = WAL",
+    # A power failure may then lose the last transactions, which the log has, but cannot corrupt the file.
+    "synchronous = NORMAL",
+    "checkpoint_fullfsync = ON",  # On macOS, an ordinary sync does not reach the disk.
+    f"wal_autocheckpoint = {WAL_PAGES}",
+    f"journal_size_limit = {2 * WAL_PAGES * PAGE_BYTES}",  # The WAL grows beyond its size during a snapshot.
+    f"cache_size = -{WRITER_CACHE_KIB}",
+    "foreign_keys = ON",
+)
+_READER_PRAGMAS: Final = (*_COMMON_PRAGMAS, "query_only = ON", f"cache_size = -{READER_CACHE_KIB}")
+_REPLACEMENT_PRAGMAS: Final = (
+    *_COMMON_PRAGMAS,
+    *_NEW_FILE_PRAGMAS,
+    # An incomplete file is never used, so it needs no journal.
+    "journal_mode = OFF",
+    "synchronous = FULL",
+    "fullfsync = ON",
+    f"cache_size = -{READER_CACHE_KIB}",
+)
+
+
+class DatabaseFile:
+    """The database in a directory. Its methods raise OSError and sqlite3.Error."""
+
+    def __init__(self, directory: Path) -> None:
+        self._directory = directory.absolute()
+        self.path: Final = self._directory / FILE_NAME
+        self._incomplete = self._directory / f"{FILE_NAME}.incomplete"
+        self._complete = self._directory / f"{FILE_NAME}.complete"
+
+    def connect_writer(self) -> sqlite3.Connection:
+        return _connect(self.path, "rwc", WRITER_PRAGMAS)
+
+    def connect_reader(self) -> sqlite3.Connection:
+        return connect_reader(self.path)
+
+    @contextmanager
+    def replacement(self) -> Generator[sqlite3.Connection]:
+        """Fill a new database. Once the block has ended, `settle` puts it in place, also after a crash."""
+        try:
+            with closing(_connect(self._incomplete, "rwc", _REPLACEMENT_PRAGMAS)) as connection:
+                yield connection
+            self._incomplete.rename(self._complete)
+        finally:
+            self._incomplete.unlink(missing_ok=True)
+
+    def settle(self) -> None:
+        """Remove an incomplete replacement, and put a complete one in place. No connection may be open."""
+        self._incomplete.unlink(missing_ok=True)
+        if not self._complete.exists():
+            return
+        # The old file may be corrupt without its WAL, and the new one would be corrupt with it.
+        # So each step must be on the disk before the next one.
+        self._sync_directory()
+        for suffix in ("-wal", "-shm", "-journal"):
+            self.path.with_name(FILE_NAME + suffix).unlink(missing_ok=True)
+        self._sync_directory()
+        self._complete.replace(self.path)
+        self._sync_directory()
+
+    def _sync_directory(self) -> None:
+        descriptor = os.open(self._directory, os.O_RDONLY)
+        try:
+            os.fsync(descriptor)
+        finally:
+            os.close(descriptor)
+
+
+def connect_reader(path: Path) -> sqlite3.Connection:
+    """A connection that cannot write. It never delays one that does."""
+    return _connect(path.absolute(), "ro", _READER_PRAGMAS)
+
+
+def _connect(path: Path, mode: str, pragmas: tuple[str, ...]) -> sqlite3.Connection:
+    connection = sqlite3.connect(
+        f"{path.as_uri()}?mode={mode}",
+        uri=True,
+        timeout=LOCK_TIMEOUT_S,
+        isolation_level=None,  # The module begins no transactions by itself.
+    )
+    try:
+        for pragma in pragmas:
+            connection.execute(f"PRAGMA {pragma}").close()
+    except BaseException:
+        connection.close()
+        raise
+    return connection

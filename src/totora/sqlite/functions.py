@@ -1,0 +1,101 @@
+"""Replaces the functions of SQL whose results differ between replicas.
+
+An authorizer would not be enough: it sees neither the defaults of columns nor the values of arguments.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Callable
+from functools import partial
+from typing import Any, Final, NoReturn
+
+_PASS_TIME: Final = "pass the time in the command"
+_PASS_VALUE: Final = "pass the value in the command"
+_USE_ROWCOUNT: Final = "use the `rowcount` of the cursor"
+
+_REFUSED: Final = {
+    "random": _PASS_VALUE,
+    "randomblob": _PASS_VALUE,
+    "current_date": _PASS_TIME,
+    "current_time": _PASS_TIME,
+    "current_timestamp": _PASS_TIME,
+    "changes": _USE_ROWCOUNT,
+    "total_changes": _USE_ROWCOUNT,
+    "sqlite_version": _PASS_VALUE,
+    "sqlite_source_id": _PASS_VALUE,
+    "sqlite_compileoption_get": _PASS_VALUE,
+    "sqlite_compileoption_used": _PASS_VALUE,
+    "sqlite_offset": _PASS_VALUE,
+    "fts3_tokenizer": _PASS_VALUE,
+    "fts5_source_id": _PASS_VALUE,
+}
+"""Each function, and what to do instead."""
+
+_TIME_POSITIONS: Final = {
+    "date": 0,
+    "time": 0,
+    "datetime": 0,
+    "julianday": 0,
+    "unixepoch": 0,
+    "timediff": 0,
+    "strftime": 1,
+}
+"""The date functions, and which of their arguments is the time. Modifiers follow it."""
+
+_NOW: Final = frozenset(("now", "subsec", "subsecond"))
+_TIME_ZONES: Final = frozenset(("localtime", "utc"))
+_ANY_ARGUMENTS: Final = -1
+
+
+class Functions:
+    """The replaced functions of one connection.
+
+    refuse: gets the reason for a refusal, and raises an error.
+    """
+
+    def __init__(self, connection: sqlite3.Connection, refuse: Callable[[str], NoReturn]) -> None:
+        self._refuse = refuse
+        # A replaced function hides the original, so another connection computes with given times.
+        self._original = sqlite3.connect(":memory:")
+        for name in _REFUSED:
+            connection.create_function(name, _ANY_ARGUMENTS, partial(self._call_refused, name))
+        for name in filter(self._exists, _TIME_POSITIONS):
+            # Indexes and generated columns accept only deterministic functions.
+            connection.create_function(
+                name, _ANY_ARGUMENTS, partial(self._call_date, name), deterministic=True
+            )
+
+    def close(self) -> None:
+        self._original.close()
+
+    def _exists(self, name: str) -> bool:
+        try:
+            self._call_original(name, (None, None))
+        except sqlite3.OperationalError:  # It came with a later version of SQLite.
+            return False
+        return True
+
+    def _call_refused(self, name: str, *arguments: object) -> NoReturn:
+        self._refuse(f"{name}() differs between replicas: {_REFUSED[name]}")
+
+    def _call_date(self, name: str, *arguments: object) -> Any:
+        words = [_word_of(argument) for argument in arguments[_TIME_POSITIONS[name] :]]
+        times = words if name == "timediff" else words[:1]
+        if not times or not _NOW.isdisjoint(times):
+            self._refuse(f"{name}() of the current time differs between replicas: {_PASS_TIME}")
+        if not _TIME_ZONES.isdisjoint(words):
+            self._refuse(
+                f"{name}() with 'localtime' or 'utc' depends on the host: use a modifier such as '+2 hours'"
+            )
+        return self._call_original(name, arguments)
+
+    def _call_original(self, name: str, arguments: tuple[object, ...]) -> Any:
+        placeholders = ", ".join("?" * len(arguments))
+        return self._original.execute(f"SELECT {name}({placeholders})", arguments).fetchone()[0]
+
+
+def _word_of(argument: object) -> str:
+    """An argument as the date functions compare it: a blob counts as text, and text ends at a zero byte."""
+    text = argument.decode("latin-1") if isinstance(argument, bytes) else str(argument)
+    return text.partition("\0")[0].lower()

@@ -1,0 +1,207 @@
+"""`SqliteMachine`: the base class of users, which gives a node the methods of `totora.stored`."""
+
+from __future__ import annotations
+
+import inspect
+import sqlite3
+from collections.abc import Callable, Generator, Iterator, Mapping
+from contextlib import AbstractContextManager, contextmanager
+from pathlib import Path
+from threading import get_ident
+from typing import Any, ClassVar, Self
+
+from ..core.rules import Rule
+from ..errors import ConfigurationError, LocalFailure, StorageError
+from ..machines.transactions.local_failures import is_local
+from . import snapshots
+from .database import Database
+from .failures import describe_failure, stopping_at_errors
+from .files import DatabaseFile
+from .own_tables import OwnTables
+from .reading import Reading, content_of
+from .scripts import Scripts
+from .store import Store
+
+
+class SqliteMachine:
+    """A state machine whose data is in SQLite, in the data directory of its node.
+
+        class Stock(SqliteMachine):
+            tables = "CREATE TABLE stock (sku TEXT PRIMARY KEY)"
+
+            def apply(self, sku: str) -> None:
+                self.db.execute("INSERT INTO stock VALUES (?)", (sku,))
+
+            def query(self, _: None) -> int:
+                return self.db.execute("SELECT count(*) FROM stock").fetchone()[0]
+
+    `apply` takes effect completely, or not at all if it raises an error. A second parameter gets the index of the command.
+    `query` cannot write. Keep all state in the database: attributes are neither stored nor undone.
+
+    tables: the statements that create the first tables. They must not change after the first start.
+    migrations: the statements that change the tables, by the version of the program, from 2 on. Every node runs them at
+        the entry with which that version comes into force.
+    db: executes SQL within `apply` and `query`.
+
+    The other methods are those of `totora.stored`, which the node calls.
+    """
+
+    tables: str = ""
+    migrations: ClassVar[Mapping[int, str]] = {}
+    db: Database
+
+    __totora_version__: ClassVar[int] = 1
+    __store: Store | None
+
+    def __init_subclass__(cls, **options: Any) -> None:
+        super().__init_subclass__(**options)
+        cls.__totora_version__ = Scripts(cls.__name__, cls.tables, cls.migrations).latest_version
+        if cls.use_version is not SqliteMachine.use_version:
+            raise ConfigurationError(
+                f"{cls.__name__}.use_version would replace the migrations: read self.version instead"
+            )
+
+    def __new__(cls, *_arguments: Any, **_options: Any) -> Self:
+        # This is not in `__init__`, which a subclass may replace without calling it.
+        self = super().__new__(cls)
+        self.db = Database()
+        self.__store = None
+        # Only the object gets wrapped methods. So the class keeps its annotations, and `super().apply` is a plain call.
+        for name, wrap in (("apply", self.__wrap_apply), ("query", self.__wrap_query)):
+            if not callable(method := getattr(self, name, None)):
+                raise ConfigurationError(f"{cls.__name__} is not a state machine: it has no {name}()")
+            setattr(self, name, wrap(method))
+        return self
+
+    def __wrap_apply(self, method: Callable[..., object]) -> Callable[..., object]:
+        wants_index = _accepts_index(method)
+
+        def apply(command: object, index: int = 0, /) -> object:
+            store = self.__opened()
+            arguments = (command, index) if wants_index else (command,)
+            if self.db._connection is not None:  # It is a part of the call that is running.
+                return method(*arguments)
+            return store.apply(index, method, *arguments)
+
+        return apply
+
+    def __wrap_query(self, method: Callable[..., object]) -> Callable[..., object]:
+        def query(query: object, /) -> object:
+            store = self.__opened()
+            if self.db._connection is not None:  # Within a command, it sees the changes of that command.
+                return method(query)
+            return store.query(method, query)
+
+        return query
+
+    def __opened(self) -> Store:
+        store = self.__store
+        if store is None or store.thread != get_ident():
+            raise ConfigurationError(
+                f"only its running node may call a {type(self).__name__}: use node.apply or node.query"
+            )
+        return store
+
+    @contextmanager
+    def __own_tables(self) -> Generator[OwnTables]:
+        store = self.__opened()
+        with stopping_at_errors(store.file.path):
+            yield store.own_tables
+
+    def __scripts(self) -> Scripts:
+        if self.migrations is not type(self).migrations:
+            raise ConfigurationError(
+                f"set `migrations` in the class {type(self).__name__}, where the node finds its version"
+            )
+        return Scripts(type(self).__name__, self.tables, self.migrations)
+
+    @property
+    def version(self) -> int:
+        """The version in force, whose migrations have run. During an upgrade, a new release still has the former one."""
+        return self.__opened().version
+
+    # -- for the node
+
+    def open(self, directory: Path, /) -> None:
+        if self.__store is not None:
+            raise ConfigurationError(f"this {type(self).__name__} is open already: give each node its own")
+        self.__open(DatabaseFile(Path(directory)))
+
+    def __open(self, file: DatabaseFile) -> None:
+        try:
+            self.__store = Store(file, self.__scripts(), self.db)
+        except (sqlite3.Error, OSError, LocalFailure) as error:
+            raise StorageError(str(file.path), None, describe_failure(error.__cause__ or error)) from error
+
+    def close(self) -> None:
+        store = self.__store
+        self.__store = None
+        if store is not None:
+            store.close()
+
+    def claim(self, owner: str, /) -> str:
+        with self.__own_tables() as tables:
+            if (stored := tables.owner()) is not None:
+                return stored
+            tables.store_owner(owner)
+        return owner
+
+    def describe_engine(self) -> str:
+        return f"SQLite {sqlite3.sqlite_version}"
+
+    def applied_index(self) -> int:
+        with self.__own_tables() as tables:
+            return tables.position().applied_index
+
+    def applied_version(self) -> int:
+        return self.version
+
+    def use_version(self, version: int, /) -> None:
+        try:
+            self.__opened().migrate(version)
+        except ConfigurationError as error:
+            # The program expects the new tables, so the node must not continue with the old ones.
+            raise LocalFailure(f"{error}; correct it, and start the node again") from error
+
+    def transaction(self) -> AbstractContextManager[None]:
+        return self.__opened().transaction()
+
+    def keep_results(self, index: int, data: bytes, /) -> None:
+        with self.__own_tables() as tables:
+            tables.keep_results(index, data)
+
+    def kept_results(self, index: int, /) -> bytes | None:
+        with self.__own_tables() as tables:
+            return tables.kept_results(index)
+
+    def forget_results(self, before_index: int, /) -> None:
+        with self.__own_tables() as tables:
+            tables.forget_results(before_index)
+
+    def is_storage_failure(self, error: Exception, /) -> bool:
+        # `db` has judged its own errors. Those of other files count as they do for every state machine.
+        if isinstance(error, OSError):
+            return is_local(error, Rule.LOCAL_FAILURES)
+        return isinstance(error, LocalFailure)
+
+    def snapshot(self) -> Iterator[bytes]:
+        return Reading(self.__opened().file.connect_reader(), snapshots.parts_of)
+
+    def content(self) -> Iterator[tuple[str, bytes]]:
+        return Reading(self.__opened().file.connect_reader(), content_of)
+
+    def restore(self, parts: Iterator[bytes], /) -> None:
+        file = self.__opened().file
+        position = snapshots.read_head(parts)
+        self.__scripts().require_unchanged(position)
+        with self.__own_tables() as tables, file.replacement() as connection:
+            snapshots.build(connection, position, tables.owner(), parts)
+        # A subclass may extend `close` and `open`, and expects one call of each.
+        SqliteMachine.close(self)
+        self.__open(file)
+
+
+def _accepts_index(apply: Callable[..., object]) -> bool:
+    """Whether a method has a second positional parameter."""
+    kinds = (inspect.Parameter.POSITIONAL_ONLY, inspect.Parameter.POSITIONAL_OR_KEYWORD)
+    return sum(parameter.kind in kinds for parameter in inspect.signature(apply).parameters.values()) > 1

@@ -1,0 +1,91 @@
+"""The tables that totora keeps beside those of the user, so that one transaction changes both."""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Sequence
+from typing import Final, NamedTuple
+
+OWN_TABLES: Final = frozenset(("totora_state", "totora_results", "totora_rowid"))
+
+OWN: Final = "/* totora */ "
+"""Begins each statement of totora. Otherwise the user's SQL could find it in the cache, and pass the authorizer."""
+
+# An insert into a table with rowids would change `last_insert_rowid()`, which the user's commands can read.
+_DEFINITIONS: Final = (
+    "CREATE TABLE totora_state (id PRIMARY KEY, applied_index, version, scripts_checksum, last_rowid, owner) WITHOUT ROWID",
+    "CREATE TABLE totora_results (first_index INTEGER PRIMARY KEY, data BLOB) WITHOUT ROWID",
+    # It stays empty. With AUTOINCREMENT, every replica has `sqlite_sequence`, whichever tables were dropped.
+    "CREATE TABLE totora_rowid (id INTEGER PRIMARY KEY AUTOINCREMENT)",
+)
+
+
+class Position(NamedTuple):
+    """How far the data has come. It is the same on all replicas.
+
+    version: the version of the program that the tables are for; 0: they do not exist yet.
+    scripts_checksum: of the scripts that have built these tables.
+    last_rowid: the value of `last_insert_rowid()`. A connection forgets it, and the next command may read it.
+    """
+
+    applied_index: int = 0
+    version: int = 0
+    scripts_checksum: str = ""
+    last_rowid: int = 0
+
+
+class OwnTables:
+    """Reads and writes these tables through one connection. Raises sqlite3.Error."""
+
+    def __init__(self, connection: sqlite3.Connection) -> None:
+        self._connection = connection
+
+    def execute(self, sql: str, parameters: Sequence[object] = ()) -> sqlite3.Cursor:
+        return self._connection.execute(OWN + sql, parameters)
+
+    def exist(self) -> bool:
+        return bool(self.execute("SELECT 1 FROM sqlite_master WHERE name = 'totora_state'").fetchall())
+
+    def create(self, position: Position, owner: str | None) -> None:
+        for definition in _DEFINITIONS:
+            self.execute(definition)
+        self.execute("INSERT INTO totora_state VALUES (1, ?, ?, ?, ?, ?)", (*position, owner))
+
+    def position(self) -> Position:
+        row = self.execute(
+            "SELECT applied_index, version, scripts_checksum, last_rowid FROM totora_state"
+        ).fetchone()
+        return Position(*row)
+
+    def store_index(self, index: int) -> None:
+        self.execute("UPDATE totora_state SET applied_index = ?, last_rowid = last_insert_rowid()", (index,))
+
+    def store_version(self, version: int, scripts_checksum: str) -> None:
+        self.execute(
+            "UPDATE totora_state SET version = ?, scripts_checksum = ?, last_rowid = last_insert_rowid()",
+            (version, scripts_checksum),
+        )
+
+    def set_last_rowid(self, rowid: int) -> None:
+        """Set `last_insert_rowid()`. Only an insert does that, and a rollback does not undo it."""
+        self.execute("SAVEPOINT totora_rowid")
+        self.execute("INSERT INTO totora_rowid VALUES (?)", (rowid,))
+        self.execute("ROLLBACK TO totora_rowid")
+        self.execute("RELEASE totora_rowid")
+
+    def owner(self) -> str | None:
+        owner: str | None = self.execute("SELECT owner FROM totora_state").fetchone()[0]
+        return owner
+
+    def store_owner(self, owner: str) -> None:
+        self.execute("UPDATE totora_state SET owner = ?", (owner,))
+
+    def keep_results(self, first_index: int, data: bytes) -> None:
+        self.execute("INSERT OR REPLACE INTO totora_results VALUES (?, ?)", (first_index, data))
+
+    def kept_results(self, first_index: int) -> bytes | None:
+        row = self.execute("SELECT data FROM totora_results WHERE first_index = ?", (first_index,)).fetchone()
+        return None if row is None else bytes(row[0])
+
+    def forget_results(self, before_index: int) -> None:
+        self.execute("DELETE FROM totora_results WHERE first_index < ?", (before_index,))

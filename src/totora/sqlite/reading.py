@@ -1,0 +1,185 @@
+"""Reads the tables of the user and all their rows, in an order and an encoding that do not depend on the file.
+
+Equal rows need not give equal files: pages differ with the history of a replica and its version of SQLite. So snapshots and
+comparisons use the rows.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Callable, Generator, Iterator
+from contextlib import closing
+from typing import Any, Final, Generic, NamedTuple, TypeVar
+
+import msgspec
+
+from ..wire.results import listed
+from .own_tables import OWN_TABLES, OwnTables
+from .sql_text import normalized, quoted
+
+T = TypeVar("T")
+
+PART_BYTES: Final = 256 << 10
+"""A part ends with the row that reaches this size."""
+
+SEQUENCES: Final = "sqlite_sequence"
+"""The table in which SQLite keeps the counters of AUTOINCREMENT."""
+
+_INVALID_TEXT: Final = 1
+"""The extension type of MessagePack for a text that is not UTF-8. `CAST(blob AS TEXT)` can store one."""
+
+_ROWID_NAMES: Final = ("rowid", "_rowid_", "oid")
+_INDEX_SUFFIXES: Final = ("data", "idx", "segments", "segdir", "stat", "node", "parent", "rowid")
+"""The tables in which virtual tables keep their indexes."""
+
+_ENCODE: Final = msgspec.msgpack.Encoder().encode
+
+
+class Definition(NamedTuple):
+    """A table, index, view or trigger of the user."""
+
+    kind: str
+    name: str
+    sql: str
+    is_virtual: bool
+
+    @property
+    def has_rows(self) -> bool:
+        """A virtual table keeps its rows in other tables."""
+        return self.kind == "table" and not self.is_virtual
+
+
+class Layout(NamedTuple):
+    """How the rows of a table are copied. columns: what an insert needs. order: the end of the SELECT statement."""
+
+    table: str
+    columns: tuple[str, ...]
+    order: str
+
+
+class Reader:
+    """One version of the database, which later transactions do not change. Raises sqlite3.Error."""
+
+    def __init__(self, connection: sqlite3.Connection) -> None:
+        self._connection = connection
+        connection.text_factory = _text_of
+        connection.execute("BEGIN")
+        self.position: Final = OwnTables(connection).position()  # The first read chooses the version.
+
+    def definitions(self) -> list[Definition]:
+        """In the order of their creation, on which the choice of an index and the order of triggers depend.
+
+        Tables with rows come first, as they do after a restore.
+        """
+        rows = self._connection.execute(
+            "SELECT type, name, sql, type = 'table' AND NOT rootpage FROM sqlite_master ORDER BY rowid"
+        )
+        found = [Definition(kind, name, sql, bool(is_virtual)) for kind, name, sql, is_virtual in rows]
+        of_user = [
+            each for each in found if each.name not in OWN_TABLES and not each.name.startswith("sqlite_")
+        ]
+        return sorted(of_user, key=lambda each: not each.has_rows)
+
+    def layouts(self) -> list[Layout]:
+        """The counters come last, because inserts into the other tables change them."""
+        tables = [each.name for each in self.definitions() if each.has_rows]
+        return [self._layout_of(table) for table in (*tables, SEQUENCES)]
+
+    def rows(self, layout: Layout) -> Iterator[bytes]:
+        """Encoded lists of rows."""
+        columns = ", ".join(map(quoted, layout.columns))
+        rows: list[bytes] = []
+        size_bytes = 0
+        with closing(
+            self._connection.execute(f"SELECT {columns} FROM {quoted(layout.table)} {layout.order}")
+        ) as cursor:
+            for row in map(_ENCODE, cursor):
+                rows.append(row)
+                size_bytes += len(row)
+                if size_bytes >= PART_BYTES:
+                    yield listed(rows)
+                    rows.clear()
+                    size_bytes = 0
+        if rows:
+            yield listed(rows)
+
+    def _layout_of(self, table: str) -> Layout:
+        described = self._all("SELECT name, hidden, pk FROM pragma_table_xinfo(?)", table)
+        columns = tuple(name for name, is_generated, _ in described if not is_generated)
+        has_key = any(is_key for _, _, is_key in described)
+        # The index of the primary key. It ends with the rowid, if the table has one.
+        index = self._all(
+            "SELECT part.cid, part.name, part.coll, part.desc, part.key "
+            "FROM pragma_index_list(?) AS list, pragma_index_xinfo(list.name) AS part "
+            "WHERE list.origin = 'pk' ORDER BY part.seqno",
+            table,
+        )
+        is_without_rowid = bool(index) and index[-1][0] != -1
+        if is_without_rowid:
+            terms = [
+                f"{quoted(name)} COLLATE {quoted(collation)} {'DESC' if is_descending else 'ASC'}"
+                for _, name, collation, is_descending, is_key in index
+                if is_key
+            ]
+            return Layout(table, columns, f"ORDER BY {', '.join(terms)}")
+        is_key_the_rowid = has_key and not index
+        if is_key_the_rowid:
+            return Layout(table, columns, "NOT INDEXED")
+        # If columns have all names of the rowid, no statement can read it, and only its order matters.
+        taken = {name.lower() for name, _, _ in described}
+        rowid = [name for name in _ROWID_NAMES if name not in taken][:1]
+        return Layout(table, (*rowid, *columns), "NOT INDEXED")
+
+    def _all(self, sql: str, table: str) -> list[tuple[Any, ...]]:
+        return self._connection.execute(sql, (table,)).fetchall()
+
+
+class Reading(Generic[T]):
+    """The items that `read` makes of the database as it is now. It closes the connection at its end, or in `close`.
+
+    Until then, SQLite cannot reuse its WAL.
+    """
+
+    def __init__(self, connection: sqlite3.Connection, read: Callable[[Reader], Generator[T]]) -> None:
+        self._connection = connection
+        try:
+            self._items = read(Reader(connection))
+        except BaseException:
+            connection.close()
+            raise
+
+    def __iter__(self) -> Reading[T]:
+        return self
+
+    def __next__(self) -> T:
+        try:
+            return next(self._items)
+        except BaseException:
+            self.close()
+            raise
+
+    def close(self) -> None:
+        self._items.close()
+        self._connection.close()
+
+
+def content_of(reader: Reader) -> Generator[tuple[str, bytes]]:
+    """What replicas compare: the definitions, and the rows of each table."""
+    definitions = reader.definitions()
+    yield "sqlite_master", _ENCODE([normalized(each.sql) for each in definitions])
+    # Versions of SQLite may build different indexes for equal rows.
+    indexes = {
+        f"{each.name}_{suffix}" for each in definitions if each.is_virtual for suffix in _INDEX_SUFFIXES
+    }
+    for layout in reader.layouts():
+        if layout.table not in indexes:
+            yield layout.table, b""  # An empty table has a checksum too.
+            for rows in reader.rows(layout):
+                yield layout.table, rows
+
+
+def _text_of(data: bytes) -> str | msgspec.msgpack.Ext:
+    try:
+        return data.decode()
+    except UnicodeDecodeError:
+        return msgspec.msgpack.Ext(_INVALID_TEXT, data)

@@ -1,0 +1,136 @@
+"""`Store`: an open database, with its transactions, its migrations and its connections."""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Callable, Generator
+from contextlib import ExitStack, contextmanager, suppress
+from threading import get_ident
+from typing import Final, TypeVar
+
+from ..errors import ConfigurationError, LocalFailure
+from .checked import CommandConnection, QueryConnection
+from .database import Database
+from .failures import stopping_at_errors
+from .files import DatabaseFile
+from .own_tables import OwnTables, Position
+from .scripts import Scripts
+
+T = TypeVar("T")
+
+
+class Store:
+    """Opens the file, and creates the first tables in a new one. Only the thread that has opened it may use it.
+
+    version: the one that the tables are for.
+
+    Raises ConfigurationError, LocalFailure, OSError and sqlite3.Error.
+    """
+
+    def __init__(self, file: DatabaseFile, scripts: Scripts, database: Database) -> None:
+        self.file: Final = file
+        self.thread: Final = get_ident()
+        self._scripts = scripts
+        self._database = database
+        self._last_index: int | None = None
+        """The index of the last command in the open transaction."""
+        file.settle()
+        with ExitStack() as opened:
+            self._writer = file.connect_writer()
+            opened.callback(self._writer.close)
+            self._commands = CommandConnection(self._writer, file.path)
+            opened.callback(self._commands.close)
+            self.own_tables: Final = OwnTables(self._writer)
+            self.version = self._load().version
+            self.migrate(1)
+            # It is closed first, because only a last connection that can write removes the WAL.
+            self._queries = QueryConnection(file.connect_reader(), file.path)
+            opened.callback(self._queries.close)
+            self._opened = opened.pop_all()
+
+    def _load(self) -> Position:
+        with self.transaction():
+            if not self.own_tables.exist():
+                self._require_empty()
+                self.own_tables.create(Position(), owner=None)
+            position = self.own_tables.position()
+            self._scripts.require_unchanged(position)
+            self.own_tables.set_last_rowid(position.last_rowid)
+        return position
+
+    def _require_empty(self) -> None:
+        if self.own_tables.execute("SELECT 1 FROM sqlite_master").fetchone():
+            raise ConfigurationError(
+                f"{self.file.path} was not written by totora, so other replicas lack its rows: move it away, and insert "
+                "the rows with commands"
+            )
+
+    def close(self) -> None:
+        self._opened.close()
+
+    @contextmanager
+    def transaction(self) -> Generator[None]:
+        """Commits the changes of the commands together with the last index, or none of them."""
+        self._execute("BEGIN IMMEDIATE")
+        try:
+            yield
+            if self._commands.failure is not None:
+                raise self._commands.failure
+            if self._last_index is not None:
+                with stopping_at_errors(self.file.path):
+                    self.own_tables.store_index(self._last_index)
+            self._execute("COMMIT")
+        except BaseException:
+            with suppress(LocalFailure):  # SQLite rolls back by itself after some failures.
+                self._execute("ROLLBACK")
+            raise
+        finally:
+            self._last_index = None
+
+    def apply(self, index: int, method: Callable[..., T], *arguments: object) -> T:
+        """Run a command. Its index is stored even if it fails, because that is its result on every replica."""
+        if self._commands.failure is not None:
+            raise self._commands.failure
+        if not self._writer.in_transaction:
+            raise ConfigurationError("apply() runs within transaction(): send the command to a node instead")
+        self._last_index = index
+        return self._database._call(self._commands, method, *arguments)
+
+    def query(self, method: Callable[..., T], query: object) -> T:
+        return self._database._call(self._queries, method, query)
+
+    def migrate(self, version: int) -> None:
+        """Bring the tables to this version, in one transaction. Raises ConfigurationError if a script fails."""
+        if version <= self.version:
+            return
+        # With foreign keys, a script that replaces a table would delete the rows that refer to it.
+        self._execute("PRAGMA foreign_keys = OFF")
+        try:
+            with self.transaction():
+                for number, script in self._scripts.between(self.version, version):
+                    self._run_script(number, script)
+                with stopping_at_errors(self.file.path):
+                    self.own_tables.store_version(version, self._scripts.checksum(version))
+        finally:
+            self._execute("PRAGMA foreign_keys = ON")
+        self.version = version
+
+    def _run_script(self, version: int, script: str) -> None:
+        try:
+            self._database._call(self._commands, self._execute_and_check, script)
+        except sqlite3.Error as error:
+            raise ConfigurationError(
+                f"{self._scripts.name_of(version)} has failed, and was undone: {error}"
+            ) from error
+
+    def _execute_and_check(self, script: str) -> None:
+        self._database.executescript(script)
+        orphans = self._commands.execute('SELECT "table", parent FROM pragma_foreign_key_check', ())
+        if (orphan := self._commands.fetch(orphans.fetchone)) is not None:
+            raise sqlite3.IntegrityError(
+                f"a row of {orphan[0]} refers to a row that {orphan[1]} does not have"
+            )
+
+    def _execute(self, sql: str) -> None:
+        with stopping_at_errors(self.file.path):
+            self.own_tables.execute(sql)

@@ -1,0 +1,52 @@
+"""A machine whose commands and queries are functions, and the calls that a node would make."""
+
+from __future__ import annotations
+
+from totora import SqliteMachine
+
+TABLES = "CREATE TABLE items (id INTEGER PRIMARY KEY, name UNIQUE)"
+
+
+class Anything(SqliteMachine):
+    tables = TABLES
+
+    def apply(self, command):
+        return self.db.execute(command).fetchall() if isinstance(command, str) else command(self.db)
+
+    def query(self, query):
+        return self.db.execute(query).fetchall() if isinstance(query, str) else query(self.db)
+
+
+def machine_with(tables=TABLES, migrations=None):
+    return type("Shop", (Anything,), {"tables": tables, "migrations": migrations or {}})
+
+
+def run(machine, *commands):
+    """Apply the commands in one transaction. Returns their results or errors."""
+    outcomes = []
+    with machine.transaction():
+        for index, command in enumerate(commands, machine.applied_index() + 1):
+            try:
+                outcomes.append(machine.apply(command, index))
+            except Exception as error:
+                if machine.is_storage_failure(error):
+                    raise
+                outcomes.append(error)
+    return outcomes
+
+
+def run_all(machine, *commands):
+    """Like `run`, for commands that must succeed."""
+    outcomes = run(machine, *commands)
+    for outcome in outcomes:
+        if isinstance(outcome, Exception):
+            raise outcome
+    return outcomes
+
+
+def add(name):
+    return lambda db: db.execute("INSERT INTO items (name) VALUES (?)", (name,)).lastrowid
+
+
+def names(machine):
+    return [name for (name,) in machine.query("SELECT name FROM items ORDER BY id")]
