@@ -9,8 +9,10 @@ iterators that they return. Only the constructor runs elsewhere.
     open -> claim -> describe_engine -> applied_index -> restore, if the data is older than the snapshot
          -> transactions of commands, queries, and parts of snapshots -> close
 
-A stored machine may also be a `ports.VersionedMachine`, whose `use_version` must not change the data. It cannot be a
-`ports.TimedMachine` or a `ports.NumberingMachine`, because their methods change the data without an index.
+A stored machine may also be a `ports.VersionedMachine`. Its `use_version` is called outside of transactions, and an error
+stops the node. It may change the data if it stores the version in the same transaction, ignores lower ones, and stores the
+index of failed commands too. A stored machine cannot be a `ports.TimedMachine` or a `ports.NumberingMachine`, because a
+crash could lose or repeat what their methods change.
 """
 
 from __future__ import annotations

@@ -4,11 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from dataclasses import replace
-from typing import Protocol
+from typing import Any, Protocol
 
+from ...errors import ConfigurationError
+from ...machines.program.signature import Signature, index_parameter
 from ...schema.catalog import Catalog
 from ...schema.schema import Schema
 from ...types import LogIndex
+from ...wire.entries import EntryCodec
 from .apply.applier import Applier
 from .apply.local_machine import LocalMachine, LocalObjects
 from .apply.progress import Surroundings
@@ -24,9 +27,16 @@ from .replica.context import Context
 from .replica.every_node.replay import replay
 from .replica.node_context import NodeContext
 from .replica.replica import Replica
+from .replica.restoring import Restore
+from .replica.saver import StateSaver
 from .requests.admission import Admission
 from .requests.requests import Requests
 from .requirements import Requirements
+from .stored.applier import StoredApplier
+from .stored.engines import EngineCheck
+from .stored.local import LocalStored
+from .stored.saver import StoredSaver
+from .stored.state import StoredState
 from .timer_runner import TimerRunner
 
 
@@ -46,12 +56,17 @@ class MachineRuntime:
     def __init__(
         self, local: LocalMachine, around: Surroundings, node: NodeContext, links: NodeLinks
     ) -> None:
-        self._node, self.applier = node, Applier(local, around, node.settings)
-        self.context = Context(node, self.applier)
+        self._node = node
+        self.context = self._new_context(local, around)
+        self.applier = self.context.applier
         self.replica = Replica(self.context, node.opened, links.links.send)
         self.executor: Executor | None = None
         self.timers: TimerRunner | None = None
         self.admission: Admission | None = None
+
+    def _new_context(self, local: LocalMachine, around: Surroundings) -> Context:
+        applier = Applier(local, around, self._node.settings)
+        return Context(self._node, applier, StateSaver(self._node, applier))
 
     def new_observers(self, requests: Requests) -> Iterable[Observer]:
         context = self.context
@@ -67,16 +82,43 @@ class MachineRuntime:
             await replay(opened.origin.replay, local, self._node)
 
     def start(self) -> None:
-        snapshot = self._node.opened.checkpoint or self._node.opened.recovered.snapshot
         self.applier.long_calls.start(self._node.ports.calls, self.context.log)
-        self.applier.start(0 if snapshot is None else snapshot.last_included_index, self.replica)
+        self.applier.start(self._node.opened.start_index, self.replica)
         self.applier.committed(self.context.raft.commit_index)
 
     def tick(self) -> None:
         """Called at each probe of the node's delays."""
 
+    def written(self) -> None:
+        """More of the log is on the disk of this node."""
+
+    def warning(self) -> str | None:
+        """A sentence for the status, if the node has nothing worse to report."""
+        return None
+
     def metrics(self) -> Iterable[Metric]:
         return ()
+
+
+class StoredRuntime(MachineRuntime):
+    """A stored machine has a thread for all its work, and an engine that the members compare."""
+
+    def _new_context(self, local: LocalMachine, around: Surroundings) -> Context:
+        assert isinstance(local, LocalStored), "`runtime_of` has chosen by its type"
+        node = self._node
+        self._engines = EngineCheck(node, local.data.engine)
+        self._applier = StoredApplier(local, around, node.settings, self._engines.passed)
+        return Context(node, self._applier, StoredSaver(node, self._applier, local))
+
+    def tick(self) -> None:
+        self._engines.tick()
+        self.replica.checkpoints.remove_overtaken()
+
+    def written(self) -> None:
+        self._applier.written()
+
+    def warning(self) -> str | None:
+        return self._engines.difference
 
 
 class ObjectsRuntime(MachineRuntime):
@@ -142,10 +184,38 @@ class ObjectsRuntime(MachineRuntime):
         return self._application.metrics()
 
 
+def local_machine_of(
+    machine: object, codec: EntryCodec[Any], signature: Signature, *, is_dry_run: bool
+) -> LocalMachine:
+    """The implementation for this kind of state machine. Raises ConfigurationError."""
+    kind = LocalMachine
+    if signature.has_objects:
+        kind = LocalObjects
+    elif signature.is_stored:
+        kind = LocalStored
+    elif (index := index_parameter(machine)) is not None and index.default is index.empty:
+        raise ConfigurationError(
+            f"{type(machine).__name__}.apply needs `{index.name}`, but only a machine that keeps its data on disk gets "
+            "the index of a command: give it a method applied_index(), or remove the parameter"
+        )
+    return kind(machine, codec, signature, is_dry_run=is_dry_run)
+
+
+def restore_of(local: LocalMachine) -> Restore:
+    """What the opening of the data directory needs of this state machine."""
+    state = local.state
+    own_data = state if isinstance(state, StoredState) else None
+    return Restore(
+        state.restore, local.program, local.takes_snapshots, state.may_refuse, state.values, own_data
+    )
+
+
 def runtime_of(
     local: LocalMachine, around: Surroundings, node: NodeContext, links: NodeLinks
 ) -> MachineRuntime:
     """The runtime that belongs to this implementation of `LocalMachine`."""
     if isinstance(local, LocalObjects):
         return ObjectsRuntime(local, around, node, links)
+    if isinstance(local, LocalStored):
+        return StoredRuntime(local, around, node, links)
     return MachineRuntime(local, around, node, links)

@@ -78,6 +78,7 @@ EVENTS: Final[Mapping[str, str]] = {
     "lease_orphaned": "{what} with token {token} is no longer renewed, and will expire: its thread or task has ended without "
     "releasing it, and nothing refers to it. Take it in a `with` block",
     "mirror_value_left_out": "a copy of a mirror leaves out the key {key}: {cause}",
+    "engine_differs": "may diverge: {why}",
     "machine_failed": "got an error from {method} of the state machine: {cause}",
     "diverged": "found a difference at entry {index:,}: {why}",
     "fields_dropped": "drops what a later program has stored in {names} up to entry {index:,}, because this program lacks them",

@@ -9,6 +9,7 @@ import random
 import ssl
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
+from functools import partial
 from os import PathLike, fspath
 from typing import Any, Final, cast
 
@@ -18,8 +19,9 @@ from .clock import LoopClock
 from .descriptors import has_spare, is_half_free
 from .disk import RealDisk
 from .log_messages import log_event
+from .machine_directory import machine_directory
 from .network import AsyncioNetwork
-from .worker import ThreadWorker
+from .worker import RealMachineThread, ThreadWorker
 
 _LEVELS: Final = {
     "debug": logging.DEBUG,
@@ -42,7 +44,9 @@ class _Held:
         self._network = cast(AsyncioNetwork, ports.network)
         self._disk = cast("RealDisk | None", ports.disk)
         self._calls = ports.calls
-        self._workers = [cast(ThreadWorker, worker) for worker in (ports.writer, ports.reader, ports.keeper)]
+        # The thread of the machine is last, because the others may wait for it.
+        workers = ports.writer, ports.reader, ports.keeper, ports.machine_thread
+        self._workers = [cast(ThreadWorker, worker) for worker in workers]
 
     @property
     def is_released(self) -> bool:
@@ -128,4 +132,6 @@ def real_ports(
         has_room=has_spare,
         may_invite=is_half_free,
         missing_file=None if disk is None else disk.missing_file,
+        machine_thread=RealMachineThread(loop, "totora-machine"),
+        machine_directory=partial(machine_directory, None if data_dir is None else os.path.abspath(data_dir)),
     )

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+from collections.abc import Iterator
 from typing import Final
 
 from ...core.rules import Rule
@@ -21,15 +22,24 @@ def is_local(error: BaseException, rules: int, outer: BaseException | None = Non
     """
     if rules < Rule.LOCAL_FAILURES:
         return isinstance(error, MemoryError | LocalFailure)
+    return any(
+        isinstance(each, MemoryError | LocalFailure) or is_of_the_disk(each)
+        for each in causes_of(error, outer)
+    )
+
+
+def is_of_the_disk(error: BaseException) -> bool:
+    """Whether this very error says that a disk is full or damaged, or that the system lacks resources."""
+    if isinstance(error, OSError) and error.errno in _CODES:
+        return True
+    return str(vars(error).get("sqlite_errorname")).startswith(_SQLITE)
+
+
+def causes_of(error: BaseException, outer: BaseException | None = None) -> Iterator[BaseException]:
+    """This error, and those that led to it. outer: see `is_local`."""
     for _ in range(CAUSES_MAX):
-        if (
-            isinstance(error, MemoryError | LocalFailure)
-            or (isinstance(error, OSError) and error.errno in _CODES)
-            or str(vars(error).get("sqlite_errorname")).startswith(_SQLITE)
-        ):
-            return True
+        yield error
         cause = error.__cause__ if error.__suppress_context__ else error.__context__
         if cause is None or cause is outer:
-            break
+            return
         error = cause
-    return False

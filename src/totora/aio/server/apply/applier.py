@@ -105,10 +105,8 @@ class Applier:
         on_end, readable_index = self._report_if_slow, progress.readable_index
         host = Host(self._clock, around.log, readable_index, self.wake, on_end, around.read_time)
         self._threaded: Final = None if around.new_threaded is None else around.new_threaded(calls, host)
-        self.queries: Final = QueryScheduler(
-            local, calls, self._threaded, host, self._slice_steps, SLICE_NS, self.long_calls
-        )
-        self.gate: Final = CallGate(local, progress, calls, self.queries, self.wake, self._expedite)
+        self.queries: Final = self._new_queries(host)
+        self.gate: Final = self._new_gate()
         self.migrator: Final = Migrator(local, progress, around.log, self._report_replay)
         target = Target(local, progress, calls, run, around, settings)
         self._executed: Final = ExecutedBatches(
@@ -133,6 +131,14 @@ class Applier:
         """See `lend`; None: the state machine is not lent."""
         self._due: list[tuple[LogIndex, Callable[[], None], Callable[[Batch], None]]] = []
         self._logged = RateLimiter(WARN_EVERY_NS)
+
+    def _new_queries(self, host: Host) -> QueryScheduler:
+        return QueryScheduler(
+            self.local, self.calls, self._threaded, host, self._slice_steps, SLICE_NS, self.long_calls
+        )
+
+    def _new_gate(self) -> CallGate:
+        return CallGate(self.local, self.progress, self.calls, self.queries, self.wake, self._expedite)
 
     def start(self, applied_index: LogIndex, observer: ApplyObserver | None = None) -> None:
         """The state contains the entries up to `applied_index`. Execute the later ones when they are committed."""
@@ -307,6 +313,11 @@ class Applier:
             return 1
         if self._pauses or not (self.upcoming or self._refill()):
             return 0
+        return self._begin_batch(steps)
+
+    def _begin_batch(self, steps: int) -> int:
+        """Begin the first of the upcoming batches. Returns the number of steps."""
+        progress = self.progress
         batch = self.upcoming.popleft()
         if batch.kind == Kind.EFFECTS or self._effects.is_waiting:
             for index, _, on_later in self._due:

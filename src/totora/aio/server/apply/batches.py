@@ -30,7 +30,7 @@ from ....machines.transactions.local_failures import is_local
 from ....machines.transactions.running import RUNNING, Moment, marked_steps
 from ....schema.depth import CALL_DEPTH_MAX, is_too_deep
 from ....types import FAR_NS, LogIndex
-from ....wire.results import encode_with_digests, encode_without_digests
+from ....wire.results import Results, encode_with_digests, encode_without_digests
 from ...api.execution import Execution
 from .calls import Calls
 from .local_machine import LocalMachine
@@ -42,6 +42,8 @@ WHOLE_MAX: Final = 1_024
 
 COPIED_BYTES_MAX: Final = 1_024
 """Up to this average size, a copy of an entry costs less than a `memoryview`, which the garbage collector tracks."""
+
+SKIPPED: Final = "the command was not executed, because it is in Settings.skip_entries"
 
 _Payload: TypeAlias = bytes | memoryview
 _NO_ENTRIES: Final[Iterator[Any]] = iter(())
@@ -79,7 +81,7 @@ class ExecutedBatches:
         self._around.settle((batch,))
         self._progress.is_in_batch, self._run.moment = True, Moment(batch, self._time.age_ns)
         self._progress.last_index = batch.last_index if batch.count == 1 else 0
-        self.entries = _payloads_of(batch) if batch.count <= self._whole_count else batch.each_payload()
+        self.entries = payloads_of(batch) if batch.count <= self._whole_count else batch.each_payload()
         self._on_begin(batch)
 
     def apply(self, payloads: Iterable[_Payload]) -> None:
@@ -111,7 +113,7 @@ class ExecutedBatches:
                     progress.unfinished = self._finish_command(payload, unfinished.steps, outer)
                     return
                 except BaseException as error:
-                    done(self._failed(payload, error, outer))
+                    done(self.failed(progress.applied_index + 1, payload, error, outer))
                 if awake_ns() >= until_ns:
                     if (duration_ns := awake_ns() - progress.began_ns) >= SLOW_NS:
                         self._around.on_slow(self._local.name_of(payload), duration_ns)
@@ -128,7 +130,7 @@ class ExecutedBatches:
         try:
             outcome = yield from marked_steps(self._run, steps)
         except Exception as error:
-            outcome = self._failed(payload, error, outer)
+            outcome = self.failed(self._progress.applied_index + 1, payload, error, outer)
         self._progress.outcomes.append(outcome)
         self._long_calls.command = None
         self._on_end(self._local.name_of(payload), began_ns)
@@ -137,10 +139,10 @@ class ExecutedBatches:
         if self._progress.applied_index + 1 in self._skipped:
             self._around.log("warning", "command_skipped", index=self._progress.applied_index + 1)
             self._local.skip(command)
-            raise RuntimeError("the command was not executed, because it is in Settings.skip_entries")
+            raise RuntimeError(SKIPPED)
         return self._local.start_command(command)
 
-    def _fail_locally(self, index: LogIndex, name: str, error: BaseException) -> NoReturn:
+    def fail_locally(self, index: LogIndex, name: str, error: BaseException) -> NoReturn:
         """Stop the node, because other nodes may not get this error."""
         self._around.log("error", "local_failure", index=index, command=name, cause=type(error).__name__)
         place = f"in entry {index} ({name}); if it stops every node, see Settings.skip_entries"
@@ -150,11 +152,12 @@ class ExecutedBatches:
         error.add_note(place)
         raise error
 
-    def _failed(self, payload: _Payload, error: BaseException, outer: BaseException | None) -> RaftError:
+    def failed(
+        self, index: LogIndex, payload: _Payload, error: BaseException, outer: BaseException | None
+    ) -> RaftError:
         """The outcome of a command that has raised an error. outer: see `is_local`."""
-        index = self._progress.applied_index + 1
         if not isinstance(error, Exception) or is_local(error, self._local.rules, outer):
-            self._fail_locally(index, self._local.name_of(payload), error)
+            self.fail_locally(index, self._local.name_of(payload), error)
         try:
             self._local.reader().decode(payload)
         except ValueError as wrong:
@@ -178,13 +181,9 @@ class ExecutedBatches:
         else:
             progress.changed_index, progress.quiet_until_ns = progress.command_index, 0
         try:
-            results, digests = encode_with_digests(
-                outcomes,
-                has_arguments=self._local.rules < Rule.COMPARE_ERROR_TYPES,
-                is_canonical=self._local.rules >= Rule.MARKS,
-            )
+            results, digests = encode_outcomes(outcomes, self._local.rules)
         except MemoryError as error:
-            self._fail_locally(first_index, f"the results up to entry {progress.command_index}", error)
+            self.fail_locally(first_index, f"the results up to entry {progress.command_index}", error)
         self._local.state.kept.add(first_index, results)
         progress.digests.applied(first_index, digests)
         if self._run.has_omitted_result:
@@ -296,11 +295,18 @@ class RecordedBatches:
                 calls.applied(batch.first_index, each)
 
 
+def encode_outcomes(outcomes: Sequence[object], rules: int) -> tuple[Results, bytes]:
+    """The results of a batch and their digests, as these rules define them."""
+    return encode_with_digests(
+        outcomes, has_arguments=rules < Rule.COMPARE_ERROR_TYPES, is_canonical=rules >= Rule.MARKS
+    )
+
+
 def _leave_out(command: object) -> None:
     """No caller gets this result: calls wait until the state is replaced, or the node stops."""
 
 
-def _payloads_of(batch: Batch) -> Iterator[_Payload]:
+def payloads_of(batch: Batch) -> Iterator[_Payload]:
     """The entries of a batch: copies if they are short, and otherwise views."""
     if batch.size_bytes > batch.count * COPIED_BYTES_MAX:
         return iter(batch.payloads())

@@ -75,6 +75,16 @@ class KeptResults:
             self._batches.popleft()
             self._count, self._size_bytes = count, size_bytes
 
+    @property
+    def limit_index(self) -> LogIndex:
+        """The limits allow no results before this index to be kept."""
+        if not self._batches:
+            return 0
+        if self._size_bytes >= RESULTS_BYTES_MAX:
+            return self._batches[0][0]
+        newest_index, _ = self._batches[-1]
+        return max(0, newest_index - RESULTS_MAX)
+
     def find(self, index: LogIndex, count: int, packages: frozenset[str]) -> Sequence[object] | None:
         """The results of `count` commands from `index` on; 0: of the batch that begins there. None: they are no longer kept."""
         for first_index, results in reversed(self._batches):

@@ -1,6 +1,6 @@
 """The state machine of a node and what is known about it. It needs no log and no event loop.
 
-`local_machine_of` chooses between the two implementations, so no other part asks which kind of state machine it has.
+`machine_runtime.local_machine_of` chooses between the implementations, so no other part asks which kind of state machine it has.
 """
 
 from __future__ import annotations
@@ -53,6 +53,9 @@ class LocalMachine:
     running: has the execution of the current call. depth_max: the limit for the nesting of a command.
     rules: of the batch that was begun last. commands: the codec of the commands that the version in force knows.
     """
+
+    is_in_memory = True
+    """Whether its state ends with the process. Otherwise it may be large, so it is only read as a whole on request."""
 
     def __init__(
         self, machine: Any, codec: EntryCodec[Any], signature: Signature, *, is_dry_run: bool = False
@@ -297,13 +300,6 @@ class LocalObjects(LocalMachine):
                 "execute_on='all'"
             )
             fail(ConfigurationError(why))
-
-
-def local_machine_of(
-    machine: object, codec: EntryCodec[Any], signature: Signature, *, is_dry_run: bool
-) -> LocalMachine:
-    kind = LocalObjects if signature.has_objects else LocalMachine
-    return kind(machine, codec, signature, is_dry_run=is_dry_run)
 
 
 def runs_once(objects: Objects, settings: Settings) -> bool:

@@ -8,8 +8,9 @@ The applier decides when: it captures between batches, and is suspended during a
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from functools import reduce
+from hashlib import blake2b
 from itertools import chain, dropwhile, islice, pairwise, starmap, takewhile, zip_longest
 from operator import eq
 from typing import Any, Final
@@ -31,7 +32,7 @@ from ....types import LogIndex
 from ....wire.entries import EntryCodec
 from ...api.execution import marked
 from .calls import KeptResults
-from .parts import WHOLE_SNAPSHOT, CustomCapture, StateParts, fragments_of, parts_of
+from .parts import WHOLE_SNAPSHOT, CustomCapture, PlainCapture, StateParts, fragments_of, parts_of, split_time
 from .stored_values import ObjectValues, StoredValues
 from .timekeeping import MachineTime
 
@@ -42,6 +43,10 @@ _BETWEEN: Final = b""
 def parts_of_machine(pieces: Iterator[bytes]) -> Iterator[bytes]:
     """The parts of the state machine in a snapshot, whatever its version."""
     return islice(dropwhile(_BETWEEN.__ne__, parts_of(pieces)), 1, None)
+
+
+def _digest(part: bytes) -> bytes:
+    return blake2b(part, digest_size=16).digest()
 
 
 class MachineState:
@@ -91,8 +96,12 @@ class MachineState:
         """
         is_early = is_temporary and program_of(self._time.version) < self._signature.saves_since
         capture = self.capture_machine(is_temporary=is_early)
-        head = chain((self._time.part(),), self.kept.parts(results_after), (_BETWEEN,))
-        return StateParts(head, capture, self._program)
+        return self._with_head((self._time.part(),), results_after, capture)
+
+    def _with_head(
+        self, time: Iterable[bytes], results_after: LogIndex, capture: Capture | PlainCapture
+    ) -> StateParts:
+        return StateParts(chain(time, self.kept.parts(results_after), (_BETWEEN,)), capture, self._program)
 
     def capture_machine(self, *, is_temporary: bool) -> Capture | CustomCapture:
         """Like `capture`, without the time and the results."""
@@ -124,13 +133,21 @@ class MachineState:
             raise ConfigurationError(
                 "there is a snapshot of a log without a state machine: start the node without one"
             )
-        self._time.restore(time)
+        self._restore_time(time)
         require_known(self._time.version, known_here(program_of(self._signature.version)))
         self._codec.types.require_executable("the snapshot", self._time.version)
         kept = KeptResults()
         kept.restore(takewhile(_BETWEEN.__ne__, parts))
         self.kept = kept
         return self._parts_after_head(pieces)
+
+    def _restore_time(self, part: bytes) -> None:
+        time, stored_index = split_time(part)
+        if stored_index is not None:
+            raise ConfigurationError(
+                "there is a snapshot of a machine with applied_index(): start the node with the one that wrote it"
+            )
+        self._time.restore(time)
 
     def parts_in(self, pieces: Iterator[bytes]) -> Iterator[bytes]:
         """The parts that `restore_head` would return. This changes nothing."""
@@ -141,12 +158,15 @@ class MachineState:
         return parts_of(pieces)
 
     def present_parts(self) -> Iterator[bytes]:
-        """The parts of the state machine at this call, for the worker. A custom `snapshot()` always runs on the event loop."""
-        return iter(list(self.capture().capture.parts()))
+        """What stands for the parts of the state machine at this call, for the worker.
+
+        A custom `snapshot()` always runs on the event loop. So its parts are read now, and only their digests are kept.
+        """
+        return iter(list(map(_digest, self._machine.snapshot())))
 
     def are_same(self, present: Iterator[bytes], saved: Iterator[bytes]) -> bool:
-        """Compare part by part, so that neither is in memory as a whole."""
-        return all(starmap(eq, zip_longest(present, saved)))
+        """Compare `present_parts` with saved ones, so that neither is in memory as a whole."""
+        return all(starmap(eq, zip_longest(present, map(_digest, saved))))
 
     def _measured(self, parts: Iterator[bytes]) -> Iterator[bytes]:
         """The same parts. Their size is counted."""
@@ -170,7 +190,7 @@ class MachineState:
         """Restore a custom state machine before its start, and return whether it saves the same parts again."""
         self.restore(read())
         self._time.use_version(self._time.version)
-        return self.are_same(self.capture().capture.parts(), parts_of_machine(read()))
+        return self.are_same(self.present_parts(), parts_of_machine(read()))
 
     def recorded_checksums(self, pieces: Iterator[bytes]) -> dict[str, int]:
         """The checksums of a saved state that this program cannot restore, named as in `SaveJob.checksums`."""

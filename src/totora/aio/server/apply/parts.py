@@ -9,14 +9,19 @@ from inspect import isgeneratorfunction
 from itertools import chain
 from typing import Any, Final, NamedTuple
 
+import msgspec
+
 from ....machines.saving.footer import footer_of
 from ....machines.snapshots.capture import Capture
 from ....machines.snapshots.fragments import Fragment
 from ....ports import SnapshotMachine
+from ....types import LogIndex
 
 PIECE_BYTES: Final = (1 << 20) - 1
 _CONTINUES: Final = b"\1"
 _ENDS: Final = b"\0"
+_TIME_NUMBERS: Final = 4
+"""See `MachineTime.part`."""
 
 WHOLE_SNAPSHOT: Final = "its snapshot"
 """The name of the only checksum of a custom state machine."""
@@ -32,25 +37,36 @@ class Piece(NamedTuple):
     verify: Callable[[], None] | None = None
 
 
-class CustomCapture:
-    """The snapshot of a custom state machine, with the interface of `Capture`."""
+class PlainCapture:
+    """Parts whose content totora does not know, with the interface of `Capture`."""
 
     losses: Sequence[str] = ()
     changes: Sequence[str] = ()
     needs_new_release = False
     wide_label: str | None = None
 
-    def __init__(self, machine: SnapshotMachine[Any, Any, Any, Any]) -> None:
-        parts = machine.snapshot()
-        # A generator has not even begun: each of its parts would belong to a later state.
-        self._parts = iter(list(parts)) if isgeneratorfunction(machine.snapshot) else parts
-        self.checksums = self.compared_checksums = {WHOLE_SNAPSHOT: 0}
+    def __init__(self, parts: Iterator[bytes], checksums: dict[str, int]) -> None:
+        self._parts = parts
+        self.checksums = self.compared_checksums = checksums
 
     def step(self) -> bool:
         return False
 
     def parts(self) -> Iterator[bytes]:
         return self._parts
+
+    def fragments(self) -> Iterator[Fragment]:
+        return (Fragment(part, ends_part=True) for part in self._parts)
+
+
+class CustomCapture(PlainCapture):
+    """The snapshot of a custom state machine in memory, with a checksum of all its parts."""
+
+    def __init__(self, machine: SnapshotMachine[Any, Any, Any, Any]) -> None:
+        parts = machine.snapshot()
+        # A generator has not even begun: each of its parts would belong to a later state.
+        parts = iter(list(parts)) if isgeneratorfunction(machine.snapshot) else parts
+        super().__init__(parts, {WHOLE_SNAPSHOT: 0})
 
     def fragments(self) -> Iterator[Fragment]:
         return (Fragment(part, partial(self.verify, part), ends_part=True) for part in self._parts)
@@ -65,7 +81,7 @@ class StateParts:
     size_bytes: the size of the latter so far.
     """
 
-    def __init__(self, head: Iterable[bytes], capture: Capture | CustomCapture, program: int) -> None:
+    def __init__(self, head: Iterable[bytes], capture: Capture | PlainCapture, program: int) -> None:
         self._program = program
         self._head = head
         self.capture = capture
@@ -81,6 +97,18 @@ class StateParts:
     def _count(self, fragment: Fragment) -> Fragment:
         self.size_bytes += len(fragment.data)
         return fragment
+
+
+def with_stored_index(time: bytes, stored_index: LogIndex) -> bytes:
+    """The first part of the snapshot of a stored machine. It is longer, so earlier releases refuse it."""
+    return msgspec.msgpack.encode([*msgspec.msgpack.decode(time), stored_index])
+
+
+def split_time(part: bytes) -> tuple[bytes, LogIndex | None]:
+    """The time in the first part of a snapshot, and the index that its machine had stored. None: it stores none."""
+    numbers = msgspec.msgpack.decode(part, type=list[int])
+    stored_index = numbers[_TIME_NUMBERS] if len(numbers) > _TIME_NUMBERS else None
+    return msgspec.msgpack.encode(numbers[:_TIME_NUMBERS]), stored_index
 
 
 def pieces_of(parts: Iterable[bytes]) -> Iterator[Piece]:

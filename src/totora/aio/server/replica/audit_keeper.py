@@ -53,7 +53,9 @@ class AuditKeeper:
         """Whether a restart would know the present quarantine and mismatch."""
         checkpoints, (quarantine, mismatch) = self._checkpoints, self._durable
         has_mismatch = checkpoints.mismatch in (None, mismatch) or not self._is_kept
-        return not checkpoints.is_enabled or (checkpoints.quarantine in (None, quarantine) and has_mismatch)
+        return not checkpoints.is_state_kept or (
+            checkpoints.quarantine in (None, quarantine) and has_mismatch
+        )
 
     def write(self) -> None:
         """Update the file if it is outdated. Call this regularly, because a write may fail."""
@@ -64,7 +66,7 @@ class AuditKeeper:
         quarantine, mismatch = checkpoints.quarantine, checkpoints.mismatch if self._is_kept else None
         wanted = quarantine, mismatch, checkpoints.is_disputed and self._is_kept, self.rejected
         current = stored.quarantine, stored.mismatch, stored.is_disputed, stored.rejected
-        if not checkpoints.is_enabled:  # A restart executes the whole log, and judges the state again.
+        if not checkpoints.is_state_kept:  # A restart executes the whole log, and judges the state again.
             wanted = current
         if wanted == current and self.found == stored.found and self.is_durable and not self._file.has_failed:
             return

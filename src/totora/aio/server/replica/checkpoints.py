@@ -72,7 +72,11 @@ class Checkpoints:
         self._context, self._applier = context, context.applier
         self._local, self._progress = context.local, context.progress
         self.files = opened.checkpoints
-        self.is_enabled = context.local.takes_snapshots and not opened.volatile
+        local = context.local
+        self.is_enabled = local.takes_snapshots and local.is_in_memory and not opened.volatile
+        """Whether the node takes checkpoints without a request."""
+        self.is_state_kept = self.is_enabled or not (local.is_in_memory or opened.volatile)
+        """Whether a restart continues with the present state, instead of executing the whole log."""
         self.may_save: Final = may_save
         label = opened.origin.label or Label(context.program)
         self.quarantine = label.quarantine
@@ -283,6 +287,16 @@ class Checkpoints:
             self.files.keep_only(keep.union(stored[:1]))
 
         context.keeper.submit(remove, ignore)
+
+    def remove_overtaken(self) -> None:
+        """Remove the last checkpoint if a snapshot has replaced it. Otherwise only the next checkpoint would do that."""
+        context, newest = self._context, self.newest
+        if newest is None or newest.last_included_index >= context.snapshot_index:
+            return
+        is_read = any(until_ns > context.clock.now_ns() for until_ns in self._pinned.values())
+        if self.may_save() and not (is_read or context.saver.is_busy):
+            self.newest, self._pinned = None, {}
+            context.keeper.submit(partial(self.files.keep_only, ()), ignore)
 
     async def take_last(self) -> None:
         """Save the state of a node that has stopped between two batches."""

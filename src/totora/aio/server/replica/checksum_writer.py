@@ -41,7 +41,7 @@ class ChecksumWriter:
         progress, now = self._progress, self._context.clock.now_ns()
         if now >= self._results_ns:
             self.request_results()
-        if now >= self._point_ns:
+        if now >= self._point_ns and self._local.is_in_memory:
             self.request_point(self._command_index)
         has_results = len(progress.digests) > 0 and progress.command_index > self._results_index
         self._results_ns = min(self._results_ns, now + QUIET_NS) if has_results else FAR_NS

@@ -17,11 +17,11 @@ class Context:
     program: the fingerprint of its program.
     """
 
-    def __init__(self, node: NodeContext, applier: Applier) -> None:
+    def __init__(self, node: NodeContext, applier: Applier, saver: StateSaver) -> None:
         self.engine, _, ports, self.settings, self.guard, self.fail, self.log, self.supervisor = node
         self.raft, self.clock, self.keeper = node.engine.raft, ports.clock, ports.keeper
         self.local, self.progress, self.gate = applier.local, applier.progress, applier.gate
-        self.applier, self.program, self.saver = applier, applier.local.program, StateSaver(node, applier)
+        self.applier, self.program, self.saver = applier, applier.local.program, saver
 
     @property
     def snapshot_index(self) -> int:

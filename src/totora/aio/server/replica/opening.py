@@ -29,16 +29,17 @@ from ....storage.audit import AuditFile
 from ....storage.checkpoints import CheckpointFiles, Labelled, state_of
 from ....storage.identity import DataDirectory, open_directory, require_same_list
 from ....storage.memory import MemoryDisk, MemoryStore
+from ....storage.recovery import Kept
 from ....storage.snapshots import SnapshotFiles
 from ....storage.store import LogStore
 from ....storage.wal import WriteAheadLog
-from ....types import Address, NodeId, format_address
+from ....types import Address, LogIndex, NodeId, format_address
 from ....wire.entries import EntryCodec
 from ...system.worker import on_worker
 from ..apply.machine_state import parts_of_machine
 from ..apply.stored_values import StoredValues
 from ..earlier_releases import batches_after, require_decodable
-from .restoring import Origin, Restore, Restorer, index_of, with_audit
+from .restoring import Origin, OwnData, Restore, Restorer, index_of, with_audit
 
 
 @dataclass(slots=True)
@@ -66,6 +67,11 @@ class Opened:
     must_decode: bool = False
     warnings: list[str] = field(default_factory=list)
     origin: Origin = field(default_factory=Origin)
+
+    @property
+    def start_index(self) -> LogIndex:
+        """The last entry that the state includes at the start."""
+        return max(index_of(self.checkpoint or self.recovered.snapshot), self.origin.stored_index)
 
     @property
     def checkpoint(self) -> Snapshot | None:
@@ -116,6 +122,8 @@ def close_workers(ports: Ports) -> None:
     ports.writer.close()
     ports.reader.close()
     ports.keeper.close()
+    if ports.machine_thread is not None:
+        ports.machine_thread.close()
     if ports.calls is not None:
         ports.calls.close()
 
@@ -130,18 +138,23 @@ def open_store(
     restore: Restore | None = None,
 ) -> Opened:
     """Open everything, and restore the state machine from the newest intact snapshot. Raises ConfigurationError, StorageError."""
+    own_data = None if restore is None else restore.own_data
     if ports.disk is None:
-        return _open_volatile(ports, configuration, entries)
+        return _open_volatile(ports, configuration, entries, own_data)
     directory = open_directory(ports.disk, ports.random, node_id, configuration, entries.types)
     with ExitStack() as stack:
         stack.callback(directory.release)
         entries.stored = directory.identity.catalog
-        files = _Files(directory, ports, settings, stack)
+        files = (
+            _Files(directory, ports, settings, stack)
+            if own_data is None
+            else _FilesBesideData(directory, ports, settings, stack, own_data)
+        )
         recovered, must_decode = files.recovered, directory.must_decode
         _require_compatible(directory, recovered, settings)
         if must_decode:
             require_decodable(ports.disk.path, files.store, recovered, entries)
-        usable = list(files.checkpoints.usable(recovered, files.warn))
+        usable = files.usable_checkpoints()
         values = StoredValues() if restore is None else restore.values
         version = recovered.summary.machine_version
         _check_types(directory, version, settings, partial(files.logged_types, values, usable))
@@ -188,7 +201,7 @@ class _Files:
         self.checkpoints.open()
         self.audit = AuditFile(disk)
         self.warnings = [str(damage) for damage in (*self.snapshots.damaged, *self.checkpoints.damaged)]
-        kept = self.snapshots.newest(self.warn)
+        kept = self._newest_snapshot()
         self.store = WriteAheadLog(
             disk,
             ports.random,
@@ -201,6 +214,12 @@ class _Files:
         stack.callback(self.store.close)
         self.recovered = self.store.recover(kept)
         self.snapshots.log_needs_bytes = self.checkpoints.log_needs_bytes = self.store.missing_bytes
+
+    def _newest_snapshot(self) -> Kept | None:
+        return self.snapshots.newest(self.warn)
+
+    def usable_checkpoints(self) -> list[Labelled]:
+        return list(self.checkpoints.usable(self.recovered, self.warn))
 
     def warn(self, damage: StorageError) -> None:
         self.warnings.append(str(damage))
@@ -227,9 +246,65 @@ class _Files:
             origin = origin._replace(label=checkpoints.overtaken_label(recovered.base_index, self.warn))
         if machine.has_snapshots:
             origin = with_audit(origin, self.audit.stored, recovered, snapshots.found(), checkpoints.found())
-        if (newest := origin.skipped or origin.checkpoint) is not None:  # It contains only committed entries.
-            recovered.commit_index = max(recovered.commit_index, newest.last_included_index)
-            recovered.summary.settle(recovered.commit_index)
+        self._commit(origin.skipped or origin.checkpoint)
+        return origin
+
+    def _commit(self, checkpoint: Snapshot | None) -> None:
+        """A checkpoint contains only committed entries."""
+        if checkpoint is not None:
+            self.recovered.commit_index = max(self.recovered.commit_index, checkpoint.last_included_index)
+            self.recovered.summary.settle(self.recovered.commit_index)
+
+
+class _FilesBesideData(_Files):
+    """The same for a stored machine, which `stack` closes too. A saved state is only read if the machine needs it."""
+
+    def __init__(
+        self, directory: DataDirectory, ports: Ports, settings: Settings, stack: ExitStack, data: OwnData
+    ) -> None:
+        self._data = data
+        stack.enter_context(data.opened(ports, directory.identity.store_id))
+        super().__init__(directory, ports, settings, stack)
+
+    def _newest_snapshot(self) -> Kept | None:
+        with self.snapshots.verifying_only(self._needs_snapshot):
+            return super()._newest_snapshot()
+
+    def usable_checkpoints(self) -> list[Labelled]:
+        with self.checkpoints.verifying_only(self._needs_checkpoint):
+            return super().usable_checkpoints()
+
+    def _needs_snapshot(self, snapshot: Snapshot) -> bool:
+        return self._data.is_older(self.snapshots.parts(snapshot))
+
+    def _needs_checkpoint(self, checkpoint: Snapshot) -> bool:
+        return self._is_of_repair(checkpoint) or self._data.is_older(self._state_in(checkpoint))
+
+    def _is_of_repair(self, checkpoint: Snapshot | None) -> bool:
+        """Whether an unfinished repair has downloaded it. The data is wrong then, however new it is."""
+        download = self.audit.stored.download
+        return download is not None and download.checkpoint == checkpoint
+
+    def _state_in(self, checkpoint: Snapshot) -> Iterator[bytes]:
+        return state_of(self.checkpoints.parts(checkpoint))
+
+    def restore(self, machine: Restore, usable: list[Labelled], former: Catalog | None) -> Origin:
+        """Restore the newest saved state, unless the data includes it."""
+        recovered, snapshot = self.recovered, self.recovered.snapshot
+        checkpoint = next((each for each, _ in usable if index_of(each) >= index_of(snapshot)), None)
+        if checkpoint is not None:
+            start = machine.restore if self._needs_checkpoint(checkpoint) else self._data.continue_after
+            start(self._state_in(checkpoint))
+        elif snapshot is not None:
+            start = machine.restore if self._needs_snapshot(snapshot) else self._data.continue_after
+            start(self.snapshots.parts(snapshot))
+        self._commit(checkpoint)
+        stored_index = self._data.find_start(self.store, recovered, index_of(checkpoint or snapshot))
+        origin = Origin(checkpoint, stored_index=stored_index)
+        found = self.snapshots.found()
+        origin = with_audit(origin, self.audit.stored, recovered, found, self.checkpoints.found())
+        if self._is_of_repair(checkpoint):  # Otherwise each start would restore it again.
+            self.audit.update(rejected=origin.rejected, download=None)
         return origin
 
 
@@ -251,16 +326,26 @@ def _check_types(
             directory.check_commands(version)
 
 
-def _open_volatile(ports: Ports, configuration: Configuration, entries: EntryCodec[Any]) -> Opened:
+def _open_volatile(
+    ports: Ports, configuration: Configuration, entries: EntryCodec[Any], own_data: OwnData | None
+) -> Opened:
     store = MemoryStore(configuration)
+    recovered = store.recover()
+    store_id = ports.random.getrandbits(128).to_bytes(16, "big")
+    with ExitStack() as stack:
+        stack.callback(store.close)
+        if own_data is not None:
+            stack.enter_context(own_data.opened(ports, store_id.hex()))
+            own_data.find_start(store, recovered, 0)  # This refuses data that has any command.
+        close = stack.pop_all().close
     return Opened(
         store,
-        store.recover(),
-        ports.random.getrandbits(128).to_bytes(16, "big"),
+        recovered,
+        store_id,
         1,
         True,
         configuration,
-        store.close,
+        close,
         SnapshotFiles(MemoryDisk()),
         CheckpointFiles(MemoryDisk()),
         AuditFile(MemoryDisk()),

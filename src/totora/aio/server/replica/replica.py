@@ -117,6 +117,8 @@ class Replica:
 
     def passed(self, batch: Batch) -> None:
         if (entry := checksum_entry_in(batch)) is not None:
+            if entry.is_point and self.is_old(batch) and not self._local.is_in_memory:
+                return  # Nobody waits for this comparison, and a restart must not read the whole state.
             if not self.is_old(batch):
                 self.auditor.reached_new_entry(batch.first_index)
             elif not self._local.has_catalog and self._local.runs_once(self.context.settings):

@@ -3,23 +3,45 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Generator, Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from functools import partial
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, Protocol
 
 from msgspec.structs import replace
 
 from ....core.log import Recovered
 from ....core.summary import Snapshot
+from ....ports import Ports
 from ....schema.catalog import Catalog
 from ....storage.audit import Audit
 from ....storage.checkpoints import CheckpointFiles, Label, Labelled, state_of
 from ....storage.snapshots import SnapshotFiles
+from ....storage.store import LogStore
 from ....types import LogIndex
 from ..apply.stored_values import StoredValues
 
 FORMER_PROGRAMS_MAX: Final = 3
 """The last checkpoints of this many earlier programs are kept, so that a node can go back to them."""
+
+
+class OwnData(Protocol):
+    """The data that a stored machine keeps on disk. The calls block, and raise ConfigurationError for foreign data."""
+
+    def opened(self, ports: Ports, owner: str) -> AbstractContextManager[None]:
+        """Open the machine, and close it at the end. owner: see `stored.Claimable`."""
+        ...
+
+    def is_older(self, pieces: Iterator[bytes]) -> bool:
+        """Whether the data lacks commands of this saved state. Reads only its first part."""
+        ...
+
+    def continue_after(self, pieces: Iterator[bytes]) -> None:
+        """Keep the data, which includes this saved state. Reads only its first part."""
+        ...
+
+    def find_start(self, store: LogStore, recovered: Recovered, saved_index: LogIndex) -> LogIndex:
+        """The entry after which the applier begins. saved_index: the end of the saved state; 0: there is none."""
+        ...
 
 
 class Restore(NamedTuple):
@@ -28,7 +50,7 @@ class Restore(NamedTuple):
     restore: takes the parts of a snapshot, which was verified before.
     program: the fingerprint of its program. has_snapshots: it can read checkpoints.
     may_refuse: whether `restore` may refuse these parts, because another program has written them.
-    values: those that its objects decode later.
+    values: those that its objects decode later. own_data: None: its state is in memory.
     """
 
     restore: Callable[[Iterator[bytes]], None]
@@ -36,6 +58,7 @@ class Restore(NamedTuple):
     has_snapshots: bool = False
     may_refuse: Callable[[Iterator[bytes]], bool] = lambda parts: False
     values: StoredValues = StoredValues()
+    own_data: OwnData | None = None
 
 
 class Replay(NamedTuple):
@@ -56,6 +79,7 @@ class Origin(NamedTuple):
     outdated_index: of the snapshot, if this program may be unable to restore it; otherwise 0.
     skipped: a newer checkpoint of another program, which this one cannot restore. The replay must agree with it.
     rejected: see `Audit`.
+    stored_index: the data of a stored machine includes the entries up to this one, so they are not read.
     """
 
     checkpoint: Snapshot | None = None
@@ -65,6 +89,7 @@ class Origin(NamedTuple):
     outdated_index: LogIndex = 0
     skipped: Snapshot | None = None
     rejected: tuple[Snapshot, ...] = ()
+    stored_index: LogIndex = 0
 
 
 def index_of(saved: Snapshot | None) -> LogIndex:

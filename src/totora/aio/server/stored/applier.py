@@ -1,0 +1,197 @@
+"""`StoredApplier`: passes committed commands to the thread of a stored machine, as many at a time as have arrived.
+
+    committed, and on this disk -> decoded -> one transaction in the thread -> `progress` -> the callers
+
+Only one run of batches is in the thread, and later ones stay in the log. So a slow machine costs no memory.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Sequence
+from functools import partial
+from itertools import islice, takewhile
+from typing import Final
+
+from ....config import Settings
+from ....core.batch import Batch, Kind
+from ....errors import CommandFailed
+from ....machines.store.steps import Steps, finish
+from ....types import LogIndex
+from ..apply.applier import Applier
+from ..apply.batches import SKIPPED, payloads_of
+from ..apply.progress import Surroundings, ignore
+from ..apply.threaded_queries import Host
+from .data import Commands, Executed, Run
+from .jobs import Jobs
+from .local import LocalStored
+from .queries import StoredQueries
+from .results import StoredGate
+
+RUN_BYTES: Final = 1 << 20
+RUN_NS: Final = 50_000_000
+"""A transaction ends with the batch that reaches this size or this time."""
+
+
+class StoredApplier(Applier):
+    """on_passed: gets each entry of a leader."""
+
+    def __init__(
+        self, local: LocalStored, around: Surroundings, settings: Settings, on_passed: Callable[[Batch], None]
+    ) -> None:
+        self._stored, self._data, self._on_passed = local, local.data, on_passed
+        self._jobs = Jobs(local, around.guard)
+        super().__init__(local, around, settings)
+        self._chunk_bytes = settings.threshold(RUN_BYTES)
+        self._skipped = frozenset(settings.skip_entries)
+        self._decoded: deque[Commands] = deque()
+        """Those of the first upcoming batches."""
+        self._cluster_commit_index: LogIndex = 0
+
+    def _new_queries(self, host: Host) -> StoredQueries:
+        return StoredQueries(self._stored, self.calls, host, self.long_calls, self._jobs)
+
+    def _new_gate(self) -> StoredGate:
+        self._gate = StoredGate(
+            self._stored,
+            self.progress,
+            self.calls,
+            self.queries,
+            self.wake,
+            self._expedite,
+            self._around.reader,
+            self._jobs,
+        )
+        return self._gate
+
+    # -- the log
+
+    def committed(self, commit_index: LogIndex, *, is_urgent: bool = True) -> None:
+        """The other members can commit an entry that this node has not written yet. Then it waits for its own disk.
+
+        After a crash the data would otherwise be ahead of the log, which looks like the data of another node.
+        """
+        self._cluster_commit_index = commit_index
+        super().committed(min(commit_index, self._around.reader.log.durable_index), is_urgent=is_urgent)
+
+    def written(self) -> None:
+        """More of the log is on the disk."""
+        if self._commit_index < self._cluster_commit_index:
+            self.committed(self._cluster_commit_index)
+
+    def suspend(self) -> None:
+        super().suspend()
+        self._decoded.clear()
+
+    def stop(self, cause: BaseException | None) -> None:
+        self._gate.stop()
+        super().stop(cause)
+
+    def _pass_internal(self, batch: Batch) -> Steps[None]:
+        yield from super()._pass_internal(batch)
+        self._on_passed(batch)
+
+    def _upgrade(self, batch: Batch) -> Steps[None]:
+        """An error stops the node. It cannot leave out commands until it gets another state, because its data would last."""
+        yield from self.migrator.upgrade(batch, may_migrate=True)
+        self._jobs.submit(
+            ignore, ignore
+        )  # The machine may change its tables, which need not wait for a command.
+        self.calls.parked.wake_all()
+
+    # -- runs
+
+    def _step(self, steps: int) -> int:
+        return 0 if self.progress.is_in_batch else super()._step(steps)
+
+    def _begin_batch(self, steps: int) -> int:
+        batch = self.upcoming[0]
+        if batch.kind != Kind.ENTRIES:
+            return super()._begin_batch(steps)
+        if self.migrator.is_due(batch):
+            finish(self._enter(batch))
+        if batch.last_index <= self._data.opened_index:
+            self._end_old_batch()
+        else:
+            self._begin_run()
+        return 1
+
+    def _begin_run(self) -> None:
+        for batch in islice(takewhile(self._may_join, self.upcoming), len(self._decoded), None):
+            self._decoded.append(self._decode(batch))
+        count = sum(1 for _ in takewhile(self._may_join, self.upcoming))
+        clock, progress = self._clock, self.progress
+        until_ns = clock.awake_ns() + RUN_NS
+        run = Run(
+            list(islice(self._decoded, count)),
+            self.local.rules,
+            self.local.state.kept.limit_index,
+            lambda: clock.awake_ns() >= until_ns,
+        )
+        progress.is_in_batch = True
+        self._jobs.submit(
+            partial(self._data.execute, run), partial(self._end_run, progress.restore_count), self._fail_run
+        )
+
+    def _may_join(self, batch: Batch) -> bool:
+        """A run has only commands of one version, and ends where a snapshot is due."""
+        is_awaited = any(self.progress.applied_index < index < batch.first_index for index, _, _ in self._due)
+        return batch.kind == Kind.ENTRIES and not self.migrator.is_due(batch) and not is_awaited
+
+    def _decode(self, batch: Batch) -> Commands:
+        """Without a transaction for each run, the data may have some commands of a batch and lack the others."""
+        first_index = max(batch.first_index, self._data.opened_index + 1)
+        payloads = islice(payloads_of(batch), first_index - batch.first_index, None)
+        read = self.local.reader().read
+        commands: list[object] = []
+        for index, payload in enumerate(payloads, first_index):
+            try:
+                commands.append(self._skip(index) if index in self._skipped else read(payload))
+            except Exception as error:
+                commands.append(self._executed.failed(index, payload, error, None))
+        return Commands(first_index, commands, is_whole=first_index == batch.first_index)
+
+    def _skip(self, index: LogIndex) -> CommandFailed:
+        self._around.log("warning", "command_skipped", index=index)
+        return CommandFailed(index, RuntimeError(SKIPPED))
+
+    def _fail_run(self, error: BaseException) -> None:
+        index = self._data.current_index
+        payloads = (each for batch in self.upcoming for each in batch.payloads_between(index, index))
+        self._executed.fail_locally(index, self.local.name_of(next(payloads, b"")), error)
+
+    def _end_run(self, restore_count: int, executed: Sequence[Executed]) -> None:
+        if restore_count != self.progress.restore_count:  # A snapshot replaces what the run has done.
+            return
+        self.progress.is_in_batch = False
+        for each in executed:
+            if self._decoded.popleft().is_whole:
+                self._end_new_batch(each)
+            else:
+                self._end_old_batch()
+        if self.calls.parked:
+            self.calls.parked.changed()
+        self.wake()
+
+    def _end_new_batch(self, executed: Executed) -> None:
+        batch = self._pass_commands()
+        self.local.state.kept.add(batch.first_index, executed.results)
+        self.progress.digests.applied(batch.first_index, executed.digests)
+        self.calls.applied(batch.first_index, executed.outcomes)
+        self.calls.reached(batch.last_index)
+
+    def _end_old_batch(self) -> None:
+        """Commands of this batch were executed before this start. So this node has no results to compare or to return."""
+        self._pass_commands()
+        self.progress.digests.restart()
+        self.gate.release()
+
+    def _pass_commands(self) -> Batch:
+        """The data includes the first of the upcoming batches."""
+        batch, progress = self.upcoming.popleft(), self.progress
+        self._around.settle((batch,))
+        self._time.follow(batch)
+        progress.first_index = batch.last_index + 1
+        progress.command_index = progress.changed_index = batch.last_index
+        progress.batch_count += 1
+        return batch

@@ -1,0 +1,228 @@
+"""`StoredData`: the only code that calls a stored machine. It knows no log and no event loop."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import nullcontext
+from inspect import isgeneratorfunction
+from pathlib import Path
+from typing import Any, Final, NamedTuple, TypeVar
+
+import msgspec
+
+from .... import stored
+from ....errors import CommandFailed, ConfigurationError, LocalFailure, RaftError
+from ....machines.transactions.local_failures import causes_of, is_of_the_disk
+from ....ports import VersionedMachine
+from ....types import LogIndex
+from ....wire.results import Results, decode_results
+from ..apply.batches import encode_outcomes
+from .failures import may_be_of_storage
+
+T = TypeVar("T")
+
+ENGINE_CHARACTERS_MAX: Final = 200
+
+
+class Commands(NamedTuple):
+    """The commands of one batch that the data lacks. A RaftError is the outcome of an entry that is not executed.
+
+    is_whole: False: the data has the first commands of the batch, because a crash has interrupted it.
+    """
+
+    first_index: LogIndex
+    commands: Sequence[object]
+    is_whole: bool = True
+
+
+class Run(NamedTuple):
+    """The batches for one transaction.
+
+    forget_index: the results before it are no longer needed.
+    is_over: whether the transaction should end after the present batch, because callers wait for it.
+    """
+
+    batches: Sequence[Commands]
+    rules: int
+    forget_index: LogIndex = 0
+    is_over: Callable[[], bool] = lambda: False
+
+
+class Executed(NamedTuple):
+    """The outcomes of `Commands`, also encoded, and their digests."""
+
+    outcomes: list[object]
+    results: Results
+    digests: bytes
+
+
+class Answer(NamedTuple):
+    """The outcome of a query. error: None: it has returned `value`."""
+
+    value: object
+    error: Exception | None = None
+
+
+class StoredData:
+    """A stored machine, with a default for each optional method. All methods must run in one thread.
+
+    opened_index: `applied_index` when the data was last opened or restored.
+    current_index: the command that was begun last, for messages.
+    engine: see `stored.DescribesEngine`; empty: the machine does not say.
+    """
+
+    def __init__(self, machine: Any, packages: frozenset[str]) -> None:
+        self._machine, self._packages = machine, packages
+        self._transaction = machine.transaction if isinstance(machine, stored.Transacting) else nullcontext
+        self._keeper = machine if isinstance(machine, stored.KeepsResults) else None
+        self._forgetter = machine if isinstance(machine, stored.ForgetsResults) else None
+        self._judge = machine.is_storage_failure if isinstance(machine, stored.JudgesErrors) else None
+        self._version = 0
+        self._forgotten_index: LogIndex = 0
+        self._reading: object = None
+        """The iterator of the machine that is being read."""
+        self.opened_index: LogIndex = 0
+        self.current_index: LogIndex = 0
+        self.engine = ""
+        self.takes_directory: Final = isinstance(machine, stored.Openable)
+        self.recalls_results: Final = isinstance(machine, stored.KeepsResults | stored.RecallsResults)
+        self.is_comparable: Final = isinstance(machine, stored.Comparable)
+
+    # -- the start and the end
+
+    def open(self, directory: Path) -> None:
+        self._machine.open(directory)
+
+    def claim(self, owner: str) -> str:
+        """Read what the node needs to know about the open data. Returns its owner."""
+        machine = self._machine
+        found = machine.claim(owner) if isinstance(machine, stored.Claimable) else owner
+        if isinstance(machine, stored.DescribesEngine):
+            self.engine = str(machine.describe_engine())[:ENGINE_CHARACTERS_MAX]
+        self.opened_index = self.applied_index()
+        return found
+
+    def close(self) -> None:
+        try:
+            self.end_reading()
+        finally:
+            if isinstance(self._machine, stored.Closable):
+                self._machine.close()
+
+    def applied_index(self) -> LogIndex:
+        """Raises ConfigurationError if the machine returns something else."""
+        index = self._machine.applied_index()
+        if type(index) is not int or index < 0:
+            raise ConfigurationError(
+                f"applied_index() must return the index of a command or 0, not {index!r:.100}"
+            )
+        return index
+
+    def use_version(self, version: int) -> None:
+        if version != self._version and isinstance(self._machine, VersionedMachine):
+            self._machine.use_version(version)
+        self._version = version
+
+    # -- commands and queries
+
+    def execute(self, run: Run) -> list[Executed]:
+        """Execute the first batches of a run, at least one. After an error, the node must stop."""
+        executed: list[Executed] = []
+        is_complete = False
+        self.current_index = run.batches[0].first_index
+        with self._transaction():
+            for batch in run.batches:
+                executed.append(self._execute_batch(batch, run.rules))
+                if run.is_over():
+                    break
+            if self._forgetter is not None and run.forget_index > self._forgotten_index:
+                self._forgetter.forget_results(run.forget_index)
+                self._forgotten_index = run.forget_index
+            is_complete = True
+        if not is_complete:
+            raise LocalFailure("transaction() has suppressed a failure of the storage")
+        return executed
+
+    def _execute_batch(self, batch: Commands, rules: int) -> Executed:
+        apply = self._machine.apply
+        outcomes: list[object] = []
+        for index, command in enumerate(batch.commands, batch.first_index):
+            self.current_index = index
+            try:
+                outcomes.append(command if isinstance(command, RaftError) else apply(command, index))
+            except Exception as error:
+                if self._stops_command(error):
+                    raise
+                outcomes.append(CommandFailed(index, error))
+        results, digests = encode_outcomes(outcomes, rules)
+        if self._keeper is not None and batch.is_whole:
+            self._keeper.keep_results(batch.first_index, _ENCODE(results))
+        return Executed(outcomes, results, digests)
+
+    def _stops_command(self, error: Exception) -> bool:
+        judge = self._judge or may_be_of_storage
+        return any(isinstance(each, MemoryError | LocalFailure) or judge(each) for each in _causes(error))
+
+    def ask(self, query: object) -> Answer:
+        """After an error, the node must stop."""
+        try:
+            return Answer(self._machine.query(query))
+        except Exception as error:
+            # In doubt it only fails: it changes nothing, and a client could otherwise stop one node after another.
+            judge = self._judge or is_of_the_disk
+            if any(isinstance(each, LocalFailure) or judge(each) for each in _causes(error)):
+                raise
+            return Answer(None, error)
+
+    def recall(self, first_index: LogIndex, count: int) -> Sequence[object] | None:
+        """The outcomes of a batch that the data includes. None: the machine has not kept all of them."""
+        if self._keeper is not None:
+            data = self._keeper.kept_results(first_index)
+            return None if data is None else decode_results(_DECODE(data), first_index, self._packages)
+        try:
+            return [self._machine.result_at(index) for index in range(first_index, first_index + count)]
+        except KeyError:
+            return None
+
+    # -- the whole data
+
+    def reads_lazily(self, method: str) -> bool:
+        """Whether `snapshot` or `content` runs no code when it is called, and so cannot keep the data of that moment."""
+        return isgeneratorfunction(getattr(self._machine, method, None))
+
+    def snapshot(self) -> Iterator[bytes]:
+        return self._begin_reading(self._machine.snapshot)
+
+    def content(self) -> Iterator[tuple[str, bytes]]:
+        return self._begin_reading(self._machine.content)
+
+    def _begin_reading(self, method: Callable[[], Iterator[T]]) -> Iterator[T]:
+        self.end_reading()
+        self._reading = iterator = method()
+        return iter(iterator)
+
+    def end_reading(self) -> None:
+        """Close the last iterator, which may hold a transaction or a file."""
+        iterator, self._reading = self._reading, None
+        if isinstance(iterator, stored.Closable):
+            iterator.close()
+
+    def restore(self, parts: Iterator[bytes], saved_index: LogIndex) -> None:
+        """saved_index: `applied_index` when the parts were made. Raises the errors of the machine, and ConfigurationError."""
+        self.end_reading()
+        self._version = self._forgotten_index = 0
+        self._machine.restore(parts)
+        self.opened_index = self.applied_index()
+        if self.opened_index != saved_index:
+            raise ConfigurationError(
+                f"applied_index() is {self.opened_index:,} after restore(), but it was {saved_index:,} at snapshot(): "
+                "put the index into the snapshot, and restore it with the data"
+            )
+
+
+def _causes(error: Exception) -> Iterator[Exception]:
+    return (each for each in causes_of(error) if isinstance(each, Exception))
+
+
+_ENCODE: Final = msgspec.msgpack.Encoder().encode
+_DECODE: Final = msgspec.msgpack.Decoder(Results).decode

@@ -1,0 +1,46 @@
+"""`Jobs`: passes commands and queries from the event loop to the thread of a stored machine."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TypeVar, cast
+
+from ....core.version_numbers import program_of
+from ....errors import LocalFailure
+from .local import LocalStored
+
+T = TypeVar("T")
+
+
+def stop_node(error: BaseException) -> None:
+    # The event loop would ignore other errors.
+    raise error if isinstance(error, Exception) else LocalFailure(f"the state machine raised {error!r}")
+
+
+class Jobs:
+    """guard: see `Surroundings`."""
+
+    def __init__(self, local: LocalStored, guard: Callable[..., None]) -> None:
+        self._local, self._guard = local, guard
+
+    def submit(
+        self,
+        job: Callable[[], T],
+        done: Callable[[T], None],
+        failed: Callable[[BaseException], None] = stop_node,
+    ) -> None:
+        """Run a job after all earlier ones, with the version that is in force now. failed: must raise an error."""
+        local = self._local
+        version = program_of(local.time.version)
+
+        def work() -> T:
+            local.data.use_version(version)
+            return job()
+
+        def ended(result: T | None, error: BaseException | None) -> None:
+            if error is None:
+                self._guard(done, cast(T, result))
+            else:
+                self._guard(failed, error)
+
+        local.stored_state.thread.submit(work, ended)

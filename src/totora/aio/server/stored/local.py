@@ -1,0 +1,26 @@
+"""`LocalStored`: the `LocalMachine` for a machine that keeps its data on disk."""
+
+from __future__ import annotations
+
+from ..apply.local_machine import LocalMachine
+from ..apply.machine_state import MachineState
+from ..apply.timekeeping import MachineTime
+from .data import StoredData
+from .hooks import require_usable
+from .state import StoredState
+
+
+class LocalStored(LocalMachine):
+    """data: calls the machine. stored_state: the same object as `state`. Raises ConfigurationError."""
+
+    is_in_memory = False
+
+    def _set_up(self) -> tuple[MachineTime, MachineState]:
+        require_usable(self.machine)
+        # This runs on the event loop, so it must not call the machine. Each job for the thread has the version instead.
+        time = MachineTime(None)
+        self.data = StoredData(self.machine, self.signature.packages)
+        self.stored_state = StoredState(
+            self.machine, self.data, self.codec, self.signature, time, self.program
+        )
+        return time, self.stored_state

@@ -1,0 +1,105 @@
+"""`StoredQueries`: has the thread of a stored machine answer queries, in groups between its transactions."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Any, Final
+
+from ....types import LogIndex
+from ..apply.calls import Calls
+from ..apply.long_calls import LongCalls
+from ..apply.parked import Caller
+from ..apply.query_scheduler import QueryScheduler
+from ..apply.threaded_queries import Host
+from .data import Answer
+from .jobs import Jobs
+from .local import LocalStored
+
+GROUP_MAX: Final = 256
+GROUP_NS: Final = 20_000_000
+"""A group ends after this many queries or this time. Then waiting commands have their turn."""
+
+
+class _Question:
+    """A `Query.ask` that gives the answer which the thread has found."""
+
+    __slots__ = ("answer", "query")
+
+    def __init__(self, query: object) -> None:
+        self.query = query
+        self.answer = Answer(None)
+
+    def __call__(self) -> object:
+        value, error = self.answer
+        if error is not None:
+            raise error
+        return value
+
+
+class StoredQueries(QueryScheduler):
+    """One group is in the thread at a time. Its queries are `Calls.deferred`, so their timeouts and a stop still end them."""
+
+    def __init__(
+        self, local: LocalStored, calls: Calls, host: Host, long_calls: LongCalls, jobs: Jobs
+    ) -> None:
+        super().__init__(local, calls, None, host, GROUP_MAX, GROUP_NS, long_calls)
+        self._data, self._jobs, self._wake = local.data, jobs, host.wake
+        self._is_asking = False
+
+    @property
+    def has_ready(self) -> bool:
+        return super().has_ready and not self._is_asking
+
+    def prepare(self, query: object, caller: Caller | None) -> Callable[[], object]:
+        return _Question(query)
+
+    def ask_soon(
+        self,
+        index: LogIndex,
+        query: object,
+        deadline_ns: int,
+        respond: Callable[[Any], None],
+        caller: Caller | None,
+        is_busy: bool,
+    ) -> None:
+        super().ask_soon(index, query, deadline_ns, respond, caller, is_busy=True)
+
+    def answer(self) -> None:
+        calls = self._calls
+        group = [calls.ready.popleft() for _ in range(min(len(calls.ready), GROUP_MAX))]
+        calls.deferred += group
+        callers = [query.caller for query in group if query.caller is not None]
+        for caller in callers:
+            caller.started(in_group=True)
+        for caller in callers:
+            caller.flush()
+        questions = [query.ask for query in group if isinstance(query.ask, _Question)]
+        self._is_asking = True
+        self._jobs.submit(partial(self._ask, questions), self._answered)
+
+    def _ask(self, questions: Sequence[_Question]) -> set[_Question]:
+        """Runs in the thread. Returns those that have an answer."""
+        until_ns = self._clock.awake_ns() + GROUP_NS
+        answered: set[_Question] = set()
+        for question in questions:
+            question.answer = self._data.ask(question.query)
+            answered.add(question)
+            if self._clock.awake_ns() >= until_ns:
+                break
+        return answered
+
+    def _answered(self, answered: set[_Question]) -> None:
+        """Queries have left `deferred` if they have ended, or if the state was replaced."""
+        calls = self._calls
+        self._is_asking = False
+        group, calls.deferred = calls.deferred, []
+        later = []
+        for query in group:
+            if query.ask in answered and not calls.is_held:
+                calls.count -= 1
+                calls.ask(query)
+            else:
+                later.append(query)
+        calls.ready.extendleft(reversed(later))
+        self._wake()

@@ -1,0 +1,91 @@
+"""`StoredSaver`: reads the snapshot or the content of a stored machine in its thread, between its transactions."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from functools import partial
+from typing import Final, NamedTuple
+
+from ..apply.applier import Applier
+from ..apply.parts import Piece
+from ..apply.progress import ignore
+from ..replica.node_context import NodeContext
+from ..replica.saver import GROUPS_IN_FLIGHT_MAX, SaveJob, StateSaver
+from .local import LocalStored
+
+GROUP_BYTES: Final = 1 << 20
+GROUP_NS: Final = 20_000_000
+"""The thread reads pieces up to this size or for this time. Then waiting commands have their turn."""
+
+
+class _Group(NamedTuple):
+    pieces: list[Piece]
+    is_last: bool
+
+
+class StoredSaver(StateSaver):
+    """The thread runs jobs in their order. So the first group has the state of the moment at which a job starts."""
+
+    def __init__(self, node: NodeContext, applier: Applier, local: LocalStored) -> None:
+        super().__init__(node, applier)
+        self._progress, self._data, self._state = applier.progress, local.data, local.stored_state
+        self._group_bytes = node.settings.threshold(GROUP_BYTES)
+        self._reading: SaveJob | None = None
+        """The job of which the thread reads a group."""
+
+    def _turn(self, job: SaveJob) -> None:
+        job.is_scheduled = False
+        if (
+            self._job is not job
+            or self._reading is job
+            or job.is_read
+            or job.in_flight >= GROUPS_IN_FLIGHT_MAX
+        ):
+            return
+        if job.state is None:
+            self._capture(job)
+        self._reading = job
+        self._state.thread.submit(partial(self._read, job.pieces), partial(self._has_read, job))
+
+    def _capture(self, job: SaveJob) -> None:
+        index = self._progress.applied_index
+        if job.is_temporary:
+            job.state = self._state.capture_content(index)
+        else:
+            job.state = self._state.capture_snapshot(index, job.results_after)
+        job.pieces = job.state.pieces()
+        if not self._data.reads_lazily("content" if job.is_temporary else "snapshot"):
+            self._resume(job)
+
+    def _read(self, pieces: Iterator[Piece]) -> _Group:
+        """Runs in the thread."""
+        until_ns = self._clock.awake_ns() + GROUP_NS
+        group: list[Piece] = []
+        size_bytes = 0
+        for piece in pieces:
+            group.append(piece)
+            size_bytes += len(piece.data)
+            if size_bytes >= self._group_bytes or self._clock.awake_ns() >= until_ns:
+                return _Group(group, is_last=False)
+        self._data.end_reading()
+        return _Group(group, is_last=True)
+
+    def _has_read(self, job: SaveJob, group: _Group | None, error: BaseException | None) -> None:
+        if self._job is not job:
+            return
+        self._reading = None
+        self.step_count += 1
+        if group is None:
+            self._end(job, error)
+            return
+        self._submit(job, partial(job.write, group.pieces))
+        if group.is_last:
+            job.is_read = True
+            self._resume(job)
+            self._worker.submit(job.finish, partial(self._finished, job))
+        self._turn(job)
+
+    def _end(self, job: SaveJob, error: BaseException | None) -> None:
+        if self._job is job and not job.is_read:
+            self._state.thread.submit(self._data.end_reading, ignore)
+        super()._end(job, error)
