@@ -126,11 +126,11 @@ def test_refusal_says_what_to_do_and_does_not_affect_the_next_error(start):
         "SELECT 'OR ROLLBACK', 'sqlite_master' -- INITIALLY DEFERRED",
         "SELECT value FROM json_each('[1, 2]')",
         "SELECT name FROM pragma_table_info('items')",
-        "CREATE TABLE a (at, day AS (date(at)) STORED); CREATE INDEX b ON a (time(at)); "
-        "INSERT INTO a VALUES ('2020-01-01 10:00'); SELECT * FROM a",
+        ("CREATE TABLE a (at, day AS (date(at)) STORED); CREATE INDEX b ON a (time(at)); "
+        "INSERT INTO a VALUES ('2020-01-01 10:00'); SELECT * FROM a"),
         "CREATE TABLE a (b, at DEFAULT CURRENT_TIMESTAMP); INSERT INTO a VALUES (1, 2); SELECT * FROM a",
-        "ALTER TABLE items ADD COLUMN b CHECK (b > 0); ALTER TABLE items RENAME b TO c; ALTER TABLE items DROP c; "
-        "ALTER TABLE items RENAME TO d; REINDEX; SELECT * FROM d",
+        ("ALTER TABLE items ADD COLUMN b CHECK (b > 0); ALTER TABLE items RENAME b TO c; ALTER TABLE items DROP c; "
+        "ALTER TABLE items RENAME TO d; REINDEX; SELECT * FROM d"),
         "CREATE VIRTUAL TABLE a USING fts5(b); INSERT INTO a VALUES ('red pears'); SELECT * FROM a('pears')",
         "CREATE VIRTUAL TABLE a USING rtree(id, low, high); INSERT INTO a VALUES (1, 2, 3); SELECT * FROM a",
     ],

@@ -145,8 +145,7 @@ def test_wal_shrinks_after_a_snapshot(start, tmp_path, monkeypatch, parts_read):
     assert wal.stat().st_size > 100_000
     if all(next(parts, None) for _ in range(parts_read)):
         parts.close()
-    for name in "xyz":
-        run_all(machine, add(name))
+    run_all(machine, add("x"))
     assert wal.stat().st_size <= 100_000
 
 

@@ -21,8 +21,8 @@ _BLOCK_SAVEPOINT: Final = "totora_block"
 class Database:
     """The `db` of a `SqliteMachine`. It works like a connection of `sqlite3`, but only within `apply` and `query`.
 
-    `with db:` undoes the changes of its block after an error, and commits nothing. Refused SQL raises
-    `sqlite3.NotSupportedError`.
+    It has `execute`, `executemany`, `executescript` and `cursor`. None of them commits.
+    `with db:` undoes the changes of its block after an error. Refused SQL raises `sqlite3.NotSupportedError`.
 
     row_factory: as in `sqlite3`, for example `sqlite3.Row`. Set it in your constructor.
     """

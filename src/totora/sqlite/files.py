@@ -12,7 +12,9 @@ from typing import Final
 FILE_NAME: Final = "state.sqlite"
 
 WRITER_CACHE_KIB: Final = 32 << 10
-READER_CACHE_KIB: Final = 8 << 10
+READER_CACHE_KIB: Final = 2 << 10
+"""Each commit empties the cache of a reader, so a larger one would seldom help."""
+REPLACEMENT_CACHE_KIB: Final = 8 << 10
 WAL_PAGES: Final = 16_384
 """The size of the WAL at which SQLite copies it into the file. That needs syncs, so it is rarer than by default."""
 PAGE_BYTES: Final = 4_096
@@ -49,7 +51,7 @@ _REPLACEMENT_PRAGMAS: Final = (
     "journal_mode = OFF",
     "synchronous = FULL",
     "fullfsync = ON",
-    f"cache_size = -{READER_CACHE_KIB}",
+    f"cache_size = -{REPLACEMENT_CACHE_KIB}",
 )
 
 
@@ -66,7 +68,8 @@ class DatabaseFile:
         return _connect(self.path, "rwc", WRITER_PRAGMAS)
 
     def connect_reader(self) -> sqlite3.Connection:
-        return connect_reader(self.path)
+        """A connection that cannot write. It never delays one that does."""
+        return _connect(self.path, "ro", _READER_PRAGMAS)
 
     @contextmanager
     def replacement(self) -> Generator[sqlite3.Connection]:
@@ -98,11 +101,6 @@ class DatabaseFile:
             os.fsync(descriptor)
         finally:
             os.close(descriptor)
-
-
-def connect_reader(path: Path) -> sqlite3.Connection:
-    """A connection that cannot write. It never delays one that does."""
-    return _connect(path.absolute(), "ro", _READER_PRAGMAS)
 
 
 def _connect(path: Path, mode: str, pragmas: tuple[str, ...]) -> sqlite3.Connection:

@@ -18,7 +18,7 @@ from .database import Database
 from .failures import describe_failure, stopping_at_errors
 from .files import DatabaseFile
 from .own_tables import OwnTables
-from .reading import Reading, content_of
+from .reading import content_of
 from .scripts import Scripts
 from .store import Store
 
@@ -42,6 +42,7 @@ class SqliteMachine:
     migrations: the statements that change the tables, by the version of the program, from 2 on. Every node runs them at
         the entry with which that version comes into force.
     db: executes SQL within `apply` and `query`.
+    version: the version in force, whose migrations have run.
 
     The other methods are those of `totora.stored`, which the node calls.
     """
@@ -153,9 +154,6 @@ class SqliteMachine:
         with self.__own_tables() as tables:
             return tables.position().applied_index
 
-    def applied_version(self) -> int:
-        return self.version
-
     def use_version(self, version: int, /) -> None:
         try:
             self.__opened().migrate(version)
@@ -185,10 +183,10 @@ class SqliteMachine:
         return isinstance(error, LocalFailure)
 
     def snapshot(self) -> Iterator[bytes]:
-        return Reading(self.__opened().file.connect_reader(), snapshots.parts_of)
+        return self.__opened().begin_reading(snapshots.parts_of)
 
     def content(self) -> Iterator[tuple[str, bytes]]:
-        return Reading(self.__opened().file.connect_reader(), content_of)
+        return self.__opened().begin_reading(content_of)
 
     def restore(self, parts: Iterator[bytes], /) -> None:
         file = self.__opened().file

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import sqlite3
 from collections.abc import Callable, Generator, Iterator
-from contextlib import closing
+from contextlib import ExitStack, closing
 from typing import Any, Final, Generic, NamedTuple, TypeVar
 
 import msgspec
@@ -137,16 +137,21 @@ class Reader:
 class Reading(Generic[T]):
     """The items that `read` makes of the database as it is now. It closes the connection at its end, or in `close`.
 
-    Until then, SQLite cannot reuse its WAL.
+    on_end: is called after that. Until then, SQLite cannot reuse its WAL.
     """
 
-    def __init__(self, connection: sqlite3.Connection, read: Callable[[Reader], Generator[T]]) -> None:
-        self._connection = connection
-        try:
+    def __init__(
+        self,
+        connection: sqlite3.Connection,
+        read: Callable[[Reader], Generator[T]],
+        on_end: Callable[[], None],
+    ) -> None:
+        with ExitStack() as opened:
+            opened.callback(on_end)
+            opened.callback(connection.close)
             self._items = read(Reader(connection))
-        except BaseException:
-            connection.close()
-            raise
+            opened.callback(self._items.close)
+            self._opened = opened.pop_all()
 
     def __iter__(self) -> Reading[T]:
         return self
@@ -159,8 +164,7 @@ class Reading(Generic[T]):
             raise
 
     def close(self) -> None:
-        self._items.close()
-        self._connection.close()
+        self._opened.close()
 
 
 def content_of(reader: Reader) -> Generator[tuple[str, bytes]]:

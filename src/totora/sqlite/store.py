@@ -14,6 +14,7 @@ from .database import Database
 from .failures import stopping_at_errors
 from .files import DatabaseFile
 from .own_tables import OwnTables, Position
+from .reading import Reader, Reading
 from .scripts import Scripts
 
 T = TypeVar("T")
@@ -98,6 +99,16 @@ class Store:
 
     def query(self, method: Callable[..., T], query: object) -> T:
         return self._database._call(self._queries, method, query)
+
+    def begin_reading(self, read: Callable[[Reader], Generator[T]]) -> Reading[T]:
+        return Reading(self.file.connect_reader(), read, self._copy_wal)
+
+    def _copy_wal(self) -> None:
+        """Move what has piled up during a long read into the file. An idle node would leave that to its stop."""
+        with suppress(
+            sqlite3.Error
+        ):  # As for its own checkpoints, SQLite keeps the WAL and tries again later.
+            self.own_tables.execute("PRAGMA wal_checkpoint(PASSIVE)").close()
 
     def migrate(self, version: int) -> None:
         """Bring the tables to this version, in one transaction. Raises ConfigurationError if a script fails."""

@@ -1,0 +1,174 @@
+"""`SqliteMachine` on real nodes, which are killed, lose their file, and get a new release."""
+
+from __future__ import annotations
+
+import asyncio
+import shutil
+import sqlite3
+import subprocess
+import sys
+from contextlib import closing
+from functools import partial
+from itertools import count
+
+import pytest
+
+from support.ports import free_addresses
+from support.processes import Processes
+from support.settling import settled
+from support.waiting import HANG_S, eventually, run
+from tests.nodes import QUICK
+from tests.pages import ROOT
+from tests.sqlite.shop import Ledger, PricedLedger
+from totora import Client, CommandFailed, LocalFailure, Node, QueryFailed, Settings
+
+ROWS = "SELECT * FROM rows ORDER BY id"
+PATIENT = Settings(request_timeout_s=HANG_S)
+
+
+def rows_in(directory):
+    with closing(sqlite3.connect(f"{directory.as_uri()}/machine/state.sqlite?mode=ro", uri=True)) as db:
+        return db.execute(ROWS).fetchall()
+
+
+def start_node(processes, nodes, folder, id):
+    listed = ",".join(f"{each}={host}:{port}" for each, (host, port) in nodes.items())
+    processes.start(id, [sys.executable, "-m", "tests.sqlite.shop", str(id), listed, str(folder / str(id))])
+
+
+@pytest.fixture
+def processes(tmp_path):
+    with Processes(tmp_path, partial(subprocess.Popen, cwd=ROOT)) as running:
+        yield running
+
+
+@pytest.mark.ci
+def test_repeated_request_gets_its_result_after_a_crash(processes, tmp_path):
+    nodes = free_addresses(1)
+
+    async def scenario():
+        start_node(processes, nodes, tmp_path, 1)
+        async with Client(nodes, machine=Ledger, settings=PATIENT) as client:
+            await client.apply("a")
+            pending = asyncio.gather(*map(client.apply, ("b", "bad", "crash", "c")), return_exceptions=True)
+            await asyncio.to_thread(processes.wait, 1)
+            start_node(processes, nodes, tmp_path, 1)
+            b, bad, crash, c = await pending
+            assert (b, repr(bad.error), crash, c) == (2, "ValueError('bad')", 3, 4)
+            assert await client.query("SELECT count(*) FROM rows") == [(4,)]
+
+    run(scenario())
+
+
+@pytest.mark.ci
+def test_each_command_takes_effect_once_in_spite_of_kills(processes, tmp_path):
+    nodes = free_addresses(3)
+    start = partial(start_node, processes, nodes, tmp_path)
+    acknowledged = {}
+    stopping = asyncio.Event()
+
+    async def write(client, writer):
+        for number in count():
+            name = f"{'bad' if number % 10 == 9 else 'row'} {writer} {number} {'x' * 200}"
+            try:
+                acknowledged[await client.apply(name)] = name
+            except CommandFailed:
+                assert name.startswith("bad")
+            if stopping.is_set():
+                return
+            await asyncio.sleep(0.02)
+
+    async def grow(rows):
+        goal = len(acknowledged) + rows
+        await eventually("commands succeed", lambda: len(acknowledged) >= goal)
+
+    async def scenario():
+        for id in nodes:
+            start(id)
+        async with Client(nodes, machine=Ledger, settings=PATIENT) as client:
+            leader = (await settled(client, processes)).id
+            async with asyncio.TaskGroup() as writers:
+                for writer in range(8):
+                    writers.create_task(write(client, writer))
+                await grow(50)
+                processes.kill(leader)
+                await grow(300)  # The others compact their logs, so it will need a snapshot.
+                start(leader)
+                await grow(50)
+                processes.kill_all()
+                shutil.rmtree(tmp_path / "2/machine")
+                for id in nodes:
+                    start(id)
+                await grow(50)
+                stopping.set()
+            await settled(client, processes)
+        for id in nodes:
+            assert rows_in(tmp_path / str(id)) == sorted(acknowledged.items())
+
+    run(scenario())
+
+
+@pytest.mark.ci
+def test_migration_runs_at_the_same_entry_on_all_nodes(tmp_path):
+    addresses = free_addresses(3)
+    nodes = {}
+
+    async def start(id, kind):
+        if id in nodes:
+            await nodes[id].stop()
+        nodes[id] = Node(id, addresses, machine=kind(), data_dir=tmp_path / str(id), settings=QUICK)
+        await nodes[id].start()
+
+    async def scenario():
+        try:
+            for id in addresses:
+                await start(id, Ledger)
+            await nodes[1].apply("a")
+            for id in (1, 2):
+                await start(id, PricedLedger)
+            await nodes[1].apply("b")
+            assert await nodes[1].query(ROWS) == [(1, "a"), (2, "b")]
+            await start(3, PricedLedger)
+            await eventually("it has migrated", lambda: len(rows_in(tmp_path / "3")[0]) == 3)
+            await start(2, PricedLedger)
+            await nodes[2].apply("c")
+            await nodes[3].stop()
+            shutil.rmtree(tmp_path / "3/machine")
+            await start(3, PricedLedger)
+            for node in nodes.values():
+                assert await node.query(ROWS) == [(1, "a", 10), (2, "b", 20), (3, "c", None)]
+        finally:
+            for node in nodes.values():
+                await node.stop()
+
+    run(scenario())
+
+
+def test_errors_of_queries_leave_the_node_running_and_a_failed_migration_stops_it(tmp_path):
+    addresses = free_addresses(1)
+    broken = type("Ledger", (Ledger,), {"migrations": {2: "DROP TABLE missing"}})
+
+    async def run_broken():
+        """The version may come into force during the start, or after it."""
+        async with Node(1, addresses, machine=broken(), data_dir=tmp_path, settings=QUICK) as node:
+            raise await node.stopped()
+
+    async def scenario():
+        async with Node(1, addresses, machine=Ledger(), data_dir=tmp_path, settings=QUICK) as node:
+            with pytest.raises(QueryFailed, match="a query cannot change"):
+                await node.query("DELETE FROM rows")
+            await node.apply("a")
+        with pytest.raises(LocalFailure, match=r"migrations\[2\] has failed"):
+            await run_broken()
+        async with Node(1, addresses, machine=PricedLedger(), data_dir=tmp_path, settings=QUICK) as node:
+            assert await node.query(ROWS) == [(1, "a", 10)]
+
+    run(scenario())
+
+
+def test_new_cluster_has_the_latest_tables_before_its_first_command():
+    async def scenario():
+        async with Node(1, free_addresses(1), machine=PricedLedger(), settings=QUICK) as node:
+            assert await node.query("SELECT count(price) FROM rows") == [(0,)]
+
+    run(scenario())
