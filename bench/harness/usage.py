@@ -1,4 +1,4 @@
-"""Processor time and memory of other processes, as reported by the kernel."""
+"""Processor time, memory and I/O of other processes, as reported by the kernel."""
 
 from __future__ import annotations
 
@@ -10,7 +10,15 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-__all__ = ["Usage", "family_processor_s", "memory_bytes", "peak_memory_bytes", "peak_mib", "reset_peaks"]
+__all__ = [
+    "Usage",
+    "family_processor_s",
+    "io_bytes",
+    "memory_bytes",
+    "peak_memory_bytes",
+    "peak_mib",
+    "reset_peaks",
+]
 
 _LIBC: Final = ctypes.CDLL(None)
 
@@ -70,6 +78,12 @@ def _status_bytes(id: int, name: str) -> int:
         if line.startswith(name):
             return int(line.split()[1]) << 10
     return 0
+
+
+def io_bytes(id: int) -> tuple[int, int]:
+    """Return how many bytes a process has read and written so far, whether or not they were in the cache (proc_pid_io(5))."""
+    counters = dict(line.split(": ") for line in Path(f"/proc/{id}/io").read_text().splitlines())
+    return int(counters["rchar"]), int(counters["wchar"])
 
 
 def reset_peaks(ids: Iterable[int]) -> None:

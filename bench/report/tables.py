@@ -150,6 +150,23 @@ def snapshots(results: Results) -> str:
     )
 
 
+def sqlite(results: Results) -> str:
+    case = results["sqlite"]
+    rates = _columns(case, "system", {"per_s": "puts per second", "ratio": "relative to SQLite alone"})
+    steps = [
+        [
+            step,
+            *(case.samples(field, step=step) for field in ("seconds", "peak_mib")),
+            *(case.samples(field, step=step) or "" for field in ("read_percent", "written_percent")),
+            case.samples("elections", step=step),
+        ]
+        for step in case.distinct("step")
+    ]
+    state = f"with {case.samples('state_mib').median} MiB of rows"
+    header = [state, "time, s", "memory, MiB", "read, % of the rows", "written, %", "elections"]
+    return f"{rates}\n\n{table(header, steps)}" if case.lines else NOT_MEASURED
+
+
 def timers(results: Results) -> str:
     case = results["timers"]
 
@@ -337,6 +354,7 @@ MEASURED_BY: Final[dict[Block, str]] = {
     failover: "failover",
     restart: "restart",
     snapshots: "snapshot_cost",
+    sqlite: "sqlite",
     timers: "timers",
     overload: "overload",
     records: "records",

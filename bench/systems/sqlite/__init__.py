@@ -1,0 +1,1 @@
+"""One table in SQLite: with totora, with PySyncObj, and without replication. Each module runs as a process."""

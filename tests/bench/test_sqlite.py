@@ -1,0 +1,23 @@
+"""Tests of the benchmark of `SqliteMachine`."""
+
+import json
+
+import pytest
+
+from bench.cases.sqlite import main
+from bench.report.results import Case, Results
+from bench.report.tables import sqlite
+
+
+@pytest.mark.ci
+def test_small_run_fills_the_tables_and_misses_a_target(tmp_path, capsys):
+    """The start of Python alone reads more than 5 % of such a small state."""
+    assert main(["--rounds=1", "--seconds=0.05", "--state-mib=1", f"--folder={tmp_path}"]) == 1
+    case = Case(lines=[json.loads(line) for line in capsys.readouterr().out.splitlines()])
+    assert case.distinct("error") == []
+    assert case.distinct("system")[:3] == ["SQLite alone", "SQLite alone, without savepoints", "totora"]
+    assert min(case.samples("per_s")) > 0
+    assert len(case.samples("peak_mib")) == 4
+    assert case.samples("read_percent")[0] > 5
+    page = sqlite(Results(False, "commit", "date", "hardware", [], {"sqlite": case}))
+    assert "not measured" not in page.lower()
