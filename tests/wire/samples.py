@@ -146,6 +146,8 @@ SAMPLES: Final[tuple[WireMessage, ...]] = (
     c.RepairReport(89, RepairStatus(source=2, index=9, copy="data/9.replaced")),
     c.Acknowledge(89),
     c.Acknowledged(89, ("entry 5 has another result",)),
+    c.Compare(89, 5_000_000_000),
+    c.Compared(89, "node 3 differs"),
     c.Finalize(89, True),
     c.Finalized(
         89,

@@ -35,14 +35,17 @@ from ..storage.frozen import Frozen, frozen
 from ..storage.identity import LOCK
 from ..storage.rescue import rescue
 from ..storage.restoring import plan, restore
+from ..stored import StoredMachine
 from ..types import Address, LogIndex, NodeId
 from .host.user_code.program import LIBRARY_ONLY
 from .missing_declarations import find_conflicts
 from .node import Node
 from .server.apply.checksum_entries import checksum_entry_in
 from .server.apply.local_machine import LocalMachine, LocalObjects
+from .server.stored.local import LocalStored
 from .service import Service
 from .system.disk import RealDisk
+from .system.machine_directory import MACHINE_DIRECTORY
 from .system.real import real_ports
 
 POLL_S: Final = 0.01
@@ -84,7 +87,7 @@ def check_upgrade(
     source: str | PathLike[str],
     objects: Service | Iterable[Replicated | Handle] | None = None,
     *,
-    machine: StateMachine[Any, Any, Any, Any] | None = None,
+    machine: StateMachine[Any, Any, Any, Any] | StoredMachine[Any, Any, Any, Any] | None = None,
     entry_type: type[Any] | UnionType | None = None,
     allow_unchecked: bool = False,
 ) -> UpgradeReport:
@@ -95,7 +98,7 @@ def check_upgrade(
 
     source: a backup, or the data directory of a stopped node. It is copied to a temporary directory.
     objects, machine, entry_type: as in `Node`; `objects` may also be a `Service`. Afterwards they have the state that a
-        restored cluster has before it runs a timer.
+        restored cluster has before it runs a timer. A stored machine must have `open`, with which it gets a copy of its files.
     allow_unchecked: pass if the program starts, although the data lacks the checksums or schemas to compare.
 
     Raises ConfigurationError, which lists all missing declarations as code, and StorageError, OSError.
@@ -113,6 +116,11 @@ def check_upgrade(
             settings=replace(_SETTINGS, execute_on=execute_on),
             ports=lambda: _ports(copy),
         )
+        if isinstance(stored := node._local_machine, LocalStored) and not stored.data.takes_directory:
+            raise ConfigurationError(
+                f"{type(machine).__name__} chooses its files itself, so the check could change the data of a node: "
+                "give it open(directory), and keep its files there"
+            )
         with frozen(RealDisk(str(copy), read_only=True), random.SystemRandom()) as found:
             unchecked = _unchecked(found, node._local_machine)
             why_not_back, back_unless = _way_back(found, node, execute_on)
@@ -174,6 +182,8 @@ def _copy(source: Path, copy: Path) -> tuple[NodeId, LogIndex]:
         for file in source.iterdir():
             if file.is_file() and file.name != LOCK:
                 shutil.copyfile(file, copy / file.name)
+        if (source / MACHINE_DIRECTORY).is_dir():
+            shutil.copytree(source / MACHINE_DIRECTORY, copy / MACHINE_DIRECTORY)
     recovery = rescue(disk, rng, _SETTINGS.segment_bytes, time.time_ns())
     return recovery.node_id, recovery.last_index
 
@@ -188,6 +198,10 @@ def _unchecked(found: Frozen, local: LocalMachine | None) -> str | None:
     recovered = found.recovered
     entries = [each for each in map(checksum_entry_in, recovered.tail) if each and each.program]
     if local is None or local.program in (LIBRARY_ONLY, entries[-1].program if entries else None):
+        return None
+    if (
+        not local.is_in_memory
+    ):  # It continues with its data, or the start compares the results of the commands.
         return None
     if local.takes_snapshots and not local.signature.has_objects and not _restores_exactly(found, local):
         return (

@@ -182,6 +182,20 @@ class Finalized(msgspec.Struct, frozen=True, array_like=True, tag=63):
     status: UpgradeStatus
 
 
+class Compare(msgspec.Struct, frozen=True, array_like=True, tag=70):
+    """Have all members compare their states. Only the leader accepts it."""
+
+    request_id: int
+    remaining_ns: int
+
+
+class Compared(msgspec.Struct, frozen=True, array_like=True, tag=71):
+    """difference: a sentence; None: all members agree."""
+
+    request_id: int
+    difference: str | None
+
+
 class BeginBackup(msgspec.Struct, frozen=True, array_like=True, tag=45):
     """Start a backup. It will contain all entries that were acknowledged before this request.
 
@@ -363,6 +377,8 @@ ClientMessage: TypeAlias = (
     | Acknowledged
     | Finalize
     | Finalized
+    | Compare
+    | Compared
     | BeginBackup
     | BackupProgress
     | BackupStarted

@@ -22,6 +22,7 @@ GROUPS: Final = {
     },
     "Release a new version": {
         "check-upgrade": "Check a new release of your program on its data.",
+        "compare": "Compare the states of all members.",
         "finalize": "Make a held release final, or retry a migration.",
     },
     "Read and correct data": {

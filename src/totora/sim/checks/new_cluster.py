@@ -13,7 +13,7 @@ from ...aio.api.execution import marked
 from ...aio.server.apply.timekeeping import MachineTime, ObjectsTime
 from ...core.batch import Batch, Kind
 from ...core.skipping import skips_to
-from ...errors import RaftError
+from ...errors import ConfigurationError, RaftError
 from ...machines.effects.applying import EffectsApplier
 from ...machines.objects import Objects
 from ...machines.program.signature import signature_of
@@ -25,6 +25,7 @@ from ...trace.spec.rules import Violation, require
 from ...types import LogIndex, NodeId, Term
 from ...wire.entries import EntryCodec
 from ..env.disk import MemoryDisk
+from ..env.machine_files import Image
 from ..world import Host, Machine, World, read_all
 
 TIMEOUT_S: Final = 60.0
@@ -50,10 +51,16 @@ class NewCluster:
 
     batches: the log of the original cluster, from index 1 to the end of the copy.
     entry: makes an entry to append through a node.
+    later_files: those of a stored machine of the original cluster, with commands that the copy lacks. None: there are none.
     """
 
     def __init__(
-        self, original: World, copy: DataCopy, batches: Sequence[Batch], entry: Callable[[NodeId], Any]
+        self,
+        original: World,
+        copy: DataCopy,
+        batches: Sequence[Batch],
+        entry: Callable[[NodeId], Any],
+        later_files: Image | None = None,
     ) -> None:
         self._world = world = World(
             copy.seed,
@@ -69,6 +76,7 @@ class NewCluster:
         self._copy = copy
         self._batches = list(batches)
         self._entry = entry
+        self._later_files = later_files
 
     def run(self) -> None:
         """Run the cluster. Raises Violation, and the errors of its nodes."""
@@ -90,6 +98,8 @@ class NewCluster:
                 require(is_equal, "Restored State", self._first.id, f"has another {batch} than the original")
 
     async def _play(self, world: World) -> None:
+        if self._later_files is not None:
+            await self._check_refusal(self._later_files)
         await self._first.start()
         added = [host for host in world.hosts.values() if host is not self._first][:ADDED_MAX]
         for host in added:
@@ -109,6 +119,15 @@ class NewCluster:
             require(_state(host.machine) == expected, "Restored State", host.id, why)
         await world.stop_all()
 
+    async def _check_refusal(self, files: Image) -> None:
+        """An operator forgets to remove the data of the stored machine."""
+        host = self._first
+        host.machine_files.replace(files)
+        with suppress(ConfigurationError):
+            await host.start()
+        require(not host.up, "Restored State", host.id, "starts with later data of the original cluster")
+        host.machine_files.replace({})
+
     async def _add(self, host: Host) -> None:
         await host.start()
         try:
@@ -123,7 +142,8 @@ class NewCluster:
         if machine is None:
             return None
         codec: EntryCodec[Any] = EntryCodec(self._world.entry_type)
-        time = (ObjectsTime if signature_of(machine).has_objects else MachineTime)(machine)
+        signature = signature_of(machine)
+        time = (ObjectsTime if signature.has_objects else MachineTime)(machine)
         with marked():
             time.start(self._first.clock, lambda *_, **__: None)
         reader = EffectsReader()
@@ -132,7 +152,7 @@ class NewCluster:
             if reader.ranges:
                 finish(EffectsApplier(cast(Objects, machine).program).apply_ranges(reader.ranges))
             if batch.kind != Kind.EFFECTS:
-                _execute(machine, time, codec, batch, iter(effects or ()))
+                _execute(machine, time, codec, batch, iter(effects or ()), is_stored=signature.is_stored)
         return machine
 
 
@@ -144,11 +164,13 @@ def check_no_divergence(world: World) -> None:
 
 
 def _execute(
-    machine: Machine,
+    machine: Any,
     time: MachineTime,
     codec: EntryCodec[Any],
     batch: Batch,
     effects: Iterator[Effects | None],
+    *,
+    is_stored: bool,
 ) -> None:
     with marked():
         if batch.machine_version > time.version:
@@ -157,12 +179,13 @@ def _execute(
         if skips_to(batch) == batch.last_index + 1:
             time.skip_numbers(batch.last_index + 1)
     with marked(moment=Moment(batch, time.age_ns)):
-        for payload in batch.payloads() if batch.kind == Kind.ENTRIES else ():
+        payloads = batch.payloads() if batch.kind == Kind.ENTRIES else []
+        for index, payload in enumerate(payloads, batch.first_index):
             if (recorded := next(effects, None)) is not None:
                 complete(EffectsApplier(cast(Objects, machine).program).start, recorded)
                 continue
             with suppress(Exception):  # The error is the result of the command.
-                machine.apply(codec.decode(payload))
+                machine.apply(codec.decode(payload), *([index] if is_stored else []))
 
 
 def _meaning(batch: Batch) -> object:

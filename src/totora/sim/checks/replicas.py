@@ -18,6 +18,7 @@ from typing import Any, Final, NamedTuple, TypeAlias
 
 import msgspec
 
+from ...aio.server.stored.hooks import HOOKS, require_usable
 from ...core.version_numbers import program_of
 from ...errors import SnapshotFailed
 from ...machines.classes.events import EncodedEvents
@@ -33,9 +34,11 @@ from ...machines.store.effects import Effects, encode_effects
 from ...machines.store.steps import Steps, complete
 from ...ports import NumberingMachine, SnapshotMachine, TimedMachine, VersionedMachine
 from ...schema.catalog import Catalog
+from ...stored import Closable, Comparable
 from ...types import NodeId
 from ...wire.results import KeptOutcome
 from ..determinism.instrumentation import instrument
+from ..env.gate import Gate
 from ..world import Machine
 
 Plain: TypeAlias = "dict[str, Any] | list[Any] | str | int | float | bool | None"
@@ -79,25 +82,27 @@ class Replicas:
         self._nodes = nodes
         self._on_output = on_output
         self._fail = fail
-        self._firsts: list[tuple[NodeId, str, Plain]] = []
+        self._firsts: dict[int, tuple[NodeId, str, Plain]] = {}
         self._earlier: Divergence | None = None
         """The first difference that a restart from an earlier state would have made."""
 
-    def new(self) -> _Replica:
+    def new(self) -> _Replica | _StoredReplica:
         """Make the state machine of a node that starts."""
         instrument(self._make)
         machine = self._make()
         instrument(machine)  # `make` may be a function, which does not show the class
         if isinstance(machine, Replicated | Handle):
             machine = Objects([machine])
+        if signature_of(machine).is_stored:
+            return _StoredReplica(self, machine)
         return (_Restorable if isinstance(machine, SnapshotMachine) else _Replica)(self, machine)
 
     def machine(self, id: NodeId) -> Any:
         """The user's state machine on this node."""
         return self._newest()[id].machine
 
-    def _newest(self) -> dict[NodeId, _Replica]:
-        return {id: machine for id, machine in self._nodes().items() if isinstance(machine, _Replica)}
+    def _newest(self) -> dict[NodeId, _Replica | _StoredReplica]:
+        return {id: each for id, each in self._nodes().items() if isinstance(each, _Replica | _StoredReplica)}
 
     def compare(self) -> None:
         """Compare the states of replicas with the same commands, time and versions. Raises Divergence.
@@ -105,20 +110,15 @@ class Replicas:
         This also checks that each state is the same after a restart from a snapshot.
         """
         firsts: dict[tuple[int, ...], tuple[NodeId, Plain]] = {}
-        settled = {
-            id: replica
-            for id, replica in self._newest().items()
-            if not (replica.is_migrating or replica.is_on_trial)
-        }
+        settled = {id: replica for id, replica in self._newest().items() if replica.is_comparable}
         for id, replica in settled.items():
-            state = plain(_content(replica.machine))
+            state = replica.state()
             self._on_output(msgspec.json.encode(state, order="sorted"))
-            known = replica.applied, replica.age_ns, replica.version, replica.signature.version
-            one, expected = firsts.setdefault(known, (id, state))
+            one, expected = firsts.setdefault(replica.position, (id, state))
             where = difference(expected, state)
             if where is not None:
                 raise Divergence(
-                    f"after the same {replica.applied} commands the machines of nodes {one} and {id} differ at {where}: {REMEDY}"
+                    f"after {replica.progress} the machines of nodes {one} and {id} differ at {where}: {REMEDY}"
                 )
 
         for id, replica in settled.items():
@@ -138,6 +138,7 @@ class Replicas:
     def _restart(self, id: NodeId, replica: _Replica) -> None:
         """Check that a state is the same after a restart from a snapshot. Raises Divergence."""
         restored = self.new()
+        assert isinstance(restored, _Replica), "all machines of a run are of one kind"
         parts = _verified_parts(id, replica.machine) if restored.is_like(replica) else None
         if parts is None:
             return
@@ -160,16 +161,17 @@ class Replicas:
                 f"after a restart from a snapshot node {id} has another state: they differ at {where}: {remedy}"
             )
 
-    def applied(self, replica: _Replica, command: Any, outcome: Plain) -> None:
+    def applied(self, replica: _Replica | _StoredReplica, command: Any, outcome: Plain) -> None:
         """Compare the result of a command with the result on the first replica that executed it. Raises Divergence."""
         id = next(id for id, newest in self._newest().items() if newest is replica)
-        if replica.applied > len(self._firsts):
-            self._firsts.append((id, repr(command), outcome))
+        if replica.applied not in self._firsts:
+            self._firsts[replica.applied] = id, repr(command), outcome
             self._on_output(msgspec.json.encode(outcome, order="sorted"))
-            if replica.applied <= SCANNED_COMMANDS or replica.applied.bit_count() == 1:
+            is_scanned = replica.applied <= SCANNED_COMMANDS or replica.applied.bit_count() == 1
+            if is_scanned and isinstance(replica, _Replica):
                 self._scan(id, replica)
             return
-        one, first, expected = self._firsts[replica.applied - 1]
+        one, first, expected = self._firsts[replica.applied]
         which = f"command {replica.applied}, {first}"
         if first != repr(command):
             error = Divergence(f"node {id} executes {command!r} where node {one} executed {which}")
@@ -193,6 +195,22 @@ class _Replica:
         self.version = 1
         self.is_migrating = self.is_on_trial = False
         self.signature = signature_of(machine)
+
+    @property
+    def is_comparable(self) -> bool:
+        return not (self.is_migrating or self.is_on_trial)
+
+    @property
+    def position(self) -> tuple[int, ...]:
+        """Replicas with the same position must have the same state."""
+        return self.applied, self.age_ns, self.version, self.signature.version
+
+    @property
+    def progress(self) -> str:
+        return f"the same {self.applied} commands"
+
+    def state(self) -> Plain:
+        return plain(_content(self.machine))
 
     def apply(self, command: Any) -> Any:
         self.applied += 1
@@ -291,6 +309,70 @@ class _Restorable(_Replica):
     def restore(self, parts: Iterator[bytes]) -> None:
         self.applied = msgspec.msgpack.decode(next(parts))[2]
         self.machine.restore(parts)
+
+
+class _StoredReplica:
+    """Wraps a stored machine, whose commands are known by their indexes. applied: that of the current command."""
+
+    def __init__(self, replicas: Replicas, machine: Any) -> None:
+        require_usable(machine)
+        self._replicas = replicas
+        self.machine = machine
+        self.applied = self._version = 0
+        self._gate: Gate | None = None
+        """That of its node, while the machine is open and has a version."""
+        self.signature = signature_of(machine)
+        # The node finds the optional methods by their names.
+        vars(self).update({name: getattr(machine, name) for name in HOOKS if hasattr(machine, name)})
+        vars(self).pop("close", None)
+
+    def applied_index(self) -> int:
+        index: int = self.machine.applied_index()
+        return index
+
+    def apply(self, command: Any, index: int) -> Any:
+        self.applied = index
+        try:
+            result = self.machine.apply(command, index)
+        except Exception as error:
+            self._replicas.applied(self, command, {"raised": f"{type(error).__name__}: {error}"})
+            raise
+        self._replicas.applied(self, command, {"result": plain(result)})
+        if self._gate is not None:
+            self._gate.on_stored()
+        return result
+
+    def query(self, query: Any) -> Any:
+        return self.machine.query(query)
+
+    def use_version(self, version: int) -> None:
+        self._version, self._gate = version, Gate.inside()
+        if isinstance(self.machine, VersionedMachine):
+            self.machine.use_version(version)
+
+    def close(self) -> None:
+        self._gate = None
+        if isinstance(self.machine, Closable):
+            self.machine.close()
+
+    @property
+    def is_comparable(self) -> bool:
+        return self._gate is not None and not self._gate.crashed and isinstance(self.machine, Comparable)
+
+    @property
+    def position(self) -> tuple[int, ...]:
+        return self.applied_index(), self._version, self.signature.version
+
+    @property
+    def progress(self) -> str:
+        return f"entry {self.applied_index()}"
+
+    def state(self) -> Plain:
+        """A checksum for each name in its content."""
+        checksums: dict[str, int] = {}
+        for name, part in self.machine.content():
+            checksums[name] = zlib.crc32(part, checksums.get(name, 0))
+        return plain(checksums)
 
 
 def _loss(machine: object) -> str | None:

@@ -15,7 +15,13 @@ WOKEN = "a query that has an answer is woken"
 def check_parked(runtime: Runtime) -> None:
     """Repeat the parked queries of an idle node. Raises AssertionError if one has an answer."""
     applier = None if runtime.machine is None else runtime.machine.applier
-    if applier is not None and applier.is_between_batches and not applier._scheduled:
+    # The thread of a stored machine answers its queries, and every command wakes them.
+    if (
+        applier is not None
+        and applier.local.is_in_memory
+        and applier.is_between_batches
+        and not applier._scheduled
+    ):
         for query in applier.calls.parked:
             assert not _has_answer(query, applier.queries.runner), (
                 f"{WOKEN}: it still waits with {query.refusal!r}"

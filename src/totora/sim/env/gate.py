@@ -34,6 +34,7 @@ class Gate:
     crash_after: the number of further effects (sends, writes, syncs) before `on_crash` is called
         instead of the next one. None: never.
     on_command: called for each command that the state machine of a workload executes.
+    on_stored: called after each command of a user's stored machine, because a crash can cut a batch there.
     stand_ins: the clocks and random numbers of its commands. None: it is no node.
     """
 
@@ -43,6 +44,7 @@ class Gate:
         self.crash_after: int | None = None
         self.effects = 0
         self.on_command: Callable[[], None] = lambda: None
+        self.on_stored: Callable[[], None] = lambda: None
         self.stand_ins: StandIns | None = None
         self._on_crash = on_crash
         self._waiting: tuple[list[Callable[[], object]], list[Callable[[], object]]] = [], []

@@ -263,7 +263,7 @@ class _FilesBesideData(_Files):
         self, directory: DataDirectory, ports: Ports, settings: Settings, stack: ExitStack, data: OwnData
     ) -> None:
         self._data = data
-        stack.enter_context(data.opened(ports, directory.identity.store_id))
+        data.open(ports, directory.identity.store_id, stack)
         super().__init__(directory, ports, settings, stack)
 
     def _newest_snapshot(self) -> Kept | None:
@@ -335,7 +335,7 @@ def _open_volatile(
     with ExitStack() as stack:
         stack.callback(store.close)
         if own_data is not None:
-            stack.enter_context(own_data.opened(ports, store_id.hex()))
+            own_data.open(ports, store_id.hex(), stack)
             own_data.find_start(store, recovered, 0)  # This refuses data that has any command.
         close = stack.pop_all().close
     return Opened(

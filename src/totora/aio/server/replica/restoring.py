@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Generator, Iterator
-from contextlib import AbstractContextManager, contextmanager
+from contextlib import ExitStack, contextmanager
 from functools import partial
 from typing import Final, NamedTuple, Protocol
 
@@ -27,8 +27,8 @@ FORMER_PROGRAMS_MAX: Final = 3
 class OwnData(Protocol):
     """The data that a stored machine keeps on disk. The calls block, and raise ConfigurationError for foreign data."""
 
-    def opened(self, ports: Ports, owner: str) -> AbstractContextManager[None]:
-        """Open the machine, and close it at the end. owner: see `stored.Claimable`."""
+    def open(self, ports: Ports, owner: str, stack: ExitStack) -> None:
+        """Open the machine. owner: see `stored.Claimable`. stack: closes it."""
         ...
 
     def is_older(self, pieces: Iterator[bytes]) -> bool:

@@ -57,6 +57,7 @@ from ..replica.replica import Replica
 from ..replica.restoring import index_of
 from ..replica.snapshots import Snapshots
 from .admission import Admission
+from .comparisons import Comparisons
 from .flushing import Flusher
 from .running_queries import RunningQueries
 
@@ -126,6 +127,7 @@ class Requests:
         self._version_wait_ns = 0
         """Until then, questions for the version wait for the comparison of the replicas. 0: none has waited for it yet."""
         self._gate = None if replica is None else replica.context.gate
+        self._comparisons = None if replica is None else Comparisons(replica)
         self._opened = node.opened
         self._timeout_ns = node.settings.request_timeout_ns
         self.clock = clock = node.ports.clock
@@ -376,6 +378,13 @@ class Requests:
             raise RepairFailed("it has no state machine")
         self._replica.auditor.request_repair(source, resolve)
         self._replica.expedite()
+
+    def compare(self, timeout_s: float, resolve: Callable[[str | RaftError | None], None]) -> None:
+        """See `Comparisons.request`."""
+        self._lifecycle.check_open()
+        if self._comparisons is None:
+            raise ConfigurationError("this node has no state machine, so there is no state to compare")
+        self._comparisons.request(self.deadline_ns(timeout_s), resolve)
 
     def acknowledge(self, resolve: Callable[[tuple[str, ...] | RaftError], None]) -> None:
         """Forget the differences that this node has found. resolve: gets them."""

@@ -27,6 +27,8 @@ from ....wire.client import (
     ChangeMembers,
     ClientMessage,
     CommitReached,
+    Compare,
+    Compared,
     Finalize,
     Finalized,
     HandedOver,
@@ -81,6 +83,8 @@ def serve(node: Requests, client: Client, message: Message | ClientMessage) -> N
             node.acknowledge(_replying(node, client, request_id, partial(Acknowledged, request_id)))
         case Finalize(request_id, force):
             node.finalize(_replying(node, client, request_id, partial(Finalized, request_id)), force=force)
+        case Compare():
+            _request(node, client, message, Compared, node.compare)
         case TakeSnapshot():
             _request(node, client, message, SnapshotReport, node.snapshot_for_client)
         case (

@@ -29,8 +29,7 @@ from .queries import StoredQueries
 from .results import StoredGate
 
 RUN_BYTES: Final = 1 << 20
-RUN_NS: Final = 50_000_000
-"""A transaction ends with the batch that reaches this size or this time."""
+"""The size of the batches in one transaction, unless it has only one."""
 
 
 class StoredApplier(Applier):
@@ -67,12 +66,16 @@ class StoredApplier(Applier):
     # -- the log
 
     def committed(self, commit_index: LogIndex, *, is_urgent: bool = True) -> None:
+        self._cluster_commit_index = commit_index
+        super().committed(self._usable_index(commit_index), is_urgent=is_urgent)
+
+    def _usable_index(self, commit_index: LogIndex) -> LogIndex:
         """The other members can commit an entry that this node has not written yet. Then it waits for its own disk.
 
         After a crash the data would otherwise be ahead of the log, which looks like the data of another node.
         """
-        self._cluster_commit_index = commit_index
-        super().committed(min(commit_index, self._around.reader.log.durable_index), is_urgent=is_urgent)
+        durable_index = self._around.reader.log.durable_index
+        return min(commit_index, durable_index)
 
     def written(self) -> None:
         """More of the log is on the disk."""
@@ -117,17 +120,11 @@ class StoredApplier(Applier):
         return 1
 
     def _begin_run(self) -> None:
-        for batch in islice(takewhile(self._may_join, self.upcoming), len(self._decoded), None):
-            self._decoded.append(self._decode(batch))
-        count = sum(1 for _ in takewhile(self._may_join, self.upcoming))
-        clock, progress = self._clock, self.progress
-        until_ns = clock.awake_ns() + RUN_NS
-        run = Run(
-            list(islice(self._decoded, count)),
-            self.local.rules,
-            self.local.state.kept.limit_index,
-            lambda: clock.awake_ns() >= until_ns,
-        )
+        progress = self.progress
+        batches = list(takewhile(self._may_join, self.upcoming))
+        self._decoded.extend(map(self._decode, batches[len(self._decoded) :]))
+        commands = list(islice(self._decoded, len(batches)))
+        run = Run(commands, self.local.rules, self.local.state.kept.limit_index, self._clock.awake_ns)
         progress.is_in_batch = True
         self._jobs.submit(
             partial(self._data.execute, run), partial(self._end_run, progress.restore_count), self._fail_run

@@ -21,6 +21,9 @@ from .failures import may_be_of_storage
 
 T = TypeVar("T")
 
+RUN_NS: Final = 50_000_000
+"""A transaction ends with the batch that reaches this time, because callers and queries wait for it."""
+
 ENGINE_CHARACTERS_MAX: Final = 200
 
 
@@ -39,13 +42,13 @@ class Run(NamedTuple):
     """The batches for one transaction.
 
     forget_index: the results before it are no longer needed.
-    is_over: whether the transaction should end after the present batch, because callers wait for it.
+    now_ns: a clock that limits the transaction to `RUN_NS`.
     """
 
     batches: Sequence[Commands]
     rules: int
     forget_index: LogIndex = 0
-    is_over: Callable[[], bool] = lambda: False
+    now_ns: Callable[[], int] = lambda: 0
 
 
 class Executed(NamedTuple):
@@ -129,11 +132,12 @@ class StoredData:
         """Execute the first batches of a run, at least one. After an error, the node must stop."""
         executed: list[Executed] = []
         is_complete = False
+        until_ns = run.now_ns() + RUN_NS
         self.current_index = run.batches[0].first_index
         with self._transaction():
             for batch in run.batches:
                 executed.append(self._execute_batch(batch, run.rules))
-                if run.is_over():
+                if run.now_ns() >= until_ns:
                     break
             if self._forgetter is not None and run.forget_index > self._forgotten_index:
                 self._forgetter.forget_results(run.forget_index)

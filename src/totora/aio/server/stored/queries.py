@@ -51,6 +51,10 @@ class StoredQueries(QueryScheduler):
     def has_ready(self) -> bool:
         return super().has_ready and not self._is_asking
 
+    @property
+    def do_commands_wait(self) -> bool:
+        return self._is_asking
+
     def prepare(self, query: object, caller: Caller | None) -> Callable[[], object]:
         return _Question(query)
 

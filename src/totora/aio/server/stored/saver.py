@@ -76,6 +76,8 @@ class StoredSaver(StateSaver):
         self._reading = None
         self.step_count += 1
         if group is None:
+            if job.is_temporary:  # Only the failure of a file is logged elsewhere.
+                self._log("error", "machine_failed", method="content", cause=f"{error!r:.200}")
             self._end(job, error)
             return
         self._submit(job, partial(job.write, group.pieces))

@@ -6,8 +6,8 @@ entries of the cluster and failed commands leave the index of the machine behind
 
 from __future__ import annotations
 
-from collections.abc import Generator, Iterator
-from contextlib import ExitStack, contextmanager
+from collections.abc import Iterator
+from contextlib import ExitStack
 from functools import partial
 from itertools import islice
 from typing import Any, Final
@@ -52,20 +52,17 @@ class StoredState(MachineState):
 
     # -- the start
 
-    @contextmanager
-    def opened(self, ports: Ports, owner: str) -> Generator[None]:
+    def open(self, ports: Ports, owner: str, stack: ExitStack) -> None:
         data = self._data
         if ports.machine_thread is None or ports.machine_directory is None:
             raise ConfigurationError("a stored machine needs ports with machine_thread and machine_directory")
         self.thread = thread = ports.machine_thread
-        with ExitStack() as stack:
-            if data.takes_directory:
-                thread.call(partial(data.open, stack.enter_context(ports.machine_directory())))
-            stack.callback(thread.call, data.close)
-            found = thread.call(partial(data.claim, owner))
-            if found != owner:
-                raise _foreign(f"its owner is {found!r:.100}, and this data directory is {owner!r}")
-            yield
+        if data.takes_directory:
+            thread.call(partial(data.open, stack.enter_context(ports.machine_directory())))
+        stack.callback(thread.call, data.close)
+        found = thread.call(partial(data.claim, owner))
+        if found != owner:
+            raise _foreign(f"its owner is {found!r:.100}, and this data directory is {owner!r}")
 
     def is_older(self, pieces: Iterator[bytes]) -> bool:
         time = next(parts_of(pieces), None)

@@ -1,0 +1,35 @@
+"""`totora compare`: compares the states of all members."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import click
+
+from ...aio.client import Client
+from ..support.cluster_options import ClusterOptions, cluster_options
+from ..support.exits import Failed
+from ..support.running import ask
+from ..support.text import to_json
+
+
+@click.command()
+@cluster_options(600.0, "How long to wait.")
+def compare(options: ClusterOptions) -> None:
+    """Have all members compare their states after the same entry, while commands continue. Each reads its whole state.
+    Fails if they differ, or if a difference is not acknowledged yet. A node that differs from a majority is quarantined
+    until `totora repair`. Replicated objects are also compared without this command, but stored machines are not.
+
+    --json: an object with difference, which is null if the members agree.
+    """
+
+    async def comparing(client: Client[Any]) -> None:
+        difference = await client.compare(timeout_s=options.timeout_s)
+        if options.as_json:
+            print(to_json({"difference": difference}))
+        if difference is not None:
+            raise Failed(difference)
+        if not options.as_json:
+            print("all members have the same state")
+
+    ask(options, comparing)

@@ -1,0 +1,103 @@
+"""`MachineFiles`: the directory of a stored machine on a simulated host.
+
+The machine may use any library, so the directory is a real one. Between two starts its files are kept in memory, and each
+start gets a new directory. So whatever a crashed machine still writes has no effect.
+"""
+
+from __future__ import annotations
+
+import shutil
+import tempfile
+from collections.abc import Generator, Mapping
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Final, TypeAlias
+
+from ...ports import Random
+from .sampling import pick
+
+Image: TypeAlias = Mapping[str, bytes]
+"""The files of a directory at one moment, by their relative paths."""
+
+IMAGES_MAX: Final = 8
+KEPT_SHARE: Final = 0.25
+"""A power failure leaves the files as they were at one of the last moments that were kept, or at the last sync."""
+
+
+def read_image(directory: Path) -> Image:
+    """What a killed process would leave in this directory."""
+    files = (path for path in directory.rglob("*") if path.is_file())
+    return {str(path.relative_to(directory)): path.read_bytes() for path in files}
+
+
+def write_image(image: Image, directory: Path) -> None:
+    for name, data in image.items():
+        path = directory / name
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_bytes(data)
+
+
+class MachineFiles:
+    """rng: used for nothing else, so that runs without a stored machine do not depend on this class."""
+
+    def __init__(self, rng: Random) -> None:
+        self._rng = rng
+        self._images: list[Image] = [{}]
+        """The oldest is on stable storage, and the next start gets the newest."""
+        self._directory: Path | None = None
+        """That of the running machine."""
+        self._used: list[Path] = []
+
+    @property
+    def image(self) -> Image:
+        """The present files."""
+        return self._images[-1] if self._directory is None else read_image(self._directory)
+
+    def replace(self, image: Image) -> None:
+        """Put these files on the disk. No machine may run."""
+        self._images = [image]
+
+    @contextmanager
+    def directory(self) -> Generator[Path]:
+        """`Ports.machine_directory`."""
+        self.remove_directories()
+        # The name is random, which the guard against nondeterminism allows only in other threads.
+        with ThreadPoolExecutor(1) as thread:
+            directory = Path(thread.submit(tempfile.mkdtemp, prefix="totora-sim-").result())
+        self._used.append(directory)
+        write_image(self._images[-1], directory)
+        self._directory = directory
+        yield directory
+        if self._directory == directory:
+            self.process_died()
+
+    def remove_directories(self) -> None:
+        """The machines that have used them must be closed."""
+        self._directory = None
+        while self._used:
+            shutil.rmtree(self._used.pop(), ignore_errors=True)
+
+    def may_keep(self) -> None:
+        """The system may write the present files to the disk."""
+        if self._directory is not None and self._rng.random() < KEPT_SHARE:
+            self._keep()
+
+    def _keep(self) -> None:
+        self._images.append(self.image)
+        if len(self._images) > IMAGES_MAX:
+            del self._images[1]
+
+    def synced(self) -> None:
+        self._images = [self.image]
+
+    def process_died(self) -> None:
+        if self._directory is not None:
+            self._keep()
+            self._directory = None
+
+    def lose_power(self) -> None:
+        """Lose the last transactions."""
+        if self._directory is not None:
+            self.process_died()
+            del self._images[pick(self._rng, range(len(self._images))) + 1 :]

@@ -1,0 +1,363 @@
+"""`check_stored_machine`: finds the typical errors of a stored machine, without a cluster.
+
+One machine executes the commands without a crash, and defines the expected results and states. Its directory is copied whenever
+its files change, also within a command. Each copy is what a killed process would leave, so a new machine must continue from it.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager, suppress
+from functools import partial
+from inspect import Parameter, signature
+from pathlib import Path
+from tempfile import TemporaryDirectory, mkdtemp
+from typing import Any, Final, NamedTuple, TypeVar, cast
+
+import msgspec
+
+from ..aio.server.stored.data import Commands, Run, StoredData
+from ..aio.server.stored.hooks import require_usable
+from ..core.rules import RULES
+from ..errors import CommandFailed, ConfigurationError
+from ..machines.program.signature import signature_of
+from ..ports import SnapshotMachine
+from ..stored import Claimable, Closable, KeepsResults, StoredMachine
+from ..types import LogIndex
+from ..wire.results import encode_results
+from .checks.replicas import Plain, difference, plain
+from .env.machine_files import Image, read_image, write_image
+
+T = TypeVar("T")
+
+FIRST_INDEX: Final = 1 << 40
+"""Indexes are this high after `totora restore`."""
+
+STEP: Final = 3
+"""The distance between the indexes of two commands."""
+
+CONTINUED: Final = 5
+"""The number of commands that are executed after each crash or restore."""
+
+OWNER: Final = "this node"
+OTHER_OWNER: Final = "another node"
+
+
+def check_stored_machine(
+    make: Callable[[], StoredMachine[Any, Any, Any, Any]]
+    | Callable[[Path], StoredMachine[Any, Any, Any, Any]],
+    commands: Iterable[object],
+    queries: Iterable[object] = (),
+) -> None:
+    """Check that a stored machine survives a crash at any moment, and that its optional methods keep their promises::
+
+        check_stored_machine(Ledger, [Deposit("ann", 5), Withdraw("ann", 9)], [Balance("ann")])
+
+    make: a class or function that makes a new machine. If the machine has no `open`, it gets the directory for its files.
+    commands: a few of each kind, including some that fail. They should change only a few MiB.
+    queries: their answers must show the whole state. Not needed if the machine has `content`.
+
+    Raises AssertionError with the error and its remedy, and ConfigurationError if a node would refuse the machine, or if
+    the arguments cannot show an error. Other errors are those of the machine.
+    """
+    with TemporaryDirectory(prefix="totora-check-") as folder, ThreadPoolExecutor(1) as thread:
+        _Check(make, list(commands), list(queries), Path(folder), thread).run()
+
+
+class _Opened:
+    """An open machine. Like a node, this calls it in another thread than its constructor."""
+
+    def __init__(self, machine: Any, directory: Path, thread: ThreadPoolExecutor) -> None:
+        self.machine, self.directory, self._thread = machine, directory, thread
+        self.data = StoredData(machine, signature_of(machine).packages)
+
+    def call(self, job: Callable[..., T], *arguments: Any) -> T:
+        return self._thread.submit(job, *arguments).result()
+
+    def watch(self, job: Callable[[], T], images: list[Image]) -> T:
+        """Like `call`. Adds a copy of the files to `images` whenever a function returns after a change."""
+
+        def look(frame: object, event: str, argument: object) -> None:
+            if event.endswith("return") and (image := read_image(self.directory)) not in images[-1:]:
+                images.append(image)
+
+        def watched() -> T:
+            former = sys.getprofile()
+            sys.setprofile(look)
+            try:
+                return job()
+            finally:
+                sys.setprofile(former)
+
+        return self.call(watched)
+
+    @property
+    def index(self) -> LogIndex:
+        return self.call(self.data.applied_index)
+
+
+class _Step(NamedTuple):
+    """What a machine without a crash has after a command, or before the first one."""
+
+    outcome: Plain
+    stored_index: LogIndex
+    state: Plain
+
+
+def _index_of(position: int) -> LogIndex:
+    """The index of a command, counted from 1."""
+    return FIRST_INDEX + STEP * position
+
+
+def _position_of(index: LogIndex) -> int:
+    return (index - FIRST_INDEX) // STEP if index else 0
+
+
+def _comparable(outcome: object) -> Plain:
+    """Results are compared as a client gets them, because a machine may store a tuple as a list, for example."""
+    if isinstance(outcome, CommandFailed):
+        return {"raised": type(outcome.error).__name__}
+    return {"result": plain(msgspec.msgpack.decode(encode_results([outcome]).values)[0])}
+
+
+def _require(holds: object, error: str) -> None:
+    if not holds:
+        raise AssertionError(error)
+
+
+class _Check:
+    """steps: the expected ones. The first is that of a new machine."""
+
+    def __init__(
+        self,
+        make: Callable[..., object],
+        commands: Sequence[object],
+        queries: Sequence[object],
+        folder: Path,
+        thread: ThreadPoolExecutor,
+    ) -> None:
+        self._make, self._commands, self._queries = make, commands, queries
+        self._folder, self._thread = folder, thread
+        parameters = signature(make).parameters.values()
+        self._takes_directory = any(
+            each.default is Parameter.empty and each.kind <= Parameter.POSITIONAL_OR_KEYWORD
+            for each in parameters
+        )
+        self._steps: list[_Step] = []
+
+    def run(self) -> None:
+        images: list[Image] = []
+        with self._opened({}, images=images) as opened:
+            self._execute_all(opened, images)
+        self._check_restart(read_image(opened.directory), is_closed=isinstance(opened.machine, Closable))
+        for image in images:
+            self._check_crash(image)
+        self._check_one_transaction()
+        if isinstance(opened.machine, SnapshotMachine):
+            self._check_snapshot(read_image(opened.directory))
+
+    # -- machines
+
+    @contextmanager
+    def _opened(
+        self, image: Image, owner: str = OWNER, images: list[Image] | None = None
+    ) -> Generator[_Opened]:
+        """images: gets the files during the opening."""
+        directory = Path(mkdtemp(dir=self._folder))
+        write_image(image, directory)
+        machine = self._make(directory) if self._takes_directory else self._make()
+        if not signature_of(machine).is_stored:
+            raise ConfigurationError("a stored machine needs applied_index() and apply(command, index)")
+        require_usable(machine)
+        opened = _Opened(machine, directory, self._thread)
+        if opened.data.takes_directory:
+            start = partial(opened.data.open, directory)
+            opened.call(start) if images is None else opened.watch(start, images)
+        elif not self._takes_directory:
+            raise ConfigurationError(
+                "the check must choose where the machine keeps its files: give the machine open(directory), or pass "
+                "a function that takes the directory"
+            )
+        try:
+            found = opened.call(opened.data.claim, owner)
+            _require(
+                found == owner,
+                f"claim() returns {found!r} for the data of {owner!r}: restore() must keep the owner",
+            )
+            opened.call(opened.data.use_version, signature_of(machine).version)
+            yield opened
+        finally:
+            opened.call(opened.data.close)
+
+    def _state(self, opened: _Opened) -> Plain:
+        def read() -> Plain:
+            state: dict[str, Any] = {}
+            for name, part in opened.data.content() if opened.data.is_comparable else ():
+                state[f"content {name}"] = state.get(f"content {name}", "") + part.hex()
+            opened.data.end_reading()
+            for query in self._queries:
+                answer, error = opened.data.ask(query)
+                state[f"query {query!r}"] = plain(answer) if error is None else type(error).__name__
+            return state
+
+        return opened.call(read)
+
+    def _run_of(self, positions: Iterable[int]) -> Run:
+        return Run([Commands(_index_of(each), [self._commands[each - 1]]) for each in positions], RULES)
+
+    def _name(self, position: int) -> str:
+        return f"command {position}, {self._commands[position - 1]!r:.100}" if position else "no command"
+
+    def _require_state(self, opened: _Opened, position: int, when: str, remedy: str) -> None:
+        where = difference(self._steps[position].state, self._state(opened))
+        _require(
+            where is None,
+            f"{when}, the data is not that after {self._name(position)} ({where!s:.300}): {remedy}",
+        )
+
+    def _continue(self, opened: _Opened, after: int, when: str, remedy: str) -> None:
+        """The next commands must have the expected results and effects."""
+        for position in range(after + 1, min(after + CONTINUED, len(self._commands)) + 1):
+            (executed,) = opened.call(opened.data.execute, self._run_of([position]))
+            self._require_outcome(executed.outcomes[0], position, when, remedy)
+            self._require_state(opened, position, when, remedy)
+
+    def _require_outcome(self, outcome: object, position: int, when: str, remedy: str) -> None:
+        where = difference(self._steps[position].outcome, _comparable(outcome))
+        _require(
+            where is None, f"{when}, {self._name(position)}, has another result ({where!s:.300}): {remedy}"
+        )
+
+    # -- checks
+
+    def _execute_all(self, opened: _Opened, images: list[Image]) -> None:
+        _require(
+            opened.index == 0, f"applied_index() is {opened.index} in an empty directory: return 0 there"
+        )
+        self._steps.append(_Step(None, 0, self._state(opened)))
+        for position in range(1, len(self._commands) + 1):
+            (executed,) = opened.watch(partial(opened.data.execute, self._run_of([position])), images)
+            (outcome,), before = executed.outcomes, self._steps[-1]
+            self._steps.append(_Step(_comparable(outcome), opened.index, self._state(opened)))
+            self._require_state(opened, position, "after queries", "a query must not change the data")
+            allowed = {_index_of(position)}
+            if isinstance(outcome, CommandFailed):
+                allowed.add(before.stored_index)
+                when = f"after the error of {self._name(position)}"
+                self._require_state(opened, position - 1, when, "undo all changes of a command that fails")
+            _require(
+                opened.index in allowed,
+                f"applied_index() is {opened.index} after {self._name(position)}, with the index "
+                f"{_index_of(position)}: store the index of every command, also if it changes nothing",
+            )
+        if all(step.state == self._steps[0].state for step in self._steps):
+            raise ConfigurationError(
+                "no command changes the answer of a query, so the check would find nothing: pass commands that "
+                "succeed, and queries that show their effects"
+            )
+
+    def _check_crash(self, image: Image) -> None:
+        with self._opened(image) as opened:
+            index = opened.index
+            _require(
+                any(step.stored_index == index for step in self._steps),
+                f"after a crash, applied_index() is {index}, which no command has left",
+            )
+            position = _position_of(index)
+            self._require_state(
+                opened, position, "after a crash", "store the data and its index in one transaction"
+            )
+            self._check_results(opened, position)
+            self._continue(opened, position, "after a crash", "let a command depend only on the stored data")
+
+    def _check_results(self, opened: _Opened, position: int) -> None:
+        """The last result must be stored. Earlier ones may be gone, but must not be wrong."""
+        for each in range(max(1, position - CONTINUED), position + 1) if opened.data.recalls_results else ():
+            outcomes = opened.call(opened.data.recall, _index_of(each), 1)
+            remedy = "store the result in the transaction of its command"
+            if outcomes is not None:
+                self._require_outcome(outcomes[0], each, "when it is recalled", remedy)
+                continue
+            is_failure = "raised" in cast("dict[str, Any]", self._steps[each].outcome)
+            may_lack = each < position or (is_failure and not isinstance(opened.machine, KeepsResults))
+            _require(may_lack, f"after a crash, the result of {self._name(each)}, is missing: {remedy}")
+
+    def _check_restart(self, image: Image, *, is_closed: bool) -> None:
+        with self._opened(image) as opened:
+            _require(
+                opened.index == self._steps[-1].stored_index or (opened.index and not is_closed),
+                f"after a clean stop, applied_index() is {opened.index} instead of {self._steps[-1].stored_index}: "
+                "commit each transaction, and keep the files in the given directory",
+            )
+            if isinstance(opened.machine, Claimable):
+                found = opened.call(opened.machine.claim, OTHER_OWNER)
+                _require(
+                    found == OWNER,
+                    f"claim() returns {found!r} for the data of {OWNER!r}: keep the first owner",
+                )
+
+    def _check_one_transaction(self) -> None:
+        """Nodes group the commands in different ways."""
+        when = "with all commands at once"
+        remedy = (
+            "a command must undo only its own changes, and must not depend on a clock or on random numbers"
+        )
+        last = len(self._commands)
+        with self._opened({}) as opened:
+            executed = opened.call(opened.data.execute, self._run_of(range(1, last + 1)))
+            for position, each in enumerate(executed, 1):
+                self._require_outcome(each.outcomes[0], position, when, remedy)
+            self._require_state(opened, last, when, remedy)
+            _require(
+                opened.index == self._steps[last].stored_index,
+                f"{when}, applied_index() is {opened.index} instead of {self._steps[last].stored_index}: store the "
+                "same index however the commands are grouped",
+            )
+
+    def _check_snapshot(self, last_image: Image) -> None:
+        position = len(self._commands) // 2
+        parts = self._snapshot_after(position)
+        for image in ({}, last_image):  # A new node, and a repair.
+            images: list[Image] = []
+            with self._opened(image) as opened:
+                former_index = opened.index
+                self._restore(opened, parts, position, images)
+            for each in images:
+                with self._opened(each) as opened:
+                    self._check_interrupted_restore(
+                        opened, {former_index, self._steps[position].stored_index}
+                    )
+
+    def _snapshot_after(self, position: int) -> list[bytes]:
+        """The later commands are executed before its first part is read."""
+        with self._opened({}, OTHER_OWNER) as opened:
+            for each in range(1, position + 1):
+                opened.call(opened.data.execute, self._run_of([each]))
+            parts: Iterator[bytes] = opened.call(opened.data.snapshot)
+            if not opened.data.reads_lazily("snapshot"):
+                opened.call(opened.data.execute, self._run_of(range(position + 1, len(self._commands) + 1)))
+            return opened.call(list, parts)
+
+    def _restore(self, opened: _Opened, parts: list[bytes], position: int, images: list[Image]) -> None:
+        remedy = (
+            "snapshot() must fix its data and its index before it returns, and restore() must replace both"
+        )
+        stored_index = self._steps[position].stored_index
+        with suppress(ConfigurationError):  # The next line reports a wrong index, with both possible causes.
+            opened.watch(partial(opened.data.restore, iter(parts), stored_index), images)
+        _require(
+            opened.index == stored_index,
+            f"after a restore, applied_index() is {opened.index}, not {stored_index}: {remedy}",
+        )
+        opened.call(opened.data.use_version, signature_of(opened.machine).version)
+        self._require_state(opened, position, "after a restore", remedy)
+        self._continue(opened, position, "after a restore", remedy)
+
+    def _check_interrupted_restore(self, opened: _Opened, indexes: set[LogIndex]) -> None:
+        """With the index 0, the node restores the snapshot again."""
+        when, remedy = "after a crash during restore()", "replace the data and its index in one transaction"
+        if index := opened.index:
+            _require(index in indexes, f"{when}, applied_index() is {index}: {remedy}")
+            self._require_state(opened, _position_of(index), when, remedy)

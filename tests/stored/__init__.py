@@ -1,0 +1,1 @@
+"""State machines that keep their data on disk."""
