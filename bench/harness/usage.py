@@ -8,7 +8,7 @@ import time
 from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 __all__ = [
     "Usage",
@@ -80,10 +80,15 @@ def _status_bytes(id: int, name: str) -> int:
     return 0
 
 
-def io_bytes(id: int) -> tuple[int, int]:
+class IoBytes(NamedTuple):
+    read: int
+    written: int
+
+
+def io_bytes(id: int) -> IoBytes:
     """Return how many bytes a process has read and written so far, whether or not they were in the cache (proc_pid_io(5))."""
     counters = dict(line.split(": ") for line in Path(f"/proc/{id}/io").read_text().splitlines())
-    return int(counters["rchar"]), int(counters["wchar"])
+    return IoBytes(int(counters["rchar"]), int(counters["wchar"]))
 
 
 def reset_peaks(ids: Iterable[int]) -> None:

@@ -119,9 +119,9 @@ async def _add_member(node: Any, command: Command) -> Answer:
 
 async def _stop(node: Any, _: Command) -> Answer:
     """Returns what the stop has cost."""
-    _, before_bytes = io_bytes(os.getpid())
+    before_bytes = io_bytes(os.getpid()).written
     await node.stop()
-    _, after_bytes = io_bytes(os.getpid())
+    after_bytes = io_bytes(os.getpid()).written
     return {"written_bytes": after_bytes - before_bytes, "peak_mib": peak_mib([os.getpid()])}
 
 
