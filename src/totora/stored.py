@@ -1,4 +1,4 @@
-"""The interface of state machines that keep their own data on disk (docs/guide/stored-machines.md).
+"""The interface of state machines that keep their own data on disk.
 
 Only `StoredMachine` is required. Each other protocol describes optional methods, which the node finds by their names. A
 machine need not inherit from any of them.
@@ -6,8 +6,8 @@ machine need not inherit from any of them.
 The node calls all methods in one thread of its own, one at a time and in the order of the log. That thread also reads the
 iterators that they return. Only the constructor runs elsewhere.
 
-    open -> claim -> describe_engine -> applied_index -> restore, if the data is older than the snapshot
-         -> transactions of commands, queries, and parts of snapshots -> close
+A start calls `open`, `claim`, `describe_engine` and `applied_index`, and then `restore` if the data is older than the snapshot.
+Transactions of commands, queries and the parts of snapshots follow in turn, and `close` is last.
 
 A stored machine may also be a `ports.VersionedMachine`. Its `use_version` is called outside of transactions, and an error
 stops the node. It may change the data if it stores the version in the same transaction, ignores lower ones, and stores the
@@ -62,7 +62,7 @@ class StoredMachine(Protocol[CommandT_contra, ResultT_co, QueryT_contra, AnswerT
         index: the position of the command in the log. Indexes rise, with gaps.
 
         An error is the result of the command, unless it is a failure of the storage (`JudgesErrors`). A command that raises
-        one must leave the data as it was. It may store its index, if it does so on every node.
+        one must leave the data as it was. It may store its index, if it does so on every node. Every other command must.
         """
         ...
 
@@ -135,7 +135,13 @@ class RecallsResults(Protocol):
     """
 
     def result_at(self, index: int, /) -> object:
-        """Return what `apply` has returned for this index. Raises KeyError if that is not stored."""
+        """Return what `apply` has returned for this index. Raises KeyError if that is not stored.
+
+        Example::
+
+            def result_at(self, index):
+                return dict(self.db.execute("SELECT at, total FROM rows WHERE at = ?", (index,)))[index]
+        """
         ...
 
 

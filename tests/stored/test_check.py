@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import sqlite3
 
 import pytest
 
@@ -124,6 +125,16 @@ def test_correct_machine_passes(kind):
 def test_typical_error_is_found(kind, error):
     with pytest.raises(AssertionError, match=error):
         check_stored_machine(kind, COMMANDS, [None])
+
+
+def test_recalled_error_of_a_library_counts_as_the_same():
+    class Constrained(FullLedger):
+        def apply(self, name: str, index: int) -> int:
+            if name == "bad":
+                raise sqlite3.IntegrityError(name)
+            return super().apply(name, index)
+
+    check_stored_machine(Constrained, COMMANDS, [None])
 
 
 def test_check_that_could_find_nothing_is_refused():

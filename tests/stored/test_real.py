@@ -75,6 +75,18 @@ def test_check_of_an_upgrade_uses_a_copy(tmp_path):
     assert (tmp_path / "machine/ledger.db").read_bytes() == before
 
 
+def test_check_of_an_upgrade_reports_commands_that_an_edited_program_executes_again(tmp_path):
+    class Edited(Ledger):
+        def apply(self, name: str, index: int) -> int:
+            return super().apply(name.upper(), index)
+
+    use(Ledger(), tmp_path, lambda node: node.apply("a"))
+    assert check_upgrade(tmp_path, machine=Edited()).unchecked is None
+    (tmp_path / "machine/ledger.db").unlink()
+    with pytest.raises(ConfigurationError, match="executes commands again"):
+        check_upgrade(tmp_path, machine=Edited())
+
+
 def test_check_of_an_upgrade_refuses_a_machine_with_its_own_files(tmp_path):
     class Live:
         def applied_index(self):

@@ -55,6 +55,11 @@ _ADDRESS: Final = ("check.invalid", 1)
 _SETTINGS: Final = Settings(segment_bytes=1 << 20, migration_timeout_s=3_600)
 """The check does not know how much time the nodes give migrations."""
 
+_EXECUTED_AGAIN: Final = (
+    "it executes commands again, and no checksum of their effect was recorded: give the machine snapshot() and "
+    "restore(), and check a new backup"
+)
+
 _Node: TypeAlias = Node[Any, Any, Any, Any]
 
 
@@ -137,6 +142,8 @@ def check_upgrade(
                 error.index = index
             error.args = (message,)
             raise
+    if unchecked is _EXECUTED_AGAIN and isinstance(stored, LocalStored) and not stored.data.current_index:
+        unchecked = None
     if unchecked is not None and not allow_unchecked:
         raise ConfigurationError(f"the program starts, but {unchecked}")
     if node._local_machine is not None:
@@ -199,10 +206,8 @@ def _unchecked(found: Frozen, local: LocalMachine | None) -> str | None:
     entries = [each for each in map(checksum_entry_in, recovered.tail) if each and each.program]
     if local is None or local.program in (LIBRARY_ONLY, entries[-1].program if entries else None):
         return None
-    if (
-        not local.is_in_memory
-    ):  # It continues with its data, or the start compares the results of the commands.
-        return None
+    if not local.is_in_memory:  # Only the start can tell whether its data lacks commands.
+        return _EXECUTED_AGAIN
     if local.takes_snapshots and not local.signature.has_objects and not _restores_exactly(found, local):
         return (
             "after restore() its snapshot differs from the stored one: if you have changed the format, check "

@@ -117,9 +117,10 @@ def _position_of(index: LogIndex) -> int:
 
 def _comparable(outcome: object) -> Plain:
     """Results are compared as a client gets them, because a machine may store a tuple as a list, for example."""
-    if isinstance(outcome, CommandFailed):
-        return {"raised": type(outcome.error).__name__}
-    return {"result": plain(msgspec.msgpack.decode(encode_results([outcome]).values)[0])}
+    results = encode_results([outcome])
+    if results.raised:
+        return {"raised": results.raised[0].kind}
+    return {"result": plain(msgspec.msgpack.decode(results.values)[0])}
 
 
 def _require(holds: object, error: str) -> None:

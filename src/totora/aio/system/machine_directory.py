@@ -13,12 +13,12 @@ MACHINE_DIRECTORY: Final = "machine"
 
 
 @contextmanager
-def machine_directory(data_dir: str | None) -> Generator[Path]:
+def machine_directory(data_dir: str | None) -> Generator[str]:
     """`Ports.machine_directory`. data_dir: None: the log ends with the node, so the data must end with it too."""
     if data_dir is None:
         with TemporaryDirectory(prefix="totora-machine-") as folder:
-            yield Path(folder)
+            yield folder
     else:
         directory = Path(data_dir, MACHINE_DIRECTORY)
         directory.mkdir(mode=0o700, exist_ok=True)
-        yield directory
+        yield str(directory)

@@ -59,7 +59,7 @@ class MachineFiles:
         self._images = [image]
 
     @contextmanager
-    def directory(self) -> Generator[Path]:
+    def directory(self) -> Generator[str]:
         """`Ports.machine_directory`."""
         self.remove_directories()
         # The name is random, which the guard against nondeterminism allows only in other threads.
@@ -68,7 +68,7 @@ class MachineFiles:
         self._used.append(directory)
         write_image(self._images[-1], directory)
         self._directory = directory
-        yield directory
+        yield str(directory)
         if self._directory == directory:
             self.process_died()
 

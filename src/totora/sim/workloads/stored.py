@@ -272,10 +272,13 @@ class StoredWorkload:
         if batches is None or not journal.has_results(batches[0]):
             return
         restore_count, outcome = progress.restore_count, self.world.loop.create_future()
+
+        def deliver(found: Sequence[object] | RaftError) -> None:
+            if not outcome.cancelled():
+                outcome.set_result(found)
+
         deadline_ns = host.clock.now_ns() + round(TIMEOUT_S * S)
-        applier.gate.await_results(
-            index, 1, deadline_ns, lambda found: outcome.done() or outcome.set_result(found)
-        )
+        applier.gate.await_results(index, 1, deadline_ns, deliver)
         found = await outcome
         if host.up and progress.restore_count == restore_count and log.first_index <= index:
             # Kept results are still encoded.

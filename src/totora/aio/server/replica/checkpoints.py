@@ -106,6 +106,8 @@ class Checkpoints:
         self._warning_limit = RateLimiter(WARN_EVERY_NS)
         self._lossy_index: LogIndex = 0
         """The state after this entry could not be saved exactly, so it is not tried again."""
+        self._cleared_index: LogIndex = 0
+        """The last snapshot for which `remove_overtaken` has removed the checkpoints."""
         is_watched = opened.origin.replay is None and context.program != LIBRARY_ONLY
         self._has_all_data = context.local.watch_completeness() if is_watched else lambda: False
 
@@ -289,13 +291,15 @@ class Checkpoints:
         context.keeper.submit(remove, ignore)
 
     def remove_overtaken(self) -> None:
-        """Remove the last checkpoint if a snapshot has replaced it. Otherwise only the next checkpoint would do that."""
-        context, newest = self._context, self.newest
-        if newest is None or newest.last_included_index >= context.snapshot_index:
+        """Remove the checkpoints that a snapshot has replaced. Otherwise only the next checkpoint would do that."""
+        context, found = self._context, self.files.found()
+        is_overtaken = bool(found) and index_of(found[0]) < context.snapshot_index
+        if not is_overtaken or self._cleared_index == context.snapshot_index:
             return
         is_read = any(until_ns > context.clock.now_ns() for until_ns in self._pinned.values())
         if self.may_save() and not (is_read or context.saver.is_busy):
             self.newest, self._pinned = None, {}
+            self._cleared_index = context.snapshot_index
             context.keeper.submit(partial(self.files.keep_only, ()), ignore)
 
     async def take_last(self) -> None:

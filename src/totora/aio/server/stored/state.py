@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack
 from functools import partial
 from itertools import islice
+from pathlib import Path
 from typing import Any, Final
 from zlib import crc32
 
@@ -58,7 +59,8 @@ class StoredState(MachineState):
             raise ConfigurationError("a stored machine needs ports with machine_thread and machine_directory")
         self.thread = thread = ports.machine_thread
         if data.takes_directory:
-            thread.call(partial(data.open, stack.enter_context(ports.machine_directory())))
+            directory = Path(stack.enter_context(ports.machine_directory()))
+            thread.call(partial(data.open, directory))
         stack.callback(thread.call, data.close)
         found = thread.call(partial(data.claim, owner))
         if found != owner:
