@@ -111,7 +111,8 @@ def test_cursor_in_the_way_is_an_error_of_its_command(start):
 
     machine = start()
     outcomes = run(machine, add("a"), add("b"), add("c"), drop_while_reading, block_while_writing)
-    assert [error.sqlite_errorname for error in outcomes[3:]] == ["SQLITE_LOCKED", "SQLITE_BUSY"]
+    assert "read its rows with fetchall() first" in str(outcomes[3])
+    assert outcomes[4].sqlite_errorname == "SQLITE_BUSY"
     assert names(machine) == ["a", "b", "c"]
 
 

@@ -45,8 +45,11 @@ def test_restore_takes_the_version_of_the_snapshot(start):
     ("script", "reason"),
     [
         ("UPDATE items SET name = 'same'", "UNIQUE"),
-        ("UPDATE items SET name = random()", "differs between replicas"),
-        ("CREATE TABLE parts (item REFERENCES items); INSERT INTO parts VALUES (9)", "a row of parts refers"),
+        ("UPDATE items SET name = random() WHERE name = 'a'", "differs between replicas"),
+        (
+            "CREATE TABLE parts (item REFERENCES items); INSERT INTO parts SELECT 9 FROM items WHERE name = 'a'",
+            "a row of parts refers",
+        ),
     ],
 )
 def test_failed_migration_stops_the_node_and_can_be_corrected(start, script, reason):
@@ -58,6 +61,15 @@ def test_failed_migration_stops_the_node_and_can_be_corrected(start, script, rea
     machine = start(machine_with(migrations=PRICES))
     machine.use_version(2)
     assert machine.query(ITEMS) == [(1, "a", 1)]
+
+
+@pytest.mark.parametrize("script", ["ALTER TABLE item ADD price", "ALTER TABLE items ADD", "ANALYZE"])
+def test_migration_that_fails_without_rows_is_refused_at_the_start(start, script):
+    """So only the first node of an upgrade is affected, and the former release still runs on it."""
+    start(machine_with()).close()
+    with pytest.raises(ConfigurationError, match=r"Shop\.migrations\[2\] has failed"):
+        start(machine_with(migrations={2: script}))
+    assert start(machine_with()).version == 1
 
 
 def test_replacing_a_table_keeps_the_rows_that_refer_to_it(start):

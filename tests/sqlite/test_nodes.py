@@ -146,7 +146,7 @@ def test_migration_runs_at_the_same_entry_on_all_nodes(tmp_path):
 
 def test_errors_of_queries_leave_the_node_running_and_a_failed_migration_stops_it(tmp_path):
     addresses = free_addresses(1)
-    broken = type("Ledger", (Ledger,), {"migrations": {2: "DROP TABLE missing"}})
+    broken = type("Ledger", (Ledger,), {"migrations": {2: "UPDATE rows SET name = json(name)"}})
 
     async def run_broken():
         """The version may come into force during the start, or after it."""

@@ -9,11 +9,9 @@ import sqlite3
 from typing import Final
 
 from .own_tables import OWN_TABLES
+from .virtual_tables import MODULES
 
 COMMAND_SAVEPOINT: Final = "totora_command"
-
-MODULES: Final = frozenset(("fts3", "fts4", "fts5", "fts5vocab", "rtree", "rtree_i32"))
-"""The virtual tables that keep all their data in ordinary tables, which a snapshot copies."""
 
 _PRAGMAS: Final = frozenset(
     (

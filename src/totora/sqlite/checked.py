@@ -1,4 +1,4 @@
-"""The connections that execute the user's SQL: one for commands, and one for queries.
+"""What the connections for the user's SQL have in common, and the one for queries.
 
 They refuse what would make replicas differ. They also remember a failure of the storage, because the user's code may catch it.
 """
@@ -13,20 +13,22 @@ from pathlib import Path
 from typing import Any, Final, NoReturn, TypeVar
 
 from ..errors import LocalFailure
-from .authorizer import COMMAND_SAVEPOINT, refusal_of_action
-from .failures import code_of, failure_of, is_damage, is_local_to_command
-from .functions import Functions
-from .own_tables import OWN, OwnTables
-from .sql_text import refusal_of_command, refusal_of_query
+from .authorizer import refusal_of_action
+from .failures import code_of, error_of_parameter, failure_of, is_damage
+from .own_tables import OWN
+from .sql_text import statement_of
 
 T = TypeVar("T")
 
-LARGEST_ROWID: Final = (1 << 63) - 1
-"""Once a table has this rowid, SQLite chooses further ones at random, or reports a full disk."""
+ROW_BYTES_MAX: Final = 32 << 20
+"""The largest row or value. A snapshot and a restore hold several copies of one row in memory."""
 
-_SAVEPOINT: Final = f"{OWN}SAVEPOINT {COMMAND_SAVEPOINT}"
-_RELEASE: Final = f"{OWN}RELEASE {COMMAND_SAVEPOINT}"
-_UNDO: Final = f"{OWN}ROLLBACK TO {COMMAND_SAVEPOINT}"
+# A build of SQLite can raise these limits, and a statement must fail on all replicas or on none.
+_LIMITS: Final = {
+    sqlite3.SQLITE_LIMIT_VARIABLE_NUMBER: 32_766,
+    sqlite3.SQLITE_LIMIT_EXPR_DEPTH: 1_000,
+    sqlite3.SQLITE_LIMIT_COLUMN: 1_999,  # One less than by default, because a snapshot also selects the rowid.
+}
 
 
 class CheckedConnection(ABC):
@@ -45,6 +47,10 @@ class CheckedConnection(ABC):
         """Why a callback has stopped the current statement. SQLite does not pass that on."""
         self._cursors: set[weakref.ref[sqlite3.Cursor]] = set()
         """Those of the current call that may have more rows."""
+        self._own_row_bytes_max = connection.getlimit(sqlite3.SQLITE_LIMIT_LENGTH)
+        """The results of a batch are one row, which may be larger than those of the user."""
+        for category, limit in _LIMITS.items():
+            connection.setlimit(category, limit)
         connection.set_authorizer(self._authorize)
 
     @abstractmethod
@@ -57,10 +63,15 @@ class CheckedConnection(ABC):
     @abstractmethod
     def _is_failure(self, error: Exception) -> bool: ...
 
-    def fetch(self, method: Callable[..., T], *arguments: object) -> T:
+    def fetch(self, cursor: sqlite3.Cursor, method: Callable[..., T], *arguments: object) -> T:
         """Call a method of a cursor. SQLite computes each row on demand, so this can fail like `execute`."""
+        if cursor.description is not None and weakref.ref(cursor) not in self._cursors:
+            raise sqlite3.NotSupportedError(
+                "this cursor was closed by an undone block, by a change of the tables, or by the end of its call: "
+                "read its rows with fetchall() first"
+            )
         try:
-            return method(*arguments)
+            return method(cursor, *arguments)
         except (sqlite3.Error, MemoryError) as error:
             self._raise_for(error)
 
@@ -86,19 +97,29 @@ class CheckedConnection(ABC):
         except (sqlite3.Error, MemoryError) as error:
             self._fail(error)
 
+    def _begin_call(self) -> None:
+        self._is_in_call = True
+        self._connection.setlimit(sqlite3.SQLITE_LIMIT_LENGTH, ROW_BYTES_MAX)
+
     def _end_call(self) -> None:
         self._is_in_call = False
+        self._connection.setlimit(sqlite3.SQLITE_LIMIT_LENGTH, self._own_row_bytes_max)
         # An unfinished cursor would affect later calls, until the garbage collector finds it.
+        self._close_cursors()
+        if self.failure is not None:
+            raise self.failure
+
+    def _close_cursors(self) -> None:
         while self._cursors:
             cursor = self._cursors.pop()()
             if cursor is not None:
                 cursor.close()
-        if self.failure is not None:
-            raise self.failure
 
     def _raise_for(self, error: Exception) -> NoReturn:
         refusal = self._refusal
         self._refusal = None
+        if (real_error := error_of_parameter(error)) is not None:
+            raise real_error from None
         if self._is_failure(error):
             self._fail(error)
         if refusal is not None:
@@ -121,79 +142,21 @@ class CheckedConnection(ABC):
         return sqlite3.SQLITE_DENY
 
 
-class CommandConnection(CheckedConnection):
-    """Executes commands within an open transaction, and undoes each one that fails."""
-
-    def __init__(self, connection: sqlite3.Connection, path: Path) -> None:
-        super().__init__(connection, path)
-        self._functions = Functions(connection, self._refuse_in_function)
-        self._has_largest_rowid = False
-
-    def call(self, method: Callable[..., T], *arguments: object) -> T:
-        self._execute_own(_SAVEPOINT)
-        self._is_in_call = True
-        try:
-            result = method(*arguments)
-            if self._has_largest_rowid:  # The row exists, and the command has caught the refusal.
-                _refuse_largest_rowid()
-        except BaseException:
-            self._end_call()
-            self._undo()
-            raise
-        self._end_call()
-        self._execute_own(_RELEASE)
-        return result
-
-    def execute(self, sql: str, parameters: Any) -> sqlite3.Cursor:
-        cursor = self._execute(sql, parameters, refusal_of_command(sql))
-        if cursor.lastrowid == LARGEST_ROWID:
-            self._has_largest_rowid = True
-            _refuse_largest_rowid()
-        return cursor
-
-    def close(self) -> None:
-        self._functions.close()
-        super().close()
-
-    def _undo(self) -> None:
-        self._execute_own(_UNDO)
-        self._execute_own(_RELEASE)
-        # A statement that has failed after inserting that row leaves this value too.
-        if self._own_cursor.lastrowid == LARGEST_ROWID:
-            self._forget_last_rowid()
-        self._has_largest_rowid = False
-
-    def _forget_last_rowid(self) -> None:
-        try:
-            OwnTables(self._connection).set_last_rowid(0)
-        except sqlite3.Error as error:
-            self._fail(error)
-
-    def _is_failure(self, error: Exception) -> bool:
-        # Without the transaction, the earlier commands of the batch are lost, whatever the cause is.
-        return is_local_to_command(error) or not self._connection.in_transaction
-
-    def _refuse_in_function(self, refusal: str) -> NoReturn:
-        self._refusal = refusal
-        raise sqlite3.NotSupportedError(refusal)
-
-
 class QueryConnection(CheckedConnection):
     """Executes queries on a connection that cannot write. They change no replica, so they may use all functions."""
 
     def call(self, method: Callable[..., T], *arguments: object) -> T:
-        self._is_in_call = True
+        self._begin_call()
         try:
             return method(*arguments)
         finally:
             self._end_call()
-            if (
-                self._connection.in_transaction
-            ):  # With this savepoint of the user, later queries would see old rows.
+            # With an open savepoint of the user, later queries would see old rows.
+            if self._connection.in_transaction:
                 self._execute_own(f"{OWN}ROLLBACK")
 
     def execute(self, sql: str, parameters: Any) -> sqlite3.Cursor:
-        return self._execute(sql, parameters, refusal_of_query(sql))
+        return self._execute(sql, parameters, statement_of(sql).refusal_in_query)
 
     def _raise_for(self, error: Exception) -> NoReturn:
         if code_of(error) == sqlite3.SQLITE_READONLY:
@@ -202,10 +165,3 @@ class QueryConnection(CheckedConnection):
 
     def _is_failure(self, error: Exception) -> bool:
         return is_damage(error)
-
-
-def _refuse_largest_rowid() -> NoReturn:
-    raise sqlite3.NotSupportedError(
-        f"the rowid {LARGEST_ROWID} is refused, because SQLite would choose the next ones at random: "
-        "use a smaller key, or a table WITHOUT ROWID"
-    )

@@ -24,7 +24,7 @@ class Database:
     It has `execute`, `executemany`, `executescript` and `cursor`. None of them commits.
     `with db:` undoes the changes of its block after an error. Refused SQL raises `sqlite3.NotSupportedError`.
 
-    row_factory: as in `sqlite3`, for example `sqlite3.Row`. Set it in your constructor.
+    row_factory: as in `sqlite3`, for example `sqlite3.Row`. Set it in your constructor, or within a call for that call.
     """
 
     __slots__ = ("_connection", "row_factory")
@@ -71,10 +71,13 @@ class Database:
 
     def _call(self, connection: CheckedConnection, method: Callable[..., T], *arguments: object) -> T:
         """Run a command or a query, whose statements go to this connection."""
+        row_factory = self.row_factory
         self._connection = connection
         try:
             return connection.call(method, *arguments)
         finally:
+            # A value that a query has set would otherwise reach the commands of this replica only.
+            self.row_factory = row_factory
             self._connection = None
 
     def _current(self) -> CheckedConnection:
@@ -117,13 +120,19 @@ class Cursor:
         return self
 
     def fetchone(self) -> Any:
-        return None if self._cursor is None else self._database._current().fetch(self._cursor.fetchone)
+        if self._cursor is None:
+            return None
+        return self._database._current().fetch(self._cursor, sqlite3.Cursor.fetchone)
 
     def fetchmany(self, size: int = 1) -> list[Any]:
-        return [] if self._cursor is None else self._database._current().fetch(self._cursor.fetchmany, size)
+        if self._cursor is None:
+            return []
+        return self._database._current().fetch(self._cursor, sqlite3.Cursor.fetchmany, size)
 
     def fetchall(self) -> list[Any]:
-        return [] if self._cursor is None else self._database._current().fetch(self._cursor.fetchall)
+        if self._cursor is None:
+            return []
+        return self._database._current().fetch(self._cursor, sqlite3.Cursor.fetchall)
 
     def __iter__(self) -> Self:
         return self
@@ -131,7 +140,7 @@ class Cursor:
     def __next__(self) -> Any:
         if self._cursor is None:
             raise StopIteration
-        return self._database._current().fetch(next, self._cursor)
+        return self._database._current().fetch(self._cursor, next)
 
     def close(self) -> None:
         if self._cursor is not None:

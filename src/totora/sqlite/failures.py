@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Final
 
 from ..errors import LocalFailure
-from .authorizer import MODULES
+from .virtual_tables import MODULES
 
 _ERRORS_OF_STATEMENTS: Final = frozenset(
     (
@@ -32,6 +32,16 @@ def code_of(error: BaseException) -> int | None:
     """The primary result code of SQLite; None: the error comes from Python, for example for a wrong parameter."""
     extended_code: int | None = getattr(error, "sqlite_errorcode", None)
     return None if extended_code is None else extended_code & 0xFF
+
+
+def error_of_parameter(error: BaseException) -> BaseException | None:
+    """The real error, if a parameter could not be bound, for example an integer of over 64 bits.
+
+    `sqlite3` hides it behind the last result code of the connection, which belongs to an earlier statement. Unlike an
+    error that the caller is handling, it was never raised, so it has no traceback.
+    """
+    hidden = error.__context__
+    return hidden if hidden is not None and hidden.__traceback__ is None else None
 
 
 def is_local_to_command(error: BaseException) -> bool:

@@ -5,13 +5,14 @@ from __future__ import annotations
 import inspect
 import sqlite3
 from collections.abc import Callable, Generator, Iterator, Mapping
-from contextlib import AbstractContextManager, contextmanager
+from contextlib import AbstractContextManager, closing, contextmanager
 from pathlib import Path
 from threading import get_ident
-from typing import Any, ClassVar, Self
+from typing import Any, ClassVar, Final, Self
 
 from ..core.rules import Rule
 from ..errors import ConfigurationError, LocalFailure, StorageError
+from ..machines.program.signature import index_parameter
 from ..machines.transactions.local_failures import is_local
 from . import snapshots
 from .database import Database
@@ -21,6 +22,23 @@ from .own_tables import OwnTables
 from .reading import content_of
 from .scripts import Scripts
 from .store import Store
+
+_EXTENSIBLE: Final = frozenset(("tables", "migrations", "open", "close", "transaction"))
+"""The public names of `SqliteMachine` that a subclass may define."""
+
+_OPTIONS_WITH_EFFECT: Final = (
+    "CASE_SENSITIVE_LIKE",
+    "DQS=0",
+    "ENABLE_FTS3",
+    "ENABLE_FTS5",
+    "ENABLE_ICU",
+    "ENABLE_MATH_FUNCTIONS",
+    "ENABLE_RTREE",
+    "ENABLE_UPDATE_DELETE_LIMIT",
+    "LIKE_DOESNT_MATCH_BLOBS",
+    "SOUNDEX",
+)
+"""The options of a build of SQLite that change the results of statements."""
 
 
 class SqliteMachine:
@@ -61,6 +79,12 @@ class SqliteMachine:
             raise ConfigurationError(
                 f"{cls.__name__}.use_version would replace the migrations: read self.version instead"
             )
+        for name, original in vars(SqliteMachine).items():
+            is_reserved = not name.startswith("_") and name not in _EXTENSIBLE
+            if is_reserved and inspect.getattr_static(cls, name) is not original:
+                raise ConfigurationError(
+                    f"{cls.__name__}.{name} would replace a part of SqliteMachine: give it another name"
+                )
 
     def __new__(cls, *_arguments: Any, **_options: Any) -> Self:
         # This is not in `__init__`, which a subclass may replace without calling it.
@@ -75,7 +99,7 @@ class SqliteMachine:
         return self
 
     def __wrap_apply(self, method: Callable[..., object]) -> Callable[..., object]:
-        wants_index = _accepts_index(method)
+        wants_index = index_parameter(self) is not None
 
         def apply(command: object, index: int = 0, /) -> object:
             store = self.__opened()
@@ -148,7 +172,10 @@ class SqliteMachine:
         return owner
 
     def describe_engine(self) -> str:
-        return f"SQLite {sqlite3.sqlite_version}"
+        with closing(sqlite3.connect(":memory:")) as connection:
+            built_with = {option for (option,) in connection.execute("PRAGMA compile_options")}
+        options = [option for option in _OPTIONS_WITH_EFFECT if option in built_with]
+        return " ".join(("SQLite", sqlite3.sqlite_version, *options))
 
     def applied_index(self) -> int:
         with self.__own_tables() as tables:
@@ -197,9 +224,3 @@ class SqliteMachine:
         # A subclass may extend `close` and `open`, and expects one call of each.
         SqliteMachine.close(self)
         self.__open(file)
-
-
-def _accepts_index(apply: Callable[..., object]) -> bool:
-    """Whether a method has a second positional parameter."""
-    kinds = (inspect.Parameter.POSITIONAL_ONLY, inspect.Parameter.POSITIONAL_OR_KEYWORD)
-    return sum(parameter.kind in kinds for parameter in inspect.signature(apply).parameters.values()) > 1

@@ -9,28 +9,23 @@ from __future__ import annotations
 import sqlite3
 from collections.abc import Callable, Generator, Iterator
 from contextlib import ExitStack, closing
-from typing import Any, Final, Generic, NamedTuple, TypeVar
+from typing import Final, Generic, NamedTuple, TypeVar
 
 import msgspec
 
 from ..wire.results import listed
+from .layouts import SEQUENCES, Layout, layout_of
 from .own_tables import OWN_TABLES, OwnTables
 from .sql_text import normalized, quoted
+from .virtual_tables import INDEX_SUFFIXES
 
 T = TypeVar("T")
 
 PART_BYTES: Final = 256 << 10
 """A part ends with the row that reaches this size."""
 
-SEQUENCES: Final = "sqlite_sequence"
-"""The table in which SQLite keeps the counters of AUTOINCREMENT."""
-
 _INVALID_TEXT: Final = 1
 """The extension type of MessagePack for a text that is not UTF-8. `CAST(blob AS TEXT)` can store one."""
-
-_ROWID_NAMES: Final = ("rowid", "_rowid_", "oid")
-_INDEX_SUFFIXES: Final = ("data", "idx", "segments", "segdir", "stat", "node", "parent", "rowid")
-"""The tables in which virtual tables keep their indexes."""
 
 _ENCODE: Final = msgspec.msgpack.Encoder().encode
 
@@ -47,14 +42,6 @@ class Definition(NamedTuple):
     def has_rows(self) -> bool:
         """A virtual table keeps its rows in other tables."""
         return self.kind == "table" and not self.is_virtual
-
-
-class Layout(NamedTuple):
-    """How the rows of a table are copied. columns: what an insert needs. order: the end of the SELECT statement."""
-
-    table: str
-    columns: tuple[str, ...]
-    order: str
 
 
 class Reader:
@@ -83,7 +70,7 @@ class Reader:
     def layouts(self) -> list[Layout]:
         """The counters come last, because inserts into the other tables change them."""
         tables = [each.name for each in self.definitions() if each.has_rows]
-        return [self._layout_of(table) for table in (*tables, SEQUENCES)]
+        return [layout_of(self._connection, table) for table in (*tables, SEQUENCES)]
 
     def rows(self, layout: Layout) -> Iterator[bytes]:
         """Encoded lists of rows."""
@@ -102,36 +89,6 @@ class Reader:
                     size_bytes = 0
         if rows:
             yield listed(rows)
-
-    def _layout_of(self, table: str) -> Layout:
-        described = self._all("SELECT name, hidden, pk FROM pragma_table_xinfo(?)", table)
-        columns = tuple(name for name, is_generated, _ in described if not is_generated)
-        has_key = any(is_key for _, _, is_key in described)
-        # The index of the primary key. It ends with the rowid, if the table has one.
-        index = self._all(
-            "SELECT part.cid, part.name, part.coll, part.desc, part.key "
-            "FROM pragma_index_list(?) AS list, pragma_index_xinfo(list.name) AS part "
-            "WHERE list.origin = 'pk' ORDER BY part.seqno",
-            table,
-        )
-        is_without_rowid = bool(index) and index[-1][0] != -1
-        if is_without_rowid:
-            terms = [
-                f"{quoted(name)} COLLATE {quoted(collation)} {'DESC' if is_descending else 'ASC'}"
-                for _, name, collation, is_descending, is_key in index
-                if is_key
-            ]
-            return Layout(table, columns, f"ORDER BY {', '.join(terms)}")
-        is_key_the_rowid = has_key and not index
-        if is_key_the_rowid:
-            return Layout(table, columns, "NOT INDEXED")
-        # If columns have all names of the rowid, no statement can read it, and only its order matters.
-        taken = {name.lower() for name, _, _ in described}
-        rowid = [name for name in _ROWID_NAMES if name not in taken][:1]
-        return Layout(table, (*rowid, *columns), "NOT INDEXED")
-
-    def _all(self, sql: str, table: str) -> list[tuple[Any, ...]]:
-        return self._connection.execute(sql, (table,)).fetchall()
 
 
 class Reading(Generic[T]):
@@ -173,7 +130,7 @@ def content_of(reader: Reader) -> Generator[tuple[str, bytes]]:
     yield "sqlite_master", _ENCODE([normalized(each.sql) for each in definitions])
     # Versions of SQLite may build different indexes for equal rows.
     indexes = {
-        f"{each.name}_{suffix}" for each in definitions if each.is_virtual for suffix in _INDEX_SUFFIXES
+        f"{each.name}_{suffix}" for each in definitions if each.is_virtual for suffix in INDEX_SUFFIXES
     }
     for layout in reader.layouts():
         if layout.table not in indexes:

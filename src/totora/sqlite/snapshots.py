@@ -16,8 +16,9 @@ import msgspec
 from msgspec.msgpack import Ext
 
 from ..errors import ConfigurationError
+from .layouts import SEQUENCES
 from .own_tables import OwnTables, Position
-from .reading import SEQUENCES, Definition, Reader
+from .reading import Definition, Reader
 from .sql_text import quoted
 
 SYNC_BYTES: Final = 16 << 20

@@ -7,10 +7,14 @@ import sqlite3
 from collections.abc import Iterator
 from functools import lru_cache
 from itertools import pairwise
-from typing import Final
+from typing import Final, NamedTuple
+
+from .virtual_tables import OPTIONS
 
 CHECKED_STATEMENTS_MAX: Final = 256
 """The number of statements whose check is remembered."""
+CHECKED_CHARACTERS_MAX: Final = 8 << 10
+"""The check of a longer statement is not remembered. It usually contains its values, and comes only once."""
 
 _TOKEN: Final = re.compile(
     r"""
@@ -41,7 +45,15 @@ _REFUSED_PAIRS: Final = {
     ),
 }
 _FILE_DETAILS: Final = frozenset(
-    ("sqlite_master", "sqlite_schema", "pragma_data_version", "pragma_page_size")
+    (
+        "sqlite_master",
+        "sqlite_schema",
+        "sqlite_temp_master",
+        "sqlite_temp_schema",
+        "pragma_data_version",
+        "pragma_page_size",
+        "pragma_quick_check",
+    )
 )
 """SQLite reads these itself while it executes other statements, so the authorizer must allow them."""
 
@@ -71,23 +83,49 @@ def statements_of(script: str) -> Iterator[str]:
         yield script[start:]
 
 
-@lru_cache(CHECKED_STATEMENTS_MAX)
-def refusal_of_query(sql: str) -> str | None:
-    """Why a query may not execute this statement; None: its text shows no reason."""
-    first_word = next((token for token in tokens_of(sql) if token != ";"), "")
-    return _REFUSED_BEGINNINGS.get(first_word)
+class Statement(NamedTuple):
+    """What the text of a statement shows. Its words are in lower case.
+
+    names: its words and its names in quotes.
+    refusal_in_query, refusal_in_command: why it may not be executed there; None: the text shows no reason.
+    """
+
+    first_word: str
+    names: frozenset[str]
+    refusal_in_query: str | None
+    refusal_in_command: str | None
 
 
-@lru_cache(CHECKED_STATEMENTS_MAX)
-def refusal_of_command(sql: str) -> str | None:
-    """Why a command may not execute this statement; None: its text shows no reason."""
-    for pair in pairwise(tokens_of(sql)):
-        if pair in _REFUSED_PAIRS:
-            return _REFUSED_PAIRS[pair]
-        name = pair[1].strip('"`[]').lower()
-        if name in _FILE_DETAILS:
-            return _DIFFERENT_FILES.format(name)
-    return refusal_of_query(sql)
+def statement_of(sql: str) -> Statement:
+    return _read_and_remember(sql) if len(sql) <= CHECKED_CHARACTERS_MAX else _read(sql)
+
+
+def _read(sql: str) -> Statement:
+    tokens = [token for token in tokens_of(sql) if token != ";"]
+    first_word = tokens[0] if tokens else ""
+    names = frozenset(token.strip('"`[]').lower() for token in tokens if not token.startswith("'"))
+    refusal = _REFUSED_BEGINNINGS.get(first_word)
+    return Statement(first_word, names, refusal, refusal or _refusal_in_command(tokens, names))
+
+
+_read_and_remember: Final = lru_cache(CHECKED_STATEMENTS_MAX)(_read)
+
+
+def _refusal_in_command(tokens: list[str], names: frozenset[str]) -> str | None:
+    if tokens[:1] == ["explain"]:
+        return _DIFFERENT_FILES.format("EXPLAIN")
+    if details := names & _FILE_DETAILS:
+        return _DIFFERENT_FILES.format(min(details))
+    is_virtual_table = tokens[:2] == ["create", "virtual"]
+    for token, following in pairwise(tokens):
+        if (token, following) in _REFUSED_PAIRS:
+            return _REFUSED_PAIRS[token, following]
+        if is_virtual_table and following == "=" and token not in OPTIONS:
+            return (
+                f"the option {token} is refused, because an index that disagrees with its text looks like a damaged "
+                "file: let the full-text table keep its own copy of the text"
+            )
+    return None
 
 
 def quoted(name: str) -> str:

@@ -9,10 +9,12 @@ from threading import get_ident
 from typing import Final, TypeVar
 
 from ..errors import ConfigurationError, LocalFailure
-from .checked import CommandConnection, QueryConnection
+from .checked import QueryConnection
+from .commands import CommandConnection
 from .database import Database
 from .failures import stopping_at_errors
 from .files import DatabaseFile
+from .migrations import run_script, try_without_rows
 from .own_tables import OwnTables, Position
 from .reading import Reader, Reading
 from .scripts import Scripts
@@ -43,6 +45,8 @@ class Store:
             opened.callback(self._commands.close)
             self.own_tables: Final = OwnTables(self._writer)
             self.version = self._load().version
+            if max(self.version, 1) < scripts.latest_version:
+                try_without_rows(scripts)
             self.migrate(1)
             # It is closed first, because only a last connection that can write removes the WAL.
             self._queries = QueryConnection(file.connect_reader(), file.path)
@@ -105,9 +109,8 @@ class Store:
 
     def _copy_wal(self) -> None:
         """Move what has piled up during a long read into the file. An idle node would leave that to its stop."""
-        with suppress(
-            sqlite3.Error
-        ):  # As for its own checkpoints, SQLite keeps the WAL and tries again later.
+        # After an error, SQLite keeps the WAL and tries again later, as it does for its own checkpoints.
+        with suppress(sqlite3.Error):
             self.own_tables.execute("PRAGMA wal_checkpoint(PASSIVE)").close()
 
     def migrate(self, version: int) -> None:
@@ -119,28 +122,12 @@ class Store:
         try:
             with self.transaction():
                 for number, script in self._scripts.between(self.version, version):
-                    self._run_script(number, script)
+                    run_script(self._commands, self._scripts.name_of(number), script)
                 with stopping_at_errors(self.file.path):
                     self.own_tables.store_version(version, self._scripts.checksum(version))
         finally:
             self._execute("PRAGMA foreign_keys = ON")
         self.version = version
-
-    def _run_script(self, version: int, script: str) -> None:
-        try:
-            self._database._call(self._commands, self._execute_and_check, script)
-        except sqlite3.Error as error:
-            raise ConfigurationError(
-                f"{self._scripts.name_of(version)} has failed, and was undone: {error}"
-            ) from error
-
-    def _execute_and_check(self, script: str) -> None:
-        self._database.executescript(script)
-        orphans = self._commands.execute('SELECT "table", parent FROM pragma_foreign_key_check', ())
-        if (orphan := self._commands.fetch(orphans.fetchone)) is not None:
-            raise sqlite3.IntegrityError(
-                f"a row of {orphan[0]} refers to a row that {orphan[1]} does not have"
-            )
 
     def _execute(self, sql: str) -> None:
         with stopping_at_errors(self.file.path):

@@ -1,0 +1,153 @@
+"""`CommandConnection`: executes the statements of commands, and undoes each command that fails."""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Callable, Generator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any, Final, NoReturn, TypeVar
+
+from .added_columns import last_columns_of, refusal_of_added_column
+from .authorizer import COMMAND_SAVEPOINT
+from .checked import CheckedConnection
+from .failures import is_local_to_command
+from .functions import Functions
+from .layouts import SEQUENCES
+from .own_tables import OWN, OwnTables
+from .rowids import REFUSAL_OF_ROWID, RowidChecks
+from .sql_text import Statement, statement_of
+from .virtual_tables import inner_tables_of
+
+T = TypeVar("T")
+
+_SAVEPOINT: Final = f"{OWN}SAVEPOINT {COMMAND_SAVEPOINT}"
+_RELEASE: Final = f"{OWN}RELEASE {COMMAND_SAVEPOINT}"
+_UNDO: Final = f"{OWN}ROLLBACK TO {COMMAND_SAVEPOINT}"
+
+_CHANGES_SCHEMA: Final = frozenset(("create", "alter", "drop"))
+_CLOSES_CURSORS: Final = _CHANGES_SCHEMA | {"rollback"}
+"""SQLite may abort other statements for these. For ROLLBACK TO, that depends on earlier commands of the transaction, which
+differ between replicas. So the cursors are always closed."""
+
+
+class CommandConnection(CheckedConnection):
+    """`call` needs an open transaction. The constructor raises sqlite3.Error."""
+
+    def __init__(self, connection: sqlite3.Connection, path: Path) -> None:
+        super().__init__(connection, path)
+        self._rowids = RowidChecks(connection, self._refuse_rowid)
+        self._follow_schema()
+        self._functions = Functions(connection, self._refuse_in_function)
+        self._has_changed_schema = False
+        """Whether the current command has done so."""
+        self._late_refusal: str | None = None
+        """Why a statement of the current command was refused after it took effect. The command fails even if it catches that."""
+
+    def call(self, method: Callable[..., T], *arguments: object) -> T:
+        self._has_changed_schema = False
+        self._late_refusal = None
+        self._execute_own(_SAVEPOINT)
+        self._begin_call()
+        try:
+            result = method(*arguments)
+            self._require_no_late_refusal()
+        except BaseException:
+            self._end_call()
+            self._undo()
+            raise
+        self._end_call()
+        self._execute_own(_RELEASE)
+        return result
+
+    def execute(self, sql: str, parameters: Any) -> sqlite3.Cursor:
+        self._require_no_late_refusal()
+        statement = statement_of(sql)
+        refusal = statement.refusal_in_command or self._refusal_of_inner_table(statement)
+        if statement.first_word in _CLOSES_CURSORS:
+            self._close_cursors()
+        try:
+            if statement.first_word == "alter":
+                cursor = self._alter_table(sql, parameters, refusal)
+            else:
+                cursor = self._execute(sql, parameters, refusal)
+        finally:
+            # A statement that has failed may have had an effect too, for example with OR FAIL.
+            self._inspect_effect(statement)
+        self._require_no_late_refusal()
+        return cursor
+
+    def close(self) -> None:
+        self._functions.close()
+        super().close()
+
+    def _refusal_of_inner_table(self, statement: Statement) -> str | None:
+        """The authorizer cannot tell the statements of the user from those of a virtual table."""
+        if self._inner_tables.names.isdisjoint(statement.names):
+            return None
+        name = min(self._inner_tables.names & statement.names)
+        return f"the name {name} is reserved for the data of a virtual table: use that table, or another name"
+
+    def _alter_table(self, sql: str, parameters: Any, refusal: str | None) -> sqlite3.Cursor:
+        with self._own_statements():
+            self._rowids.remove_triggers()  # A column may get one of the names of the rowid.
+            before = last_columns_of(self._connection)
+        cursor = self._execute(sql, parameters, refusal)
+        with self._own_statements():
+            self._late_refusal = refusal_of_added_column(self._connection, before)
+        return cursor
+
+    def _inspect_effect(self, statement: Statement) -> None:
+        is_undoing_schema = statement.first_word == "rollback" and self._has_changed_schema
+        if statement.first_word in _CHANGES_SCHEMA or is_undoing_schema:
+            self._has_changed_schema = True
+            with self._own_statements():
+                self._follow_schema()
+        if self._inner_tables.with_rowids or SEQUENCES in statement.names:
+            with self._own_statements():
+                if self._rowids.is_stored_without_trigger(self._inner_tables):
+                    self._late_refusal = REFUSAL_OF_ROWID
+
+    def _follow_schema(self) -> None:
+        self._inner_tables = inner_tables_of(self._connection)
+        self._rowids.add_triggers(self._inner_tables)
+
+    def _undo(self) -> None:
+        self._execute_own(_UNDO)
+        self._execute_own(_RELEASE)
+        with self._own_statements():
+            if self._has_changed_schema:
+                self._follow_schema()
+            if self._late_refusal == REFUSAL_OF_ROWID:  # The last rowid may be a random one.
+                OwnTables(self._connection).set_last_rowid(0)
+
+    @contextmanager
+    def _own_statements(self) -> Generator[None]:
+        """For statements of totora, which the authorizer does not judge, and which fail only if the storage does."""
+        if self.failure is not None:
+            raise self.failure
+        was_in_call = self._is_in_call
+        self._is_in_call = False
+        try:
+            yield
+        except (sqlite3.Error, MemoryError) as error:
+            self._fail(error)
+        finally:
+            self._is_in_call = was_in_call
+            self._refusal = None
+
+    def _is_failure(self, error: Exception) -> bool:
+        # Without the transaction, the earlier commands of the batch are lost, whatever the cause is.
+        return is_local_to_command(error) or not self._connection.in_transaction
+
+    def _require_no_late_refusal(self) -> None:
+        if self._late_refusal is not None:
+            raise sqlite3.NotSupportedError(self._late_refusal)
+
+    def _refuse_rowid(self) -> NoReturn:
+        self._late_refusal = REFUSAL_OF_ROWID
+        self._refuse_in_function(REFUSAL_OF_ROWID)
+
+    def _refuse_in_function(self, refusal: str) -> NoReturn:
+        self._refusal = refusal
+        raise sqlite3.NotSupportedError(refusal)
