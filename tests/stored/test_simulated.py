@@ -502,13 +502,24 @@ def test_comparison_finds_other_rows_and_a_repair_replaces_them():
     async def _(world, client):
         await add(client, "ab")
         host = await damage_follower(world)
-        assert "other values in rows" in await client.compare()
+        difference = await client.compare()
+        assert f"node {host.id} differs from a majority" in difference
+        assert "other values in rows" in difference
         await world.until(lambda: host.running.has_diverged)
         assert (await restart(host)).has_diverged
         await host.running.repair()
         assert await host.running.query(None) == ["a", "b"]
         assert await (await restart(host)).query(None) == ["a", "b"]
         assert host.machine.calls == []
+
+
+def test_comparison_names_a_leader_that_differs():
+    @play(SavedLedger, size=3)
+    async def _(world, client):
+        await add(client, "ab")
+        leader = await world.elected()
+        leader.machine.db.execute("UPDATE rows SET name = 'damaged'")
+        assert f"node {leader.id} differs from a majority" in await client.compare(timeout_s=60)
 
 
 def test_start_completes_an_interrupted_repair_once():

@@ -71,7 +71,7 @@ class _Opened:
 
     def __init__(self, machine: Any, directory: Path, thread: ThreadPoolExecutor) -> None:
         self.machine, self.directory, self._thread = machine, directory, thread
-        self.data = StoredData(machine, signature_of(machine).packages)
+        self.data = StoredData(machine)
 
     def call(self, job: Callable[..., T], *arguments: Any) -> T:
         return self._thread.submit(job, *arguments).result()

@@ -8,7 +8,7 @@ from functools import partial
 from typing import Final
 
 from ....errors import ConfigurationError, RaftError, Unavailable
-from ....types import LogIndex, Term
+from ....types import FAR_NS, LogIndex, Term
 from ..replica.full_comparison import STEP_NS, FullComparison
 from ..replica.replica import Replica
 
@@ -16,9 +16,12 @@ CONNECT_TIMEOUTS: Final = 2
 """A comparison waits for this many election timeouts for a member that is not connected."""
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class _Request:
-    """index: the end of the log when it arrived. absent_ns: the end of the wait for members to connect."""
+    """index: the end of the log when it arrived. absent_ns: the end of the wait for members to connect.
+
+    verdict_ns: when a difference that was found is reported.
+    """
 
     comparison: FullComparison
     term: Term
@@ -26,6 +29,7 @@ class _Request:
     absent_ns: int
     deadline_ns: int
     resolve: Callable[[str | RaftError | None], None]
+    verdict_ns: int = FAR_NS
 
 
 class Comparisons:
@@ -63,11 +67,19 @@ class Comparisons:
         obstacle = self._obstacle(request)
         if obstacle is None:
             comparison.step()
-        if obstacle is None and comparison.difference is None and not comparison.is_confirmed:
+        if obstacle is None and not self._is_decided(request):
             self._step_later(request)
         else:
             self._is_busy = False
             request.resolve(obstacle or comparison.difference or self._failure(request))
+
+    def _is_decided(self, request: _Request) -> bool:
+        """Two members may differ before the third has reported. A moment later it is known which of them is wrong."""
+        if request.comparison.difference is None:
+            return request.comparison.is_confirmed
+        now = self._context.clock.now_ns()
+        request.verdict_ns = min(request.verdict_ns, now + self._context.settings.election_min_ns)
+        return now >= request.verdict_ns
 
     def _obstacle(self, request: _Request) -> RaftError | None:
         raft, now = self._raft, self._context.clock.now_ns()

@@ -15,7 +15,7 @@ from ....errors import CommandFailed, ConfigurationError, LocalFailure, RaftErro
 from ....machines.transactions.local_failures import causes_of, is_of_the_disk
 from ....ports import VersionedMachine
 from ....types import LogIndex
-from ....wire.results import Results, decode_results
+from ....wire.results import RecordedFailure, Results, decode_results
 from ..apply.batches import encode_outcomes
 from .failures import may_be_of_storage
 
@@ -74,8 +74,8 @@ class StoredData:
     engine: see `stored.DescribesEngine`; empty: the machine does not say.
     """
 
-    def __init__(self, machine: Any, packages: frozenset[str]) -> None:
-        self._machine, self._packages = machine, packages
+    def __init__(self, machine: Any) -> None:
+        self._machine = machine
         self._transaction = machine.transaction if isinstance(machine, stored.Transacting) else nullcontext
         self._keeper = machine if isinstance(machine, stored.KeepsResults) else None
         self._forgetter = machine if isinstance(machine, stored.ForgetsResults) else None
@@ -182,7 +182,7 @@ class StoredData:
         """The outcomes of a batch that the data includes. None: the machine has not kept all of them."""
         if self._keeper is not None:
             data = self._keeper.kept_results(first_index)
-            return None if data is None else decode_results(_DECODE(data), first_index, self._packages)
+            return None if data is None else _outcomes_in(_DECODE(data), first_index)
         try:
             return [self._machine.result_at(index) for index in range(first_index, first_index + count)]
         except KeyError:
@@ -222,6 +222,14 @@ class StoredData:
                 f"applied_index() is {self.opened_index:,} after restore(), but it was {saved_index:,} at snapshot(): "
                 "put the index into the snapshot, and restore it with the data"
             )
+
+
+def _outcomes_in(results: Results, first_index: LogIndex) -> list[object]:
+    """Errors stay encoded, so that a client gets the same one as without the restart."""
+    outcomes: list[object] = list(decode_results(results, first_index, frozenset()))
+    for raised in results.raised:
+        outcomes[raised.position] = RecordedFailure(raised)
+    return outcomes
 
 
 def _causes(error: Exception) -> Iterator[Exception]:

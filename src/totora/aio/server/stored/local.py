@@ -19,7 +19,7 @@ class LocalStored(LocalMachine):
         require_usable(self.machine)
         # This runs on the event loop, so it must not call the machine. Each job for the thread has the version instead.
         time = MachineTime(None)
-        self.data = StoredData(self.machine, self.signature.packages)
+        self.data = StoredData(self.machine)
         self.stored_state = StoredState(
             self.machine, self.data, self.codec, self.signature, time, self.program
         )
