@@ -10,9 +10,9 @@ A start calls `open`, `claim`, `describe_engine` and `applied_index`, and then `
 Transactions of commands, queries and the parts of snapshots follow in turn, and `close` is last.
 
 A stored machine may also be a `ports.VersionedMachine`. Its `use_version` is called outside of transactions, and an error
-stops the node. It may change the data if it stores the version in the same transaction, ignores lower ones, and stores the
-index of failed commands too. A stored machine cannot be a `ports.TimedMachine` or a `ports.NumberingMachine`, because a
-crash could lose or repeat what their methods change.
+stops the node. It may change the data if it follows the rules of `StoresVersion`.
+A stored machine cannot be a `ports.TimedMachine` or a `ports.NumberingMachine`, because a crash
+could lose or repeat what their methods change.
 """
 
 from __future__ import annotations
@@ -36,6 +36,7 @@ __all__ = [
     "Openable",
     "RecallsResults",
     "StoredMachine",
+    "StoresVersion",
     "Transacting",
 ]
 
@@ -182,12 +183,12 @@ class JudgesErrors(Protocol):
     would let this replica differ from the others. `LocalFailure` and `MemoryError` in a command always stop the node.
 
     Without this method, so does every `OSError`, and every error of a database driver such as `sqlite3`, except for
-    `IntegrityError` and `DataError`. Errors that have led to the raised one count too. A query stops the node only if the
-    disk is full or damaged.
+    `IntegrityError` and `DataError`. Errors that have led to the raised one count too. A query or a snapshot stops the node
+    only if the disk is full or damaged.
     """
 
     def is_storage_failure(self, error: Exception, /) -> bool:
-        """Whether an error of `apply` or `query`, or one that has led to it, may not happen on the other nodes."""
+        """Whether an error of a command, a query or a snapshot, or one that has led to it, may not happen on the other nodes."""
         ...
 
 
@@ -203,7 +204,7 @@ class HasSnapshots(Protocol):
         different parts.
 
         If the iterator has `close`, that is called at the end, also if not all parts were read. After an error the node
-        continues, and keeps its log.
+        continues and keeps its log, unless its storage has failed (`JudgesErrors`).
         """
         ...
 
@@ -225,6 +226,25 @@ class Comparable(Protocol):
 
         The name is that of a table, for example, and may be repeated. The node computes a checksum of all bytes with the same
         name, and reports the names that differ. So equal data must give equal bytes, in the same order.
+        """
+        ...
+
+
+@runtime_checkable
+class StoresVersion(Protocol):
+    """A stored machine whose `use_version` changes the data, for example its tables.
+
+    It stores the version in the same transaction, and ignores lower ones. It also stores the index of a failed command, which
+    could otherwise come again and meet other tables.
+    """
+
+    def applied_version(self) -> int:
+        """Return the stored version. After a start it may be ahead of the node, which then takes no snapshot.
+
+        Example::
+
+            def applied_version(self):
+                return self.db.execute("PRAGMA user_version").fetchone()[0]
         """
         ...
 

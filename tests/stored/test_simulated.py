@@ -21,6 +21,8 @@ from totora import (
     OutcomeUnknown,
     QueryFailed,
     Settings,
+    SnapshotFailed,
+    SqliteMachine,
 )
 from totora.aio.remote.backup import back_up
 from totora.aio.server.apply import calls
@@ -382,6 +384,74 @@ def test_query_stops_the_node_only_for_a_damaged_disk():
         host.fail_next("expected")
         await asyncio.gather(node.query(None), return_exceptions=True)
         assert await node.stopped() is error
+
+
+def test_snapshot_stops_the_node_only_for_a_damaged_disk():
+    errors = [OSError(5, "Input/output error"), ValueError("a mistake")]
+
+    class Unreadable(SavedLedger):
+        def snapshot(self):
+            raise errors.pop()
+
+    @play(Unreadable)
+    async def _(world, client):
+        host = world.hosts[1]
+        await add(client, "a")
+        with pytest.raises(SnapshotFailed, match="a mistake"):
+            await host.running.snapshot()
+        host.fail_next("expected")
+        await asyncio.gather(host.running.snapshot(), return_exceptions=True)
+        assert "Input/output error" in str(await host.running.stopped())
+
+
+def test_data_of_a_later_version_gets_into_no_snapshot():
+    @play(type("Ahead", (SavedLedger,), {"applied_version": lambda self: 2}))
+    async def _(world, client):
+        await add(client, "a")
+        with pytest.raises(SnapshotFailed, match="it has version 2"):
+            await world.hosts[1].running.snapshot()
+
+
+def with_migration(script):
+    class Names(SqliteMachine):
+        tables = "CREATE TABLE names(name)"
+        migrations = {2: script} if script else {}
+
+        def apply(self, name: str) -> int:
+            return self.version
+
+        def query(self, _: None) -> int:
+            return self.version
+
+    return Names
+
+
+ONE, OTHER = (f"INSERT INTO names VALUES ({number})" for number in (100, 101))
+
+
+def test_version_waits_until_the_members_have_the_same_migration():
+    @play(with_migration(None), size=3)
+    async def _(world, client):
+        await add(client, "a")
+        for id, script in ((1, ONE), (2, ONE), (3, OTHER)):
+            world.machine = with_migration(script)
+            await restart(world.hosts[id])
+        await world.sleep(20)
+        assert await client.apply("b") == 1
+        world.machine = with_migration(ONE)
+        await restart(world.hosts[3])
+        await world.sleep(20)
+        assert await client.apply("c") == 2
+        assert await client.compare() is None
+
+
+def test_new_cluster_with_different_scripts_warns():
+    machines = [with_migration(script)() for script in (ONE, ONE, OTHER)]
+
+    @play(machines.pop, size=3)
+    async def _(world, client):
+        warnings = await world.until(lambda: events(world, "engine_differs"))
+        assert "different scripts for the tables of version 2" in warnings[0]["why"]
 
 
 def test_skipped_entry_reaches_no_machine():

@@ -16,7 +16,7 @@ from ..machines.program.signature import index_parameter
 from ..machines.transactions.local_failures import is_local
 from . import snapshots
 from .database import Database
-from .failures import describe_failure, stopping_at_errors
+from .failures import describe_failure, is_damage, stopping_at_errors
 from .files import DatabaseFile
 from .own_tables import OwnTables
 from .reading import content_of
@@ -147,6 +147,14 @@ class SqliteMachine:
 
     # -- for the node
 
+    @property
+    def __totora_scripts__(self) -> dict[int, str]:
+        """A checksum for each version with a script. The members compare them."""
+        scripts = self.__scripts()
+        return {
+            version: scripts.checksum(version) for version, _ in scripts.between(0, scripts.latest_version)
+        }
+
     def open(self, directory: Path, /) -> None:
         if self.__store is not None:
             raise ConfigurationError(f"this {type(self).__name__} is open already: give each node its own")
@@ -181,6 +189,9 @@ class SqliteMachine:
         with self.__own_tables() as tables:
             return tables.position().applied_index
 
+    def applied_version(self) -> int:
+        return self.__opened().version
+
     def use_version(self, version: int, /) -> None:
         try:
             self.__opened().migrate(version)
@@ -204,10 +215,11 @@ class SqliteMachine:
             tables.forget_results(before_index)
 
     def is_storage_failure(self, error: Exception, /) -> bool:
-        # `db` has judged its own errors. Those of other files count as they do for every state machine.
+        # `db` has judged its own errors. Those of a snapshot may show damage.
+        # Those of other files count as they do for every state machine.
         if isinstance(error, OSError):
             return is_local(error, Rule.LOCAL_FAILURES)
-        return isinstance(error, LocalFailure)
+        return isinstance(error, LocalFailure) or is_damage(error)
 
     def snapshot(self) -> Iterator[bytes]:
         return self.__opened().begin_reading(snapshots.parts_of)

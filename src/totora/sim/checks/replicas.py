@@ -325,6 +325,7 @@ class _StoredReplica:
         # The node finds the optional methods by their names.
         vars(self).update({name: getattr(machine, name) for name in HOOKS if hasattr(machine, name)})
         vars(self).pop("close", None)
+        self.__totora_scripts__ = getattr(machine, "__totora_scripts__", {})
 
     def applied_index(self) -> int:
         index: int = self.machine.applied_index()

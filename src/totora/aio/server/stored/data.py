@@ -121,6 +121,10 @@ class StoredData:
             )
         return index
 
+    def applied_version(self) -> int:
+        """0: the machine stores none."""
+        return self._machine.applied_version() if isinstance(self._machine, stored.StoresVersion) else 0
+
     def use_version(self, version: int) -> None:
         if version != self._version and isinstance(self._machine, VersionedMachine):
             self._machine.use_version(version)
@@ -172,11 +176,17 @@ class StoredData:
         try:
             return Answer(self._machine.query(query))
         except Exception as error:
-            # In doubt it only fails: it changes nothing, and a client could otherwise stop one node after another.
-            judge = self._judge or is_of_the_disk
-            if any(isinstance(each, LocalFailure) or judge(each) for each in _causes(error)):
+            if self.stops_reading(error):
                 raise
             return Answer(None, error)
+
+    def stops_reading(self, error: Exception) -> bool:
+        """Whether an error of a query or a snapshot stops the node.
+
+        In doubt it does not: nothing has changed, and a client could otherwise stop one node after another.
+        """
+        judge = self._judge or is_of_the_disk
+        return any(isinstance(each, LocalFailure) or judge(each) for each in _causes(error))
 
     def recall(self, first_index: LogIndex, count: int) -> Sequence[object] | None:
         """The outcomes of a batch that the data includes. None: the machine has not kept all of them."""

@@ -9,6 +9,7 @@ from ....errors import ConfigurationError
 
 HOOKS: Final = {
     "applied_index": (),
+    "applied_version": (),
     "open": ("directory",),
     "close": (),
     "claim": ("owner",),

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from functools import partial
 from typing import Final, NamedTuple
 
+from ....errors import LocalFailure, SnapshotFailed
 from ..apply.applier import Applier
 from ..apply.parts import Piece
 from ..apply.progress import ignore
@@ -29,6 +30,7 @@ class StoredSaver(StateSaver):
     def __init__(self, node: NodeContext, applier: Applier, local: LocalStored) -> None:
         super().__init__(node, applier)
         self._progress, self._data, self._state = applier.progress, local.data, local.stored_state
+        self._fail = node.fail
         self._group_bytes = node.settings.threshold(GROUP_BYTES)
         self._reading: SaveJob | None = None
         """The job of which the thread reads a group."""
@@ -58,7 +60,17 @@ class StoredSaver(StateSaver):
             self._resume(job)
 
     def _read(self, pieces: Iterator[Piece]) -> _Group:
-        """Runs in the thread."""
+        """Runs in the thread. Raises LocalFailure if the storage has failed."""
+        try:
+            return self._next_group(pieces)
+        except (SnapshotFailed, LocalFailure):
+            raise
+        except Exception as error:
+            if self._data.stops_reading(error):
+                raise LocalFailure(f"the data of the state machine cannot be read: {error!r:.200}") from error
+            raise
+
+    def _next_group(self, pieces: Iterator[Piece]) -> _Group:
         until_ns = self._clock.awake_ns() + GROUP_NS
         group: list[Piece] = []
         size_bytes = 0
@@ -71,6 +83,8 @@ class StoredSaver(StateSaver):
         return _Group(group, is_last=True)
 
     def _has_read(self, job: SaveJob, group: _Group | None, error: BaseException | None) -> None:
+        if isinstance(error, LocalFailure):
+            self._fail(error)
         if self._job is not job:
             return
         self._reading = None

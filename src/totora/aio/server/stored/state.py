@@ -148,6 +148,9 @@ class StoredState(MachineState):
         stored_index = self._data.applied_index()
         if stored_index > index:
             raise SnapshotFailed(f"the stored data is newer: it includes entry {stored_index:,}")
+        # A new cluster has no version yet, and its first one counts as 1.
+        if (stored_version := self._data.applied_version()) > max(version, 1):
+            raise SnapshotFailed(f"the stored data is newer: it has version {stored_version}")
         return stored_index
 
 
