@@ -1,4 +1,4 @@
-"""Processor time and memory of other processes, as reported by the kernel."""
+"""Processor time, memory and I/O of other processes, as reported by the kernel."""
 
 from __future__ import annotations
 
@@ -8,9 +8,17 @@ import time
 from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
-__all__ = ["Usage", "family_processor_s", "memory_bytes", "peak_memory_bytes", "peak_mib", "reset_peaks"]
+__all__ = [
+    "Usage",
+    "family_processor_s",
+    "io_bytes",
+    "memory_bytes",
+    "peak_memory_bytes",
+    "peak_mib",
+    "reset_peaks",
+]
 
 _LIBC: Final = ctypes.CDLL(None)
 
@@ -70,6 +78,17 @@ def _status_bytes(id: int, name: str) -> int:
         if line.startswith(name):
             return int(line.split()[1]) << 10
     return 0
+
+
+class IoBytes(NamedTuple):
+    read: int
+    written: int
+
+
+def io_bytes(id: int) -> IoBytes:
+    """Return how many bytes a process has read and written so far, whether or not they were in the cache (proc_pid_io(5))."""
+    counters = dict(line.split(": ") for line in Path(f"/proc/{id}/io").read_text().splitlines())
+    return IoBytes(int(counters["rchar"]), int(counters["wchar"]))
 
 
 def reset_peaks(ids: Iterable[int]) -> None:

@@ -35,14 +35,17 @@ from ..storage.frozen import Frozen, frozen
 from ..storage.identity import LOCK
 from ..storage.rescue import rescue
 from ..storage.restoring import plan, restore
+from ..stored import StoredMachine
 from ..types import Address, LogIndex, NodeId
 from .host.user_code.program import LIBRARY_ONLY
 from .missing_declarations import find_conflicts
 from .node import Node
 from .server.apply.checksum_entries import checksum_entry_in
 from .server.apply.local_machine import LocalMachine, LocalObjects
+from .server.stored.local import LocalStored
 from .service import Service
 from .system.disk import RealDisk
+from .system.machine_directory import MACHINE_DIRECTORY
 from .system.real import real_ports
 
 POLL_S: Final = 0.01
@@ -51,6 +54,11 @@ SNAPSHOT_TIMEOUT_S: Final = 3_600.0
 _ADDRESS: Final = ("check.invalid", 1)
 _SETTINGS: Final = Settings(segment_bytes=1 << 20, migration_timeout_s=3_600)
 """The check does not know how much time the nodes give migrations."""
+
+_EXECUTED_AGAIN: Final = (
+    "it executes commands again, and no checksum of their effect was recorded: give the machine snapshot() and "
+    "restore(), and check a new backup"
+)
 
 _Node: TypeAlias = Node[Any, Any, Any, Any]
 
@@ -84,7 +92,7 @@ def check_upgrade(
     source: str | PathLike[str],
     objects: Service | Iterable[Replicated | Handle] | None = None,
     *,
-    machine: StateMachine[Any, Any, Any, Any] | None = None,
+    machine: StateMachine[Any, Any, Any, Any] | StoredMachine[Any, Any, Any, Any] | None = None,
     entry_type: type[Any] | UnionType | None = None,
     allow_unchecked: bool = False,
 ) -> UpgradeReport:
@@ -95,7 +103,7 @@ def check_upgrade(
 
     source: a backup, or the data directory of a stopped node. It is copied to a temporary directory.
     objects, machine, entry_type: as in `Node`; `objects` may also be a `Service`. Afterwards they have the state that a
-        restored cluster has before it runs a timer.
+        restored cluster has before it runs a timer. A stored machine must have `open`, with which it gets a copy of its files.
     allow_unchecked: pass if the program starts, although the data lacks the checksums or schemas to compare.
 
     Raises ConfigurationError, which lists all missing declarations as code, and StorageError, OSError.
@@ -113,6 +121,11 @@ def check_upgrade(
             settings=replace(_SETTINGS, execute_on=execute_on),
             ports=lambda: _ports(copy),
         )
+        if isinstance(stored := node._local_machine, LocalStored) and not stored.data.takes_directory:
+            raise ConfigurationError(
+                f"{type(machine).__name__} chooses its files itself, so the check could change the data of a node: "
+                "give it open(directory), and keep its files there"
+            )
         with frozen(RealDisk(str(copy), read_only=True), random.SystemRandom()) as found:
             unchecked = _unchecked(found, node._local_machine)
             why_not_back, back_unless = _way_back(found, node, execute_on)
@@ -129,6 +142,8 @@ def check_upgrade(
                 error.index = index
             error.args = (message,)
             raise
+    if unchecked is _EXECUTED_AGAIN and isinstance(stored, LocalStored) and not stored.data.current_index:
+        unchecked = None
     if unchecked is not None and not allow_unchecked:
         raise ConfigurationError(f"the program starts, but {unchecked}")
     if node._local_machine is not None:
@@ -174,6 +189,8 @@ def _copy(source: Path, copy: Path) -> tuple[NodeId, LogIndex]:
         for file in source.iterdir():
             if file.is_file() and file.name != LOCK:
                 shutil.copyfile(file, copy / file.name)
+        if (source / MACHINE_DIRECTORY).is_dir():
+            shutil.copytree(source / MACHINE_DIRECTORY, copy / MACHINE_DIRECTORY)
     recovery = rescue(disk, rng, _SETTINGS.segment_bytes, time.time_ns())
     return recovery.node_id, recovery.last_index
 
@@ -189,6 +206,8 @@ def _unchecked(found: Frozen, local: LocalMachine | None) -> str | None:
     entries = [each for each in map(checksum_entry_in, recovered.tail) if each and each.program]
     if local is None or local.program in (LIBRARY_ONLY, entries[-1].program if entries else None):
         return None
+    if not local.is_in_memory:  # Only the start can tell whether its data lacks commands.
+        return _EXECUTED_AGAIN
     if local.takes_snapshots and not local.signature.has_objects and not _restores_exactly(found, local):
         return (
             "after restore() its snapshot differs from the stored one: if you have changed the format, check "

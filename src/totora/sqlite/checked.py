@@ -1,0 +1,167 @@
+"""What the connections for the user's SQL have in common, and the one for queries.
+
+They refuse what would make replicas differ. They also remember a failure of the storage, because the user's code may catch it.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+import weakref
+from abc import ABC, abstractmethod
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any, Final, NoReturn, TypeVar
+
+from ..errors import LocalFailure
+from .authorizer import refusal_of_action
+from .failures import code_of, error_of_parameter, failure_of, is_damage
+from .own_tables import OWN
+from .sql_text import statement_of
+
+T = TypeVar("T")
+
+ROW_BYTES_MAX: Final = 32 << 20
+"""The largest row or value. A snapshot and a restore hold several copies of one row in memory."""
+
+# A build of SQLite can raise these limits, and a statement must fail on all replicas or on none.
+_LIMITS: Final = {
+    sqlite3.SQLITE_LIMIT_VARIABLE_NUMBER: 32_766,
+    sqlite3.SQLITE_LIMIT_EXPR_DEPTH: 1_000,
+    sqlite3.SQLITE_LIMIT_COLUMN: 1_999,  # One less than by default, because a snapshot also selects the rowid.
+}
+
+
+class CheckedConnection(ABC):
+    """What commands and queries have in common.
+
+    failure: the first failure of the storage. Nothing is executed after it, because SQLite may have ended the transaction.
+    """
+
+    def __init__(self, connection: sqlite3.Connection, path: Path) -> None:
+        self._connection = connection
+        self._path = path
+        self._own_cursor = connection.cursor()
+        self.failure: LocalFailure | None = None
+        self._is_in_call = False
+        self._refusal: str | None = None
+        """Why a callback has stopped the current statement. SQLite does not pass that on."""
+        self._cursors: set[weakref.ref[sqlite3.Cursor]] = set()
+        """Those of the current call that may have more rows."""
+        self._own_row_bytes_max = connection.getlimit(sqlite3.SQLITE_LIMIT_LENGTH)
+        """The results of a batch are one row, which may be larger than those of the user."""
+        for category, limit in _LIMITS.items():
+            connection.setlimit(category, limit)
+        connection.set_authorizer(self._authorize)
+
+    @abstractmethod
+    def call(self, method: Callable[..., T], *arguments: object) -> T:
+        """Run code of the user, which may call `execute` and `fetch`."""
+
+    @abstractmethod
+    def execute(self, sql: str, parameters: Any) -> sqlite3.Cursor: ...
+
+    @abstractmethod
+    def _is_failure(self, error: Exception) -> bool: ...
+
+    def fetch(self, cursor: sqlite3.Cursor, method: Callable[..., T], *arguments: object) -> T:
+        """Call a method of a cursor. SQLite computes each row on demand, so this can fail like `execute`."""
+        if cursor.description is not None and weakref.ref(cursor) not in self._cursors:
+            raise sqlite3.NotSupportedError(
+                "this cursor was closed by an undone block, by a change of the tables, or by the end of its call: "
+                "read its rows with fetchall() first"
+            )
+        try:
+            return method(cursor, *arguments)
+        except (sqlite3.Error, MemoryError) as error:
+            self._raise_for(error)
+
+    def close(self) -> None:
+        self._connection.close()
+
+    def _execute(self, sql: str, parameters: Any, refusal: str | None) -> sqlite3.Cursor:
+        if self.failure is not None:
+            raise self.failure
+        if refusal is not None:
+            raise sqlite3.NotSupportedError(refusal)
+        try:
+            cursor = self._connection.execute(sql, parameters)
+        except (sqlite3.Error, MemoryError) as error:
+            self._raise_for(error)
+        if cursor.description is not None:
+            self._cursors.add(weakref.ref(cursor, self._cursors.discard))
+        return cursor
+
+    def _execute_own(self, sql: str) -> None:
+        try:
+            self._own_cursor.execute(sql)
+        except (sqlite3.Error, MemoryError) as error:
+            self._fail(error)
+
+    def _begin_call(self) -> None:
+        self._is_in_call = True
+        self._connection.setlimit(sqlite3.SQLITE_LIMIT_LENGTH, ROW_BYTES_MAX)
+
+    def _end_call(self) -> None:
+        self._is_in_call = False
+        self._connection.setlimit(sqlite3.SQLITE_LIMIT_LENGTH, self._own_row_bytes_max)
+        # An unfinished cursor would affect later calls, until the garbage collector finds it.
+        self._close_cursors()
+        if self.failure is not None:
+            raise self.failure
+
+    def _close_cursors(self) -> None:
+        while self._cursors:
+            cursor = self._cursors.pop()()
+            if cursor is not None:
+                cursor.close()
+
+    def _raise_for(self, error: Exception) -> NoReturn:
+        refusal = self._refusal
+        self._refusal = None
+        if (real_error := error_of_parameter(error)) is not None:
+            raise real_error from None
+        if self._is_failure(error):
+            self._fail(error)
+        if refusal is not None:
+            raise sqlite3.NotSupportedError(refusal) from None
+        raise error
+
+    def _fail(self, error: Exception) -> NoReturn:
+        self.failure = failure_of(self._path, error)
+        raise self.failure
+
+    def _authorize(
+        self, action: int, first: str | None, second: str | None, database: str | None, _: str | None
+    ) -> int:
+        if not self._is_in_call:
+            return sqlite3.SQLITE_OK
+        refusal = refusal_of_action(action, (first or "").lower(), (second or "").lower(), database or "")
+        if refusal is None:
+            return sqlite3.SQLITE_OK
+        self._refusal = refusal
+        return sqlite3.SQLITE_DENY
+
+
+class QueryConnection(CheckedConnection):
+    """Executes queries on a connection that cannot write. They change no replica, so they may use all functions."""
+
+    def call(self, method: Callable[..., T], *arguments: object) -> T:
+        self._begin_call()
+        try:
+            return method(*arguments)
+        finally:
+            self._end_call()
+            # With an open savepoint of the user, later queries would see old rows.
+            if self._connection.in_transaction:
+                self._execute_own(f"{OWN}ROLLBACK")
+
+    def execute(self, sql: str, parameters: Any) -> sqlite3.Cursor:
+        return self._execute(sql, parameters, statement_of(sql).refusal_in_query)
+
+    def _raise_for(self, error: Exception) -> NoReturn:
+        if code_of(error) == sqlite3.SQLITE_READONLY:
+            self._refusal = "a query cannot change the database: use a command"
+        super()._raise_for(error)
+
+    def _is_failure(self, error: Exception) -> bool:
+        return is_damage(error)

@@ -1,0 +1,146 @@
+"""Reads the tables of the user and all their rows, in an order and an encoding that do not depend on the file.
+
+Equal rows need not give equal files: pages differ with the history of a replica and its version of SQLite. So snapshots and
+comparisons use the rows.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Callable, Generator, Iterator
+from contextlib import ExitStack, closing
+from typing import Final, Generic, NamedTuple, TypeVar
+
+import msgspec
+
+from ..wire.results import listed
+from .layouts import SEQUENCES, Layout, layout_of
+from .own_tables import OWN_TABLES, OwnTables
+from .sql_text import normalized, quoted
+from .virtual_tables import INDEX_SUFFIXES
+
+T = TypeVar("T")
+
+PART_BYTES: Final = 256 << 10
+"""A part ends with the row that reaches this size."""
+
+_INVALID_TEXT: Final = 1
+"""The extension type of MessagePack for a text that is not UTF-8. `CAST(blob AS TEXT)` can store one."""
+
+_ENCODE: Final = msgspec.msgpack.Encoder().encode
+
+
+class Definition(NamedTuple):
+    """A table, index, view or trigger of the user."""
+
+    kind: str
+    name: str
+    sql: str
+    is_virtual: bool
+
+    @property
+    def has_rows(self) -> bool:
+        """A virtual table keeps its rows in other tables."""
+        return self.kind == "table" and not self.is_virtual
+
+
+class Reader:
+    """One version of the database, which later transactions do not change. Raises sqlite3.Error."""
+
+    def __init__(self, connection: sqlite3.Connection) -> None:
+        self._connection = connection
+        connection.text_factory = _text_of
+        connection.execute("BEGIN")
+        self.position: Final = OwnTables(connection).position()  # The first read chooses the version.
+
+    def definitions(self) -> list[Definition]:
+        """In the order of their creation, on which the choice of an index and the order of triggers depend.
+
+        Tables with rows come first, as they do after a restore.
+        """
+        rows = self._connection.execute(
+            "SELECT type, name, sql, type = 'table' AND NOT rootpage FROM sqlite_master ORDER BY rowid"
+        )
+        found = [Definition(kind, name, sql, bool(is_virtual)) for kind, name, sql, is_virtual in rows]
+        of_user = [
+            each for each in found if each.name not in OWN_TABLES and not each.name.startswith("sqlite_")
+        ]
+        return sorted(of_user, key=lambda each: not each.has_rows)
+
+    def layouts(self) -> list[Layout]:
+        """The counters come last, because inserts into the other tables change them."""
+        tables = [each.name for each in self.definitions() if each.has_rows]
+        return [layout_of(self._connection, table) for table in (*tables, SEQUENCES)]
+
+    def rows(self, layout: Layout) -> Iterator[bytes]:
+        """Encoded lists of rows."""
+        columns = ", ".join(map(quoted, layout.columns))
+        rows: list[bytes] = []
+        size_bytes = 0
+        with closing(
+            self._connection.execute(f"SELECT {columns} FROM {quoted(layout.table)} {layout.order}")
+        ) as cursor:
+            for row in map(_ENCODE, cursor):
+                rows.append(row)
+                size_bytes += len(row)
+                if size_bytes >= PART_BYTES:
+                    yield listed(rows)
+                    rows.clear()
+                    size_bytes = 0
+        if rows:
+            yield listed(rows)
+
+
+class Reading(Generic[T]):
+    """The items that `read` makes of the database as it is now. It closes the connection at its end, or in `close`.
+
+    on_end: is called after that. Until then, SQLite cannot reuse its WAL.
+    """
+
+    def __init__(
+        self,
+        connection: sqlite3.Connection,
+        read: Callable[[Reader], Generator[T]],
+        on_end: Callable[[], None],
+    ) -> None:
+        with ExitStack() as opened:
+            opened.callback(on_end)
+            opened.callback(connection.close)
+            self._items = read(Reader(connection))
+            opened.callback(self._items.close)
+            self._opened = opened.pop_all()
+
+    def __iter__(self) -> Reading[T]:
+        return self
+
+    def __next__(self) -> T:
+        try:
+            return next(self._items)
+        except BaseException:
+            self.close()
+            raise
+
+    def close(self) -> None:
+        self._opened.close()
+
+
+def content_of(reader: Reader) -> Generator[tuple[str, bytes]]:
+    """What replicas compare: the definitions, and the rows of each table."""
+    definitions = reader.definitions()
+    yield "sqlite_master", _ENCODE([normalized(each.sql) for each in definitions])
+    # Versions of SQLite may build different indexes for equal rows.
+    indexes = {
+        f"{each.name}_{suffix}" for each in definitions if each.is_virtual for suffix in INDEX_SUFFIXES
+    }
+    for layout in reader.layouts():
+        if layout.table not in indexes:
+            yield layout.table, b""  # An empty table has a checksum too.
+            for rows in reader.rows(layout):
+                yield layout.table, rows
+
+
+def _text_of(data: bytes) -> str | msgspec.msgpack.Ext:
+    try:
+        return data.decode()
+    except UnicodeDecodeError:
+        return msgspec.msgpack.Ext(_INVALID_TEXT, data)
