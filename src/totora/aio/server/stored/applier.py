@@ -97,9 +97,6 @@ class StoredApplier(Applier):
     def _upgrade(self, batch: Batch) -> Steps[None]:
         """An error stops the node. It cannot leave out commands until it gets another state, because its data would last."""
         yield from self.migrator.upgrade(batch, may_migrate=True)
-        self._jobs.submit(
-            ignore, ignore
-        )  # The machine may change its tables, which need not wait for a command.
         self.calls.parked.wake_all()
 
     # -- runs
@@ -110,7 +107,10 @@ class StoredApplier(Applier):
     def _begin_batch(self, steps: int) -> int:
         batch = self.upcoming[0]
         if batch.kind != Kind.ENTRIES:
-            return super()._begin_batch(steps)
+            if not self.migrator.is_due(batch):
+                return super()._begin_batch(steps)
+            self._begin_upgrade(batch)
+            return 1
         if self.migrator.is_due(batch):
             finish(self._enter(batch))
         if batch.last_index <= self._data.opened_index:
@@ -118,6 +118,19 @@ class StoredApplier(Applier):
         else:
             self._begin_run()
         return 1
+
+    def _begin_upgrade(self, batch: Batch) -> None:
+        """The machine may change its tables for the version of this entry, which counts as applied only after that."""
+        finish(self._enter(batch))
+        self.progress.is_in_batch = True
+        self._jobs.submit(ignore, partial(self._end_upgrade, self.progress.restore_count))
+
+    def _end_upgrade(self, restore_count: int, _: None) -> None:
+        if restore_count != self.progress.restore_count:  # A snapshot replaces the state.
+            return
+        self.progress.is_in_batch = False
+        finish(self._pass_internal(self.upcoming.popleft()))
+        self.wake()
 
     def _begin_run(self) -> None:
         progress = self.progress
