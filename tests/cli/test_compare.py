@@ -1,0 +1,66 @@
+"""Tests `totora compare` with real nodes in this process."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import AsyncExitStack, contextmanager
+from threading import Event
+
+import pytest
+
+from support.ports import free_addresses
+from support.waiting import HANG_S, run
+from tests.cli.in_process import invoke
+from tests.nodes import QUICK
+from tests.stored.ledgers import SavedLedger
+from totora import Node
+
+
+class Labelled(SavedLedger):
+    label = b"same"
+
+    def content(self):
+        return iter([("labels", self.label)])
+
+
+@contextmanager
+def running(machines):
+    """Run the nodes in another thread, because a command handles signals in the main one. Yields the value of `--nodes`."""
+    addresses = free_addresses(len(machines))
+    is_ready = Event()
+    may_stop = Event()
+
+    async def serve():
+        async with AsyncExitStack() as stack:
+            nodes = [Node(id, addresses, machine=machines[id], settings=QUICK) for id in addresses]
+            for node in nodes:
+                await stack.enter_async_context(node)
+            for node in nodes:
+                await node.apply("a")
+            is_ready.set()
+            await asyncio.to_thread(may_stop.wait)
+
+    with ThreadPoolExecutor(1) as thread:
+        serving = thread.submit(run, serve())
+        try:
+            assert is_ready.wait(HANG_S)
+            yield ",".join(f"{id}={host}:{port}" for id, (host, port) in addresses.items())
+        finally:
+            may_stop.set()
+            serving.result()
+
+
+@pytest.mark.ci
+def test_compare_succeeds_until_a_member_differs():
+    machines = {id: Labelled() for id in (1, 2, 3)}
+    with running(machines) as node_list:
+        as_text = invoke("compare", "--nodes", node_list)
+        assert (as_text.exit_code, as_text.stdout) == (0, "all members have the same state\n")
+        as_json = invoke("compare", "--nodes", node_list, "--json")
+        assert (as_json.exit_code, json.loads(as_json.stdout)) == (0, {"difference": None})
+        machines[2].label = b"other"
+        failed = invoke("compare", "--nodes", node_list, "--json")
+        assert failed.exit_code == 1
+        assert "node 2 differs from a majority" in json.loads(failed.stdout)["difference"]
