@@ -59,6 +59,11 @@ def is_generator(function: object) -> bool:
     return type(innermost) is FunctionType and inspect.isgeneratorfunction(innermost)
 
 
+def may_be_generator(function: Any) -> bool:
+    """Like `is_generator`, but also if a decorator, which may run the generator or pass it on, names its function."""
+    return is_generator(function) or is_generator(inspect.unwrap(function))
+
+
 def require_synchronous(name: str, function: object) -> None:
     """Raises ConfigurationError for an asynchronous function. This is for those whose result is iterated."""
     if is_asynchronous(function):
@@ -94,3 +99,8 @@ def finished(name: str, result: T) -> T:
 def is_generator_expression(result: object) -> bool:
     """Whether this is a value that a function has computed, although it is a generator. So the function itself has run."""
     return isinstance(result, GeneratorType) and result.gi_code.co_name == "<genexpr>"
+
+
+def evaluated(name: str, result: Any) -> object:
+    """Like `finished`, but a generator expression becomes a list. This is for state that only the present thread may read."""
+    return list(result) if is_generator_expression(result) else finished(name, result)

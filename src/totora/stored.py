@@ -6,6 +6,9 @@ machine need not inherit from any of them.
 The node calls all methods in one thread of its own, one at a time and in the order of the log. That thread also reads the
 iterators that they return. Only the constructor runs elsewhere.
 
+No method may be asynchronous, and only `snapshot` and `content` may be generators. If `apply` or `query` returns a coroutine or
+a generator, that call fails, but a generator expression becomes a list. After such a result of another method, the node stops.
+
 A start calls `open`, `claim`, `describe_engine` and `applied_index`, and then `restore` if the data is older than the snapshot.
 Transactions of commands, queries and the parts of snapshots follow in turn, and `close` is last.
 

@@ -1,6 +1,8 @@
 """No function of a user is accepted and then never run. The tests are generated from a table of hooks and one of forms."""
 
+import gc
 import inspect
+from contextlib import asynccontextmanager, nullcontext, suppress
 from functools import cache, partial, partialmethod, wraps
 from types import MethodType
 from typing import Any
@@ -9,23 +11,27 @@ import pytest
 
 from tests import probe
 from totora import (
+    CommandFailed,
     ConfigurationError,
     Context,
     Node,
     RaftError,
     Replicated,
+    SqliteMachine,
     Table,
     Transactional,
     command,
     migration,
     ports,
     query,
+    stored,
 )
+from totora.aio.server.stored.data import Commands, Run
 from totora.core import versions
 from totora.core.rules import Rule
 from totora.machines import LeaseHolder, Objects
 from totora.session.requests import IndexRange
-from totora.sim import Cluster
+from totora.sim import Cluster, check_stored_machine
 from totora.sim.world import World
 
 # -- forms: each makes a method from a plain one
@@ -148,17 +154,102 @@ async def use_every_hook(host, write, read):
     await host.start()
 
 
+def subclass_of(base, name, form, ran):
+    def body(self, *arguments):
+        ran.append(name)
+        return getattr(base, name)(self, *arguments)
+
+    return type("Subject", (base,), {name: form(wraps(getattr(base, name))(body))})()
+
+
 def of_machine(name):
-    def make(form, ran):
-        def body(self, *arguments):
-            ran.append(name)
-            return getattr(Machine, name)(self, *arguments)
-
-        return type("Subject", (Machine,), {name: form(wraps(getattr(Machine, name))(body))})()
-
-    return make, lambda host: use_every_hook(
+    return partial(subclass_of, Machine, name), lambda host: use_every_hook(
         host, partial(host.running.apply, 1), partial(host.running.query, None)
     )
+
+
+class Recalling:
+    """A stored machine that loses its data at each stop, so that each start restores it."""
+
+    index = 0
+
+    def apply(self, count: int, index: int) -> int:
+        result = 1 // count
+        self.index = index
+        return result
+
+    def query(self, _: None) -> int:
+        return self.index
+
+    def applied_index(self):
+        return self.index
+
+    def applied_version(self):
+        return 1
+
+    def claim(self, owner):
+        return owner
+
+    def transaction(self):
+        return nullcontext()
+
+    def snapshot(self):
+        return iter([b"%d" % self.index])
+
+    def restore(self, parts):
+        self.index = int(b"".join(parts))
+
+    def content(self):
+        return iter([("index", b"%d" % self.index)])
+
+    def open(self, directory): ...
+    def close(self): ...
+    def describe_engine(self): ...
+    def use_version(self, version): ...
+    def result_at(self, index): ...
+    def forget_results(self, before_index): ...
+    def is_storage_failure(self, error): ...
+
+
+class Keeping(Recalling):
+    def keep_results(self, index, data): ...
+    def kept_results(self, index): ...
+
+
+class Counts(SqliteMachine):
+    tables = "CREATE TABLE counts (count)"
+
+    def apply(self, count: int) -> None:
+        self.db.execute("INSERT INTO counts VALUES (?)", (1 // count,))
+
+    def query(self, _: None) -> int:
+        return self.db.execute("SELECT count(*) FROM counts").fetchone()[0]
+
+
+async def use_stored_hooks(host):
+    node = host.running
+    await node.apply(1)
+    with suppress(CommandFailed):
+        await node.apply(0)
+    await node.query(None)
+    await node.snapshot()
+    applier = probe.applier(node)
+    data = applier.local.data
+
+    def use_rare_hooks():
+        """A node needs these only for repeated requests, after many commands, and for comparisons."""
+        data.recall(1, 1)
+        data.execute(Run([Commands(1, [])], versions.RULES, forget_index=1))
+        data.content()
+
+    applier._jobs.submit(use_rare_hooks, lambda _: None)
+    await node.query(None)
+    await host.stop()
+    await host.start()
+
+
+def of_stored(base, name):
+    return partial(subclass_of, base, name), use_stored_hooks
 
 
 def call(host, name, **options):
@@ -254,9 +345,17 @@ def methods_in(kind):
 MACHINE_HOOKS = sorted(
     {name for each in ports.__all__ if each.endswith("Machine") for name in methods_in(getattr(ports, each))}
 )
+STORED_HOOKS = sorted(
+    {"use_version", *(name for each in stored.__all__ for name in methods_in(getattr(stored, each)))}
+)
+SQLITE_HOOKS = ["apply", "query", "open", "close", "transaction"]
 PLAIN_HOOKS = sorted(set(methods_in(Replicated)) - {"bind"})
 
 HOOKS = {f"machine {name}": of_machine(name) for name in MACHINE_HOOKS}
+HOOKS |= {
+    f"stored {name}": of_stored(Recalling if name == "result_at" else Keeping, name) for name in STORED_HOOKS
+}
+HOOKS |= {f"SqliteMachine {name}": of_stored(Counts, name) for name in SQLITE_HOOKS}
 HOOKS |= {f"Replicated {name}": of_object(Replicated, name) for name in PLAIN_HOOKS}
 HOOKS["Transactional skip_numbers"] = of_object(Transactional, "skip_numbers")  # It may have no other hook.
 HOOKS["LeaseHolder lease_ended"] = of_lease_holder()
@@ -270,7 +369,7 @@ for base in Replicated, Transactional:
     HOOKS[f"{base.__name__} command of a timer"] = of_call(base, command, None, "set_timer")
     HOOKS[f"{base.__name__} migration"] = of_migration(base)
 
-ITERATED = {"machine snapshot", "machine query"}
+ITERATED = {"machine snapshot", "machine query", "stored snapshot", "stored content"}
 """These may be generators."""
 
 
@@ -508,6 +607,105 @@ def test_simulated_cluster_checks_the_machine_that_it_wraps(name):
         play(asynchronous)
     with pytest.raises((RaftError, AssertionError), match="has not run"):
         play(partial(HIDDEN["wraps"], asynchronous))
+
+
+# -- stored machines
+
+
+def end_of(make):
+    """Use the hooks of a stored machine. Returns whether its node still runs, and all that was reported."""
+    reports = []
+
+    async def scenario(world):
+        try:
+            await world.hosts[1].start()
+            await use_stored_hooks(world.hosts[1])
+        except RaftError as error:
+            reports.append(error)
+        await world.sleep(1)
+        return world.hosts[1].up
+
+    world = World(1, size=1, machine=make)
+    world.loop.abort = reports.append
+    is_up = world.run(scenario)
+    return is_up, repr([reports, world.log])
+
+
+@pytest.mark.parametrize("name", [name for name in STORED_HOOKS if name != "close"])  # That follows the stop.
+def test_stored_hook_that_has_not_run_stops_the_node_unless_a_caller_gets_the_error(name):
+    make, _ = HOOKS[f"stored {name}"]
+    is_up, _ = end_of(partial(make, partial(HIDDEN["wraps"], asynchronous), []))
+    assert is_up == (name in ("apply", "query"))
+
+
+def test_asynchronous_context_manager_is_no_transaction():
+    class Subject(Keeping):
+        @asynccontextmanager
+        async def transaction(self):
+            yield
+
+    is_up, reports = end_of(Subject)
+    assert not is_up
+    assert "must return a synchronous context manager" in reports
+
+
+def test_methods_of_stored_machines_are_no_hooks_of_other_machines():
+    names = set(STORED_HOOKS) - set(MACHINE_HOOKS) - {"applied_index"}
+    Node(1, {1: ("127.0.0.1", 1)}, machine=machine_with(**dict.fromkeys(names, asynchronous(print))))
+
+
+@pytest.mark.parametrize("name", ["apply", "query", "use_version", "close"])
+@pytest.mark.filterwarnings("ignore:coroutine .Runtime.* was never awaited:RuntimeWarning")
+def test_simulator_checks_a_stored_machine(name):
+    def play(form):
+        with Cluster(1, machine=partial(subclass_of, Keeping, name, form, [])) as cluster:
+            cluster.start().apply(1)
+            cluster.query(None)
+            cluster.stop(1)
+            assert "has not run" not in repr(cluster.world.log), "it has not run"
+
+    with pytest.raises(ConfigurationError, match="is a generator"):
+        play(generator)
+    with pytest.raises(ConfigurationError, match="is a generator"):
+        check_stored_machine(lambda: subclass_of(Keeping, name, generator, []), [1, 1])
+    with pytest.raises((RaftError, AssertionError), match="has not run"):
+        play(partial(HIDDEN["wraps"], asynchronous))
+    gc.collect()  # A run that ends at the failure of a node leaves a coroutine of that node.
+
+
+def test_sqlite_command_that_returns_a_generator_is_undone():
+    class Subject(Counts):
+        def apply(self, count: int):
+            super().apply(count)
+            return generator(print)()
+
+    with Cluster(1, machine=Subject) as cluster:
+        with pytest.raises(CommandFailed, match="has not run"):
+            cluster.start().apply(1)
+        assert cluster.query(None) == 0
+
+
+def test_generator_expression_of_a_stored_machine_is_evaluated_within_its_call():
+    class Subject(Counts):
+        def apply(self, count: int):
+            return (Counts.apply(self, each) for each in [count])
+
+        def query(self, _: None):
+            return (Counts.query(self, None) for _ in range(2))
+
+    with Cluster(1, machine=Subject) as cluster:
+        assert cluster.start().apply(1) == [None]
+        assert cluster.query(None) == [1, 1]
+
+
+@pytest.mark.parametrize("name", ["snapshot", "content"])
+@pytest.mark.parametrize("wrap", [lambda function: function, decorated], ids=["bare", "wraps"])
+def test_commands_wait_for_a_generator_of_a_stored_machine(name, wrap):
+    def read(self):
+        yield from getattr(Keeping, name)(self)
+
+    node = Node(1, {1: ("127.0.0.1", 1)}, machine=type("Subject", (Keeping,), {name: wrap(read)})())
+    assert node._local_machine.data.reads_lazily(name)
 
 
 # -- functions that users pass

@@ -4,11 +4,18 @@ from __future__ import annotations
 
 import inspect
 import warnings
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from types import GeneratorType
 from typing import Any, Final, cast
 
-from ..deferred import DEFERRED, is_generator, require_finished, require_immediate, require_synchronous
+from ..deferred import (
+    DEFERRED,
+    is_generator,
+    may_be_generator,
+    require_finished,
+    require_immediate,
+    require_synchronous,
+)
 from ..ports import MACHINE_PROTOCOLS, StateMachine
 from .builtin.leases import LeaseHolder
 from .classes.replicated import Method, Replicated
@@ -23,7 +30,8 @@ _OBJECT_HOOKS: Final = ("forget", "prepare", "pass_time", "next_deadline", "use_
 def require_runnable_hooks(machine: object) -> None:
     """Raises ConfigurationError if a node would call a method of this state machine, and its body would certainly not run.
 
-    It only warns about a method that the program may use in another way.
+    It only warns about a method that the program may use in another way. A stored machine has other hooks, which
+    `aio.server.stored.hooks` lists.
     """
     if isinstance(machine, Objects):
         for replica in machine.listed.values():
@@ -33,10 +41,15 @@ def require_runnable_hooks(machine: object) -> None:
         names = _methods_of(protocol)
         if all(callable(getattr(machine, name, None)) for name in names):
             for name in names:
-                require = require_synchronous if name in _ITERATED else require_immediate
-                require(f"{type(machine).__name__}.{name}", getattr(machine, name))
+                require_runnable(machine, name, is_iterated=name in _ITERATED)
         else:
             _warn_if_partial(machine, names)
+
+
+def require_runnable(machine: object, name: str, *, is_iterated: bool = False) -> None:
+    """The same for one method. is_iterated: it may be a generator."""
+    require = require_synchronous if is_iterated else require_immediate
+    require(f"{type(machine).__name__}.{name}", getattr(machine, name))
 
 
 def _methods_of(protocol: type) -> list[str]:
@@ -100,8 +113,7 @@ def _finished(machine: object, name: str, result: object) -> object:
         require_finished(f"{type(machine).__name__}.{name}", result)
         return result
     items = cast("Iterator[object]", result)
-    method: Callable[..., object] = getattr(machine, name)
-    if is_generator(method) or is_generator(inspect.unwrap(method)):
+    if may_be_generator(getattr(machine, name)):
         # Its body has not even begun, so each of its items would belong to a later state.
         return iter(list(items))
     return items  # The method has run, and has returned the generator of another function.

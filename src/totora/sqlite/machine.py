@@ -6,12 +6,15 @@ import inspect
 import sqlite3
 from collections.abc import Callable, Generator, Iterator, Mapping
 from contextlib import AbstractContextManager, closing, contextmanager
+from functools import partial
 from pathlib import Path
 from threading import get_ident
 from typing import Any, ClassVar, Final, Self
 
 from ..core.rules import Rule
+from ..deferred import DEFERRED, evaluated
 from ..errors import ConfigurationError, LocalFailure, StorageError
+from ..machines.hooks import require_runnable
 from ..machines.program.signature import index_parameter
 from ..machines.transactions.local_failures import is_local
 from . import snapshots
@@ -39,6 +42,12 @@ _OPTIONS_WITH_EFFECT: Final = (
     "SOUNDEX",
 )
 """The options of a build of SQLite that change the results of statements."""
+
+
+def _run_completely(name: str, method: Callable[..., object], *arguments: object) -> object:
+    """The node checks results too, but by then `db` is closed, and a command can no longer be undone."""
+    result = method(*arguments)
+    return evaluated(name, result) if type(result) in DEFERRED else result
 
 
 class SqliteMachine:
@@ -95,6 +104,7 @@ class SqliteMachine:
         for name, wrap in (("apply", self.__wrap_apply), ("query", self.__wrap_query)):
             if not callable(method := getattr(self, name, None)):
                 raise ConfigurationError(f"{cls.__name__} is not a state machine: it has no {name}()")
+            require_runnable(self, name)  # A node sees only the wrapper.
             setattr(self, name, wrap(method))
         return self
 
@@ -106,7 +116,7 @@ class SqliteMachine:
             arguments = (command, index) if wants_index else (command,)
             if self.db._connection is not None:  # It is a part of the call that is running.
                 return method(*arguments)
-            return store.apply(index, method, *arguments)
+            return store.apply(index, _run_completely, "apply", method, *arguments)
 
         return apply
 
@@ -115,7 +125,7 @@ class SqliteMachine:
             store = self.__opened()
             if self.db._connection is not None:  # Within a command, it sees the changes of that command.
                 return method(query)
-            return store.query(method, query)
+            return store.query(partial(_run_completely, "query", method), query)
 
         return query
 

@@ -19,7 +19,7 @@ import msgspec
 
 from ...aio.server.stored.hooks import HOOKS, require_usable
 from ...core.version_numbers import program_of
-from ...deferred import DEFERRED, require_finished
+from ...deferred import DEFERRED, evaluated, require_finished
 from ...errors import SnapshotFailed
 from ...machines.classes.events import EncodedEvents
 from ...machines.classes.listing import Handle
@@ -338,7 +338,7 @@ class _StoredReplica:
     def apply(self, command: Any, index: int) -> Any:
         self.applied = index
         try:
-            result = self.machine.apply(command, index)
+            result = evaluated("apply", self.machine.apply(command, index))
         except Exception as error:
             self._replicas.applied(self, command, {"raised": f"{type(error).__name__}: {error}"})
             raise
@@ -350,15 +350,19 @@ class _StoredReplica:
     def query(self, query: Any) -> Any:
         return self.machine.query(query)
 
+    def _call(self, name: str, *arguments: object) -> None:
+        """See `_Replica._call`."""
+        require_finished(name, getattr(self.machine, name)(*arguments))
+
     def use_version(self, version: int) -> None:
         self._version, self._gate = version, Gate.inside()
         if isinstance(self.machine, VersionedMachine):
-            self.machine.use_version(version)
+            self._call("use_version", version)
 
     def close(self) -> None:
         self._gate = None
         if isinstance(self.machine, Closable):
-            self.machine.close()
+            self._call("close")
 
     @property
     def is_comparable(self) -> bool:

@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import nullcontext
-from inspect import isgeneratorfunction
+from contextlib import AbstractContextManager, nullcontext
+from functools import partial
 from pathlib import Path
-from typing import Any, Final, NamedTuple, TypeVar
+from types import GeneratorType
+from typing import Any, Final, NamedTuple, cast
 
 import msgspec
 
 from .... import stored
+from ....deferred import DEFERRED, evaluated, may_be_generator, require_finished
 from ....errors import CommandFailed, ConfigurationError, LocalFailure, RaftError
 from ....machines.transactions.local_failures import causes_of, is_of_the_disk
 from ....ports import VersionedMachine
@@ -18,8 +20,6 @@ from ....types import LogIndex
 from ....wire.results import RecordedFailure, Results, decode_results
 from ..apply.batches import encode_outcomes
 from .failures import may_be_of_storage
-
-T = TypeVar("T")
 
 RUN_NS: Final = 50_000_000
 """A transaction ends with the batch that reaches this time, because callers and queries wait for it."""
@@ -66,6 +66,10 @@ class Answer(NamedTuple):
     error: Exception | None = None
 
 
+class _HookNotRun(ConfigurationError):
+    """The body of a method has not run, and no caller gets this as a result. So the node must stop."""
+
+
 class StoredData:
     """A stored machine, with a default for each optional method. All methods must run in one thread.
 
@@ -76,10 +80,11 @@ class StoredData:
 
     def __init__(self, machine: Any) -> None:
         self._machine = machine
-        self._transaction = machine.transaction if isinstance(machine, stored.Transacting) else nullcontext
-        self._keeper = machine if isinstance(machine, stored.KeepsResults) else None
-        self._forgetter = machine if isinstance(machine, stored.ForgetsResults) else None
-        self._judge = machine.is_storage_failure if isinstance(machine, stored.JudgesErrors) else None
+        self._transaction = self._new_transaction if isinstance(machine, stored.Transacting) else nullcontext
+        self._keeps_results = isinstance(machine, stored.KeepsResults)
+        self._forgets_results = isinstance(machine, stored.ForgetsResults)
+        judges_errors = isinstance(machine, stored.JudgesErrors)
+        self._judge = partial(self._call, "is_storage_failure") if judges_errors else None
         self._version = 0
         self._forgotten_index: LogIndex = 0
         self._reading: object = None
@@ -91,17 +96,27 @@ class StoredData:
         self.recalls_results: Final = isinstance(machine, stored.KeepsResults | stored.RecallsResults)
         self.is_comparable: Final = isinstance(machine, stored.Comparable)
 
+    def _call(self, name: str, *arguments: object) -> Any:
+        return self._finished(name, getattr(self._machine, name)(*arguments))
+
+    def _finished(self, name: str, result: object) -> Any:
+        try:
+            require_finished(name, result)
+        except ConfigurationError as error:
+            raise _HookNotRun(str(error)) from None
+        return result
+
     # -- the start and the end
 
     def open(self, directory: Path) -> None:
-        self._machine.open(directory)
+        self._call("open", directory)
 
     def claim(self, owner: str) -> str:
         """Read what the node needs to know about the open data. Returns its owner."""
         machine = self._machine
-        found = machine.claim(owner) if isinstance(machine, stored.Claimable) else owner
+        found = self._call("claim", owner) if isinstance(machine, stored.Claimable) else owner
         if isinstance(machine, stored.DescribesEngine):
-            self.engine = str(machine.describe_engine())[:ENGINE_CHARACTERS_MAX]
+            self.engine = str(self._call("describe_engine"))[:ENGINE_CHARACTERS_MAX]
         self.opened_index = self.applied_index()
         return found
 
@@ -110,11 +125,11 @@ class StoredData:
             self.end_reading()
         finally:
             if isinstance(self._machine, stored.Closable):
-                self._machine.close()
+                self._call("close")
 
     def applied_index(self) -> LogIndex:
         """Raises ConfigurationError if the machine returns something else."""
-        index = self._machine.applied_index()
+        index = self._call("applied_index")
         if type(index) is not int or index < 0:
             raise ConfigurationError(
                 f"applied_index() must return the index of a command or 0, not {index!r:.100}"
@@ -123,11 +138,11 @@ class StoredData:
 
     def applied_version(self) -> int:
         """0: the machine stores none."""
-        return self._machine.applied_version() if isinstance(self._machine, stored.StoresVersion) else 0
+        return self._call("applied_version") if isinstance(self._machine, stored.StoresVersion) else 0
 
     def use_version(self, version: int) -> None:
         if version != self._version and isinstance(self._machine, VersionedMachine):
-            self._machine.use_version(version)
+            self._call("use_version", version)
         self._version = version
 
     # -- commands and queries
@@ -143,13 +158,21 @@ class StoredData:
                 executed.append(self._execute_batch(batch, run.rules))
                 if run.now_ns() >= until_ns:
                     break
-            if self._forgetter is not None and run.forget_index > self._forgotten_index:
-                self._forgetter.forget_results(run.forget_index)
+            if self._forgets_results and run.forget_index > self._forgotten_index:
+                self._call("forget_results", run.forget_index)
                 self._forgotten_index = run.forget_index
             is_complete = True
         if not is_complete:
             raise LocalFailure("transaction() has suppressed a failure of the storage")
         return executed
+
+    def _new_transaction(self) -> AbstractContextManager[object]:
+        manager = self._call("transaction")
+        if not isinstance(manager, AbstractContextManager):
+            raise _HookNotRun(
+                f"transaction() must return a synchronous context manager, not {manager!r:.100}"
+            )
+        return cast("AbstractContextManager[object]", manager)
 
     def _execute_batch(self, batch: Commands, rules: int) -> Executed:
         apply = self._machine.apply
@@ -157,14 +180,15 @@ class StoredData:
         for index, command in enumerate(batch.commands, batch.first_index):
             self.current_index = index
             try:
-                outcomes.append(command if isinstance(command, RaftError) else apply(command, index))
+                result = command if isinstance(command, RaftError) else apply(command, index)
+                outcomes.append(evaluated("apply", result) if type(result) in DEFERRED else result)
             except Exception as error:
                 if self._stops_command(error):
                     raise
                 outcomes.append(CommandFailed(index, error))
         results, digests = encode_outcomes(outcomes, rules)
-        if self._keeper is not None and batch.is_whole:
-            self._keeper.keep_results(batch.first_index, _ENCODE(results))
+        if self._keeps_results and batch.is_whole:
+            self._call("keep_results", batch.first_index, _ENCODE(results))
         return Executed(outcomes, results, digests)
 
     def _stops_command(self, error: Exception) -> bool:
@@ -174,7 +198,7 @@ class StoredData:
     def ask(self, query: object) -> Answer:
         """After an error, the node must stop."""
         try:
-            return Answer(self._machine.query(query))
+            return Answer(evaluated("query", self._machine.query(query)))
         except Exception as error:
             if self.stops_reading(error):
                 raise
@@ -186,15 +210,15 @@ class StoredData:
         In doubt it does not: nothing has changed, and a client could otherwise stop one node after another.
         """
         judge = self._judge or is_of_the_disk
-        return any(isinstance(each, LocalFailure) or judge(each) for each in _causes(error))
+        return any(isinstance(each, LocalFailure | _HookNotRun) or judge(each) for each in _causes(error))
 
     def recall(self, first_index: LogIndex, count: int) -> Sequence[object] | None:
         """The outcomes of a batch that the data includes. None: the machine has not kept all of them."""
-        if self._keeper is not None:
-            data = self._keeper.kept_results(first_index)
+        if self._keeps_results:
+            data = self._call("kept_results", first_index)
             return None if data is None else _outcomes_in(_DECODE(data), first_index)
         try:
-            return [self._machine.result_at(index) for index in range(first_index, first_index + count)]
+            return [self._call("result_at", index) for index in range(first_index, first_index + count)]
         except KeyError:
             return None
 
@@ -202,18 +226,21 @@ class StoredData:
 
     def reads_lazily(self, method: str) -> bool:
         """Whether `snapshot` or `content` runs no code when it is called, and so cannot keep the data of that moment."""
-        return isgeneratorfunction(getattr(self._machine, method, None))
+        return may_be_generator(getattr(self._machine, method, None))
 
     def snapshot(self) -> Iterator[bytes]:
-        return self._begin_reading(self._machine.snapshot)
+        return self._begin_reading("snapshot")
 
     def content(self) -> Iterator[tuple[str, bytes]]:
-        return self._begin_reading(self._machine.content)
+        return self._begin_reading("content")
 
-    def _begin_reading(self, method: Callable[[], Iterator[T]]) -> Iterator[T]:
+    def _begin_reading(self, name: str) -> Iterator[Any]:
         self.end_reading()
-        self._reading = iterator = method()
-        return iter(iterator)
+        iterator: Any = getattr(self._machine, name)()
+        if type(iterator) is not GeneratorType:
+            self._finished(name, iterator)
+        self._reading = iterator
+        return iter(cast("Iterator[Any]", iterator))
 
     def end_reading(self) -> None:
         """Close the last iterator, which may hold a transaction or a file."""
@@ -225,7 +252,7 @@ class StoredData:
         """saved_index: `applied_index` when the parts were made. Raises the errors of the machine, and ConfigurationError."""
         self.end_reading()
         self._version = self._forgotten_index = 0
-        self._machine.restore(parts)
+        self._call("restore", parts)
         self.opened_index = self.applied_index()
         if self.opened_index != saved_index:
             raise ConfigurationError(

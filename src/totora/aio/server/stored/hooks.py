@@ -6,6 +6,7 @@ from inspect import signature
 from typing import Final
 
 from ....errors import ConfigurationError
+from ....machines.hooks import require_runnable
 
 HOOKS: Final = {
     "applied_index": (),
@@ -25,6 +26,12 @@ HOOKS: Final = {
     "describe_engine": (),
 }
 """The methods of `totora.stored` that the node finds by their names, and their parameters."""
+
+_SHARED: Final = ("apply", "query", "use_version")
+"""The methods that machines in memory have too."""
+
+_ITERATED: Final = ("snapshot", "content")
+"""The methods that may be generators."""
 
 _NEEDS: Final = (
     ("keep_results", "kept_results"),
@@ -54,6 +61,9 @@ def require_usable(machine: object) -> None:
     for name, needed in _NEEDS:
         if hasattr(machine, name) and not hasattr(machine, needed):
             raise ConfigurationError(f"{kind} has {name}(), which needs {needed}(): add that method")
+    for name in (*_SHARED, *HOOKS):
+        if hasattr(machine, name):
+            require_runnable(machine, name, is_iterated=name in _ITERATED)
     for name, parameters in HOOKS.items():
         if hasattr(machine, name) and not _accepts(getattr(machine, name), parameters):
             raise ConfigurationError(
