@@ -100,22 +100,6 @@ def test_unfinished_cursors_do_not_affect_later_calls(start):
     run_all(machine, lambda db: kept.append(db.execute("SELECT * FROM items")), "DROP TABLE items")
 
 
-def test_cursor_in_the_way_is_an_error_of_its_command(start):
-    def drop_while_reading(db):
-        for _ in db.execute("SELECT * FROM items"):
-            db.execute("DROP TABLE items")
-
-    def block_while_writing(db):
-        for _ in db.execute("UPDATE items SET name = name || '!' RETURNING id"):
-            db.execute("SAVEPOINT a")
-
-    machine = start()
-    outcomes = run(machine, add("a"), add("b"), add("c"), drop_while_reading, block_while_writing)
-    assert "read its rows with fetchall() first" in str(outcomes[3])
-    assert outcomes[4].sqlite_errorname == "SQLITE_BUSY"
-    assert names(machine) == ["a", "b", "c"]
-
-
 def test_cursors_work_as_in_sqlite3(start):
     def use(db):
         cursor = db.cursor()

@@ -66,17 +66,6 @@ def bind_after_an_error(db):
     add(LARGEST + 1)(db)
 
 
-def undo_while_reading(db):
-    for _ in db.execute("SELECT * FROM items"):
-        with suppress(sqlite3.IntegrityError), db:
-            add("a")(db)
-
-
-def create_while_reading(db):
-    for (name,) in db.execute("SELECT name FROM items UNION ALL SELECT a FROM typed"):
-        db.execute(f"CREATE TABLE table_{name} (a)")
-
-
 LARGEST_ROWIDS = {
     "update": f"UPDATE items SET id = {LARGEST} WHERE id = 1",
     "update of the rowid": f"UPDATE typed SET oid = {LARGEST}",
@@ -100,8 +89,6 @@ MISTAKES = {
     "list": (bind_while_reading([]), sqlite3.ProgrammingError),
     "surrogate": (bind_while_reading("\ud800"), UnicodeEncodeError),
     "parameter after an error": (bind_after_an_error, OverflowError),
-    "undo while reading": (undo_while_reading, sqlite3.NotSupportedError),
-    "create while reading": (create_while_reading, sqlite3.NotSupportedError),
     **{name: (script(sql), sqlite3.NotSupportedError) for name, sql in LARGEST_ROWIDS.items()},
     **{f"{name}, caught": (caught(sql), sqlite3.NotSupportedError) for name, sql in LARGEST_ROWIDS.items()},
     **{name: (sql, sqlite3.Error) for name, sql in ADDED_COLUMNS.items()},
@@ -112,6 +99,20 @@ MISTAKES = {
     ),
     "no content": ("CREATE VIRTUAL TABLE found USING fts4(name, content='')", sqlite3.NotSupportedError),
     "table of an index": ('DELETE FROM "Words_content"', sqlite3.NotSupportedError),
+    "table of an index in single quotes": ("DELETE FROM 'words_content'", sqlite3.NotSupportedError),
+    "table of an index in an earlier trigger": (
+        script(
+            """
+            CREATE TRIGGER empties AFTER DELETE ON typed BEGIN DELETE FROM later_content; END;
+            CREATE VIRTUAL TABLE later USING fts5(text);
+            DELETE FROM typed;
+            """
+        ),
+        sqlite3.NotSupportedError,
+    ),
+    "schema in single quotes": ("SELECT rootpage FROM 'sqlite_master'", sqlite3.NotSupportedError),
+    "check with wrong arguments": ("CREATE TABLE more (a CHECK (a < random(10)))", sqlite3.NotSupportedError),
+    "check with an unknown function": ("ALTER TABLE items ADD b CHECK (1 OR missing(b))", sqlite3.Error),
     "huge row": ("INSERT INTO typed SELECT length(zeroblob(100e6))", sqlite3.DataError),
     "parameters that only some builds allow": (
         lambda db: db.execute("SELECT ?40000", [1] * 40_000).fetchall(),
@@ -173,6 +174,20 @@ def test_similar_statements_are_allowed(start):
         script("ALTER TABLE words RENAME TO texts; INSERT INTO texts VALUES ('a'); DROP TABLE texts"),
         script("DROP TABLE counted; CREATE TABLE counted (a)"),
     )
+
+
+def test_only_the_tables_of_its_module_belong_to_a_virtual_table(start):
+    machine = start(Shop)
+    run_all(
+        machine,
+        "SELECT text AS words_content FROM words",
+        "CREATE TABLE words_stat (words_data)",
+        "CREATE TABLE boxes_data (a)",
+        "INSERT INTO words_stat VALUES ('words_content')",
+    )
+    compared = {table for table, _ in machine.content()}
+    assert {"words_stat", "boxes_data", "words_content"} <= compared
+    assert not {"words_data", "words_idx", "boxes_node"} & compared
 
 
 def test_results_may_be_larger_than_a_row(start, monkeypatch):

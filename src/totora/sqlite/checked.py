@@ -8,13 +8,16 @@ from __future__ import annotations
 import sqlite3
 import weakref
 from abc import ABC, abstractmethod
-from collections.abc import Callable
+from collections.abc import Callable, Set
+from contextlib import suppress
+from itertools import islice
 from pathlib import Path
 from typing import Any, Final, NoReturn, TypeVar
 
 from ..errors import LocalFailure
-from .authorizer import refusal_of_action
+from .authorizer import ROW_CHANGES, refusal_of_action
 from .failures import code_of, error_of_parameter, failure_of, is_damage
+from .kept_rows import KeptRows, Row
 from .own_tables import OWN
 from .sql_text import statement_of
 
@@ -45,8 +48,8 @@ class CheckedConnection(ABC):
         self._is_in_call = False
         self._refusal: str | None = None
         """Why a callback has stopped the current statement. SQLite does not pass that on."""
-        self._cursors: set[weakref.ref[sqlite3.Cursor]] = set()
-        """Those of the current call that may have more rows."""
+        self._cursors: dict[weakref.ref[sqlite3.Cursor], KeptRows | None] = {}
+        """Those of the current call that may have more rows. None: SQLite is still computing them."""
         self._own_row_bytes_max = connection.getlimit(sqlite3.SQLITE_LIMIT_LENGTH)
         """The results of a batch are one row, which may be larger than those of the user."""
         for category, limit in _LIMITS.items():
@@ -63,17 +66,23 @@ class CheckedConnection(ABC):
     @abstractmethod
     def _is_failure(self, error: Exception) -> bool: ...
 
-    def fetch(self, cursor: sqlite3.Cursor, method: Callable[..., T], *arguments: object) -> T:
-        """Call a method of a cursor. SQLite computes each row on demand, so this can fail like `execute`."""
-        if cursor.description is not None and weakref.ref(cursor) not in self._cursors:
-            raise sqlite3.NotSupportedError(
-                "this cursor was closed by an undone block, by a change of the tables, or by the end of its call: "
-                "read its rows with fetchall() first"
-            )
+    @abstractmethod
+    def _refusal_of_inner_tables(self, tables: Set[str]) -> str | None:
+        """Why the user's SQL may not use these tables; None: no virtual table has its data in them."""
+
+    def fetch(self, cursor: sqlite3.Cursor, count: int | None) -> list[Row]:
+        """The next rows; None: all. SQLite computes each row on demand, so this can fail like `execute`."""
+        if cursor.description is None:
+            return []
+        reference = weakref.ref(cursor)
+        if reference not in self._cursors:
+            raise sqlite3.NotSupportedError("this cursor was closed by the end of its command or query")
         try:
-            return method(cursor, *arguments)
+            return list(islice(self._cursors[reference] or cursor, count))
         except (sqlite3.Error, MemoryError) as error:
             self._raise_for(error)
+        except OSError as error:
+            self._fail(error)
 
     def close(self) -> None:
         self._connection.close()
@@ -88,7 +97,7 @@ class CheckedConnection(ABC):
         except (sqlite3.Error, MemoryError) as error:
             self._raise_for(error)
         if cursor.description is not None:
-            self._cursors.add(weakref.ref(cursor, self._cursors.discard))
+            self._cursors[weakref.ref(cursor, self._forget_cursor)] = None
         return cursor
 
     def _execute_own(self, sql: str) -> None:
@@ -110,10 +119,15 @@ class CheckedConnection(ABC):
             raise self.failure
 
     def _close_cursors(self) -> None:
-        while self._cursors:
-            cursor = self._cursors.pop()()
-            if cursor is not None:
+        for reference in list(self._cursors):
+            self._forget_cursor(reference)
+            if (cursor := reference()) is not None:
                 cursor.close()
+
+    def _forget_cursor(self, reference: weakref.ref[sqlite3.Cursor]) -> None:
+        if (kept := self._cursors.pop(reference, None)) is not None:
+            with suppress(OSError):  # Nobody needs these rows any more.
+                kept.close()
 
     def _raise_for(self, error: Exception) -> NoReturn:
         refusal = self._refusal
@@ -131,11 +145,15 @@ class CheckedConnection(ABC):
         raise self.failure
 
     def _authorize(
-        self, action: int, first: str | None, second: str | None, database: str | None, _: str | None
+        self, action: int, first: str | None, second: str | None, database: str | None, source: str | None
     ) -> int:
         if not self._is_in_call:
             return sqlite3.SQLITE_OK
-        refusal = refusal_of_action(action, (first or "").lower(), (second or "").lower(), database or "")
+        first = (first or "").lower()
+        refusal = refusal_of_action(action, first, (second or "").lower(), database or "")
+        is_change_by_trigger = source is not None and action in ROW_CHANGES
+        if refusal is None and is_change_by_trigger:
+            refusal = self._refusal_of_inner_tables({first})
         if refusal is None:
             return sqlite3.SQLITE_OK
         self._refusal = refusal
@@ -165,3 +183,6 @@ class QueryConnection(CheckedConnection):
 
     def _is_failure(self, error: Exception) -> bool:
         return is_damage(error)
+
+    def _refusal_of_inner_tables(self, tables: Set[str]) -> str | None:
+        return None  # A query cannot change them.

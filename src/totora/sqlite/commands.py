@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sqlite3
-from collections.abc import Callable, Generator
+from collections.abc import Callable, Generator, Set
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, Final, NoReturn, TypeVar
@@ -11,8 +11,10 @@ from typing import Any, Final, NoReturn, TypeVar
 from .added_columns import last_columns_of, refusal_of_added_column
 from .authorizer import COMMAND_SAVEPOINT
 from .checked import CheckedConnection
+from .definitions import definitions_of, refusal_of_definitions
 from .failures import is_local_to_command
 from .functions import Functions
+from .kept_rows import KeptRows
 from .layouts import SEQUENCES
 from .own_tables import OWN, OwnTables
 from .rowids import REFUSAL_OF_ROWID, RowidChecks
@@ -26,9 +28,6 @@ _RELEASE: Final = f"{OWN}RELEASE {COMMAND_SAVEPOINT}"
 _UNDO: Final = f"{OWN}ROLLBACK TO {COMMAND_SAVEPOINT}"
 
 _CHANGES_SCHEMA: Final = frozenset(("create", "alter", "drop"))
-_CLOSES_CURSORS: Final = _CHANGES_SCHEMA | {"rollback"}
-"""SQLite may abort other statements for these. For ROLLBACK TO, that depends on earlier commands of the transaction, which
-differ between replicas. So the cursors are always closed."""
 
 
 class CommandConnection(CheckedConnection):
@@ -63,12 +62,15 @@ class CommandConnection(CheckedConnection):
     def execute(self, sql: str, parameters: Any) -> sqlite3.Cursor:
         self._require_no_late_refusal()
         statement = statement_of(sql)
-        refusal = statement.refusal_in_command or self._refusal_of_inner_table(statement)
-        if statement.first_word in _CLOSES_CURSORS:
-            self._close_cursors()
+        # The authorizer cannot tell the statements of the user from those of a virtual table, unless they are in a trigger.
+        refusal = statement.refusal_in_command or self._refusal_of_inner_tables(statement.tables)
+        if self._cursors and statement.may_change:
+            self._finish_statements()
         try:
             if statement.first_word == "alter":
                 cursor = self._alter_table(sql, parameters, refusal)
+            elif statement.first_word == "create":
+                cursor = self._define(sql, parameters, refusal)
             else:
                 cursor = self._execute(sql, parameters, refusal)
         finally:
@@ -81,20 +83,50 @@ class CommandConnection(CheckedConnection):
         self._functions.close()
         super().close()
 
-    def _refusal_of_inner_table(self, statement: Statement) -> str | None:
-        """The authorizer cannot tell the statements of the user from those of a virtual table."""
-        if self._inner_tables.names.isdisjoint(statement.names):
+    def _refusal_of_inner_tables(self, tables: Set[str]) -> str | None:
+        if self._inner_tables.names.isdisjoint(tables):
             return None
-        name = min(self._inner_tables.names & statement.names)
+        name = min(self._inner_tables.names.intersection(tables))
         return f"the name {name} is reserved for the data of a virtual table: use that table, or another name"
+
+    def _finish_statements(self) -> None:
+        """Run them to their end, and keep their unread rows."""
+        for reference, earlier in self._cursors.copy().items():
+            cursor = reference()
+            if cursor is None or earlier is not None:
+                continue
+            kept = KeptRows(self._path.parent)
+            self._cursors[reference] = kept
+            try:
+                self._fill(kept, cursor)
+            except sqlite3.Error as error:
+                kept.error = error
+
+    def _fill(self, kept: KeptRows, cursor: sqlite3.Cursor) -> None:
+        try:
+            kept.fill(cursor)
+        except (sqlite3.Error, MemoryError) as error:
+            self._raise_for(error)
+        except OSError as error:
+            self._fail(error)
+        finally:
+            cursor.close()
+
+    def _define(self, sql: str, parameters: Any, refusal: str | None) -> sqlite3.Cursor:
+        with self._own_statements():
+            before = definitions_of(self._connection)
+        cursor = self._execute(sql, parameters, refusal)
+        with self._own_statements():
+            self._late_refusal = refusal_of_definitions(self._connection, before)
+        return cursor
 
     def _alter_table(self, sql: str, parameters: Any, refusal: str | None) -> sqlite3.Cursor:
         with self._own_statements():
             self._rowids.remove_triggers()  # A column may get one of the names of the rowid.
             before = last_columns_of(self._connection)
-        cursor = self._execute(sql, parameters, refusal)
+        cursor = self._define(sql, parameters, refusal)
         with self._own_statements():
-            self._late_refusal = refusal_of_added_column(self._connection, before)
+            self._late_refusal = self._late_refusal or refusal_of_added_column(self._connection, before)
         return cursor
 
     def _inspect_effect(self, statement: Statement) -> None:
@@ -103,7 +135,7 @@ class CommandConnection(CheckedConnection):
             self._has_changed_schema = True
             with self._own_statements():
                 self._follow_schema()
-        if self._inner_tables.with_rowids or SEQUENCES in statement.names:
+        if self._inner_tables.with_rowids or SEQUENCES in statement.tables:
             with self._own_statements():
                 if self._rowids.is_stored_without_trigger(self._inner_tables):
                     self._late_refusal = REFUSAL_OF_ROWID

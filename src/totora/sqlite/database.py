@@ -89,13 +89,17 @@ class Database:
 
 
 class Cursor:
-    """The rows of a statement, as in `sqlite3.Cursor`. It is closed when its command or query ends."""
+    """The rows of a statement, as in `sqlite3.Cursor`. It is closed when its command or query ends.
 
-    __slots__ = ("_cursor", "_database", "_total_rowcount")
+    Later statements of the command do not change its rows.
+    """
+
+    __slots__ = ("_cursor", "_database", "_row_factory", "_total_rowcount")
 
     def __init__(self, database: Database) -> None:
         self._database = database
         self._cursor: sqlite3.Cursor | None = None
+        self._row_factory: RowFactory | None = None
         self._total_rowcount: int | None = None
         """Of all statements of `executemany`."""
 
@@ -103,7 +107,7 @@ class Cursor:
         if self._cursor is not None:
             self.close()
         self._cursor = self._database._current().execute(sql, parameters)
-        self._cursor.row_factory = self._database.row_factory
+        self._row_factory = self._database.row_factory
         return self
 
     def executemany(self, sql: str, parameters: Iterable[Parameters], /) -> Self:
@@ -120,27 +124,31 @@ class Cursor:
         return self
 
     def fetchone(self) -> Any:
-        if self._cursor is None:
-            return None
-        return self._database._current().fetch(self._cursor, sqlite3.Cursor.fetchone)
+        rows = self._fetch(1)
+        return rows[0] if rows else None
 
     def fetchmany(self, size: int = 1) -> list[Any]:
-        if self._cursor is None:
-            return []
-        return self._database._current().fetch(self._cursor, sqlite3.Cursor.fetchmany, size)
+        return self._fetch(size)
 
     def fetchall(self) -> list[Any]:
-        if self._cursor is None:
-            return []
-        return self._database._current().fetch(self._cursor, sqlite3.Cursor.fetchall)
+        return self._fetch(None)
 
     def __iter__(self) -> Self:
         return self
 
     def __next__(self) -> Any:
-        if self._cursor is None:
+        rows = self._fetch(1)
+        if not rows:
             raise StopIteration
-        return self._database._current().fetch(self._cursor, next)
+        return rows[0]
+
+    def _fetch(self, count: int | None) -> list[Any]:
+        if self._cursor is None:
+            return []
+        rows = self._database._current().fetch(self._cursor, count)
+        if self._row_factory is None:
+            return rows
+        return [self._row_factory(self._cursor, row) for row in rows]
 
     def close(self) -> None:
         if self._cursor is not None:

@@ -17,7 +17,7 @@ from ..wire.results import listed
 from .layouts import SEQUENCES, Layout, layout_of
 from .own_tables import OWN_TABLES, OwnTables
 from .sql_text import normalized, quoted
-from .virtual_tables import INDEX_SUFFIXES
+from .virtual_tables import InnerTables, inner_tables_of
 
 T = TypeVar("T")
 
@@ -66,6 +66,9 @@ class Reader:
             each for each in found if each.name not in OWN_TABLES and not each.name.startswith("sqlite_")
         ]
         return sorted(of_user, key=lambda each: not each.has_rows)
+
+    def inner_tables(self) -> InnerTables:
+        return inner_tables_of(self._connection)
 
     def layouts(self) -> list[Layout]:
         """The counters come last, because inserts into the other tables change them."""
@@ -129,11 +132,9 @@ def content_of(reader: Reader) -> Generator[tuple[str, bytes]]:
     definitions = reader.definitions()
     yield "sqlite_master", _ENCODE([normalized(each.sql) for each in definitions])
     # Versions of SQLite may build different indexes for equal rows.
-    indexes = {
-        f"{each.name}_{suffix}" for each in definitions if each.is_virtual for suffix in INDEX_SUFFIXES
-    }
+    indexes = reader.inner_tables().indexes
     for layout in reader.layouts():
-        if layout.table not in indexes:
+        if layout.table.lower() not in indexes:
             yield layout.table, b""  # An empty table has a checksum too.
             for rows in reader.rows(layout):
                 yield layout.table, rows

@@ -9,8 +9,6 @@ from functools import lru_cache
 from itertools import pairwise
 from typing import Final, NamedTuple
 
-from .virtual_tables import OPTIONS
-
 CHECKED_STATEMENTS_MAX: Final = 256
 """The number of statements whose check is remembered."""
 CHECKED_CHARACTERS_MAX: Final = 8 << 10
@@ -25,6 +23,17 @@ _TOKEN: Final = re.compile(
     """,
     re.VERBOSE | re.DOTALL,
 )
+
+_OPTIONS: Final = frozenset(
+    ("columnsize", "detail", "languageid", "matchinfo", "notindexed", "order", "prefix", "tokenize")
+)
+"""The options with which a full-text table keeps its own copy of the text."""
+
+_BEFORE_TABLES: Final = frozenset(
+    ("from", "join", "into", "update", "table", "exists", "to", "on", "references")
+) | {"abort", "fail", "ignore", "replace"}  # As in UPDATE OR IGNORE.
+"""The words that a name of a table follows."""
+_CHANGING_WORDS: Final = frozenset(("insert", "replace", "update", "delete"))
 
 _ENDS_BATCH: Final = (
     "ROLLBACK would also undo other commands: use ABORT, and totora undoes the failed command"
@@ -86,12 +95,14 @@ def statements_of(script: str) -> Iterator[str]:
 class Statement(NamedTuple):
     """What the text of a statement shows. Its words are in lower case.
 
-    names: its words and its names in quotes.
+    tables: the names that stand where a table does. They include each table that it changes without a trigger.
+    may_change: whether it may do more than read.
     refusal_in_query, refusal_in_command: why it may not be executed there; None: the text shows no reason.
     """
 
     first_word: str
-    names: frozenset[str]
+    tables: frozenset[str]
+    may_change: bool
     refusal_in_query: str | None
     refusal_in_command: str | None
 
@@ -103,9 +114,23 @@ def statement_of(sql: str) -> Statement:
 def _read(sql: str) -> Statement:
     tokens = [token for token in tokens_of(sql) if token != ";"]
     first_word = tokens[0] if tokens else ""
-    names = frozenset(token.strip('"`[]').lower() for token in tokens if not token.startswith("'"))
+    tables = _tables_in(tokens)
+    # Elsewhere, single quotes mark a text.
+    names = tables | {unquoted(token) for token in tokens if not token.startswith("'")}
+    only_reads = first_word in ("select", "values", "with") and _CHANGING_WORDS.isdisjoint(tokens)
     refusal = _REFUSED_BEGINNINGS.get(first_word)
-    return Statement(first_word, names, refusal, refusal or _refusal_in_command(tokens, names))
+    return Statement(
+        first_word, tables, not only_reads, refusal, refusal or _refusal_in_command(tokens, names)
+    )
+
+
+def _tables_in(tokens: list[str]) -> frozenset[str]:
+    tables: set[str] = set()
+    for token, following, third in zip(tokens, tokens[1:], tokens[2:], strict=False):
+        if following == "." and unquoted(token) == "main":
+            tables.add(unquoted(third))
+    tables.update(unquoted(following) for token, following in pairwise(tokens) if token in _BEFORE_TABLES)
+    return frozenset(tables)
 
 
 _read_and_remember: Final = lru_cache(CHECKED_STATEMENTS_MAX)(_read)
@@ -120,12 +145,17 @@ def _refusal_in_command(tokens: list[str], names: frozenset[str]) -> str | None:
     for token, following in pairwise(tokens):
         if (token, following) in _REFUSED_PAIRS:
             return _REFUSED_PAIRS[token, following]
-        if is_virtual_table and following == "=" and token not in OPTIONS:
+        if is_virtual_table and following == "=" and token not in _OPTIONS:
             return (
                 f"the option {token} is refused, because an index that disagrees with its text looks like a damaged "
                 "file: let the full-text table keep its own copy of the text"
             )
     return None
+
+
+def unquoted(token: str) -> str:
+    """The name that a token stands for, in lower case."""
+    return token.strip("\"'`[]").lower()
 
 
 def quoted(name: str) -> str:

@@ -10,18 +10,22 @@ import sqlite3
 from typing import Final, NamedTuple
 
 from .own_tables import OWN
+from .sql_text import tokens_of, unquoted
 
-MODULES: Final = frozenset(("fts3", "fts4", "fts5", "fts5vocab", "rtree", "rtree_i32"))
-"""The virtual tables that keep all their data in ordinary tables, which a snapshot copies."""
+_FTS4_SUFFIXES: Final = ("content", "docsize", "segments", "segdir", "stat")
+_RTREE_SUFFIXES: Final = ("node", "parent", "rowid")
 
-OPTIONS: Final = frozenset(
-    ("columnsize", "detail", "languageid", "matchinfo", "notindexed", "order", "prefix", "tokenize")
-)
-"""The options with which a full-text table keeps its own copy of the text."""
+MODULES: Final[dict[str, tuple[str, ...]]] = {
+    "fts3": _FTS4_SUFFIXES,
+    "fts4": _FTS4_SUFFIXES,
+    "fts5": ("content", "docsize", "config", "data", "idx"),
+    "fts5vocab": (),
+    "rtree": _RTREE_SUFFIXES,
+    "rtree_i32": _RTREE_SUFFIXES,
+}
+"""The virtual tables that keep all their data in ordinary tables, which a snapshot copies, and the suffixes of those."""
 
-INDEX_SUFFIXES: Final = ("data", "idx", "segments", "segdir", "stat", "node", "parent", "rowid")
-"""Of the tables with the indexes."""
-_SUFFIXES: Final = (*INDEX_SUFFIXES, "content", "docsize", "config")
+_INDEX_SUFFIXES: Final = ("data", "idx", "segments", "segdir", "stat", *_RTREE_SUFFIXES)
 _ROWID_SUFFIXES: Final = ("content", "rowid")
 
 
@@ -29,21 +33,35 @@ class InnerTables(NamedTuple):
     """The ordinary tables behind all virtual ones, in lower case.
 
     names: those that a module may use.
+    indexes: those of them that hold an index.
     with_rowids: the existing ones that have the rowids of a virtual table.
     """
 
     names: frozenset[str]
+    indexes: frozenset[str]
     with_rowids: tuple[str, ...]
 
 
 def inner_tables_of(connection: sqlite3.Connection) -> InnerTables:
     tables = connection.execute(
-        f"{OWN}SELECT lower(name), NOT rootpage FROM sqlite_master WHERE type = 'table'"
+        f"{OWN}SELECT lower(name), sql, NOT rootpage FROM sqlite_master WHERE type = 'table'"
     ).fetchall()
-    existing = {name for name, _ in tables}
-    virtual = [name for name, is_virtual in tables if is_virtual]
-    with_rowids = [f"{name}_{suffix}" for name in virtual for suffix in _ROWID_SUFFIXES]
+    existing = {name for name, _, _ in tables}
+    suffixes = {
+        f"{name}_{suffix}": suffix
+        for name, sql, is_virtual in tables
+        if is_virtual
+        for suffix in MODULES[_module_of(sql)]
+    }
     return InnerTables(
-        names=frozenset(f"{name.lower()}_{suffix}" for name in virtual for suffix in _SUFFIXES),
-        with_rowids=tuple(name for name in with_rowids if name in existing),
+        names=frozenset(name.lower() for name in suffixes),
+        indexes=frozenset(name.lower() for name, suffix in suffixes.items() if suffix in _INDEX_SUFFIXES),
+        with_rowids=tuple(
+            name for name, suffix in suffixes.items() if suffix in _ROWID_SUFFIXES and name in existing
+        ),
     )
+
+
+def _module_of(definition: str) -> str:
+    tokens = list(tokens_of(definition))
+    return unquoted(tokens[tokens.index("using") + 1])
