@@ -180,11 +180,12 @@ class JudgesErrors(Protocol):
     """A stored machine that tells the failures of its storage from the errors of its commands.
 
     A failure of the storage stops the node, which executes the command at its next start. As a result of the command, it
-    would let this replica differ from the others. `LocalFailure` and `MemoryError` in a command always stop the node.
+    would let this replica differ from the others. `LocalFailure`, an `OSError` of a full or damaged disk, and `MemoryError`
+    in a command always stop the node.
 
     Without this method, so does every `OSError`, and every error of a database driver such as `sqlite3`, except for
-    `IntegrityError` and `DataError`. Errors that have led to the raised one count too. A query or a snapshot stops the node
-    only if the disk is full or damaged.
+    `IntegrityError` and `DataError`. Errors that have led to the raised one count too, unless it is raised `from None`.
+    A query, a snapshot or a stored result then stops the node only if the disk is full or damaged.
     """
 
     def is_storage_failure(self, error: Exception, /) -> bool:

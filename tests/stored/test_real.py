@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import functools
 import threading
 import tracemalloc
 
@@ -135,6 +136,20 @@ def test_machine_in_memory_may_have_the_name_applied_index(attribute, tmp_path):
 
     assert use(Counter(), tmp_path, lambda node: node.apply(5)) == 5
     assert use(Counter(), tmp_path, lambda node: node.query(None)) == 5
+
+
+def test_decorator_may_supply_an_argument_to_a_machine_in_memory():
+    def with_factor(method):
+        return functools.wraps(method)(lambda self, amount: method(self, amount, 2))
+
+    class Doubling:
+        @with_factor
+        def apply(self, amount: int, factor: int) -> int:
+            return amount * factor
+
+        def query(self, _: None) -> None: ...
+
+    assert use(Doubling(), None, lambda node: node.apply(5)) == 10
 
 
 def test_annotation_of_the_index_is_not_the_type_of_the_commands():

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import errno
 import random
 import sqlite3
 from contextlib import closing
@@ -165,29 +166,31 @@ def test_machine_waits_for_the_disk_of_its_node():
         assert await (await follower.start()).query(None) == ["a", "b"]
 
 
+class InMemory:
+    def __init__(self):
+        self.names = []
+
+    def apply(self, name: str) -> int:
+        self.names.append(name)
+        return len(self.names)
+
+    def query(self, _: None) -> list[str]:
+        return self.names
+
+    def snapshot(self):
+        rows = enumerate(self.names, 1)
+        return iter([f'[{total - 100}, "{name}", {total}]'.encode() for total, name in rows])
+
+    def restore(self, parts):
+        raise NotImplementedError
+
+
+class Converted(SavedLedger):
+    def applied_index(self) -> int:
+        return max(0, super().applied_index())
+
+
 def test_machine_in_memory_becomes_a_stored_one():
-    class InMemory:
-        def __init__(self):
-            self.names = []
-
-        def apply(self, name: str) -> int:
-            self.names.append(name)
-            return len(self.names)
-
-        def query(self, _: None) -> list[str]:
-            return self.names
-
-        def snapshot(self):
-            rows = enumerate(self.names, 1)
-            return iter([f'[{total - 100}, "{name}", {total}]'.encode() for total, name in rows])
-
-        def restore(self, parts):
-            raise NotImplementedError
-
-    class Converted(SavedLedger):
-        def applied_index(self) -> int:
-            return max(0, super().applied_index())
-
     @play(InMemory)
     async def _(world, client):
         host = world.hosts[1]
@@ -202,6 +205,78 @@ def test_machine_in_memory_becomes_a_stored_one():
         world.machine = InMemory
         with pytest.raises(ConfigurationError, match=r"snapshot of a machine with applied_index\(\)"):
             await restart(host)
+
+
+def test_converted_state_without_a_later_command_is_restored():
+    """Its snapshot has the index 0, like an empty directory."""
+
+    @play(InMemory)
+    async def _(world, client):
+        host = world.hosts[1]
+        await add(client, "ab")
+        world.machine = Converted
+        await restart(host)
+        assert await client.query(None) == ["a", "b"]
+        await host.running.snapshot()
+        await host.stop()
+        host.machine_files.replace({})
+        assert await (await host.start()).query(None) == ["a", "b"]
+
+
+class CorrectedLedger(SavedLedger):
+    def apply(self, name: str, index: int) -> int:
+        return super().apply(name.replace("bad", "corrected"), index)
+
+
+@pytest.mark.parametrize("earlier", ["", "a"])
+@pytest.mark.parametrize("end", ["stop", "kill"])
+def test_failed_command_stays_failed_after_its_error_is_corrected(earlier, end):
+    @play(SavedLedger)
+    async def _(world, client):
+        host = world.hosts[1]
+        await add(client, earlier)
+        with pytest.raises(CommandFailed):
+            await client.apply("bad")
+        if end == "stop":
+            await host.stop()
+        else:
+            await world.sleep(2)
+            host.kill()
+        world.machine = CorrectedLedger
+        await host.start()
+        await add(client, "b")
+        assert await client.query(None) == [*earlier, "b"]
+
+
+def test_failed_command_hides_no_lost_transaction():
+    @play(SavedLedger)
+    async def _(world, client):
+        host = world.hosts[1]
+        await add(client, "a")
+        older = host.machine_files.image
+        await add(client, "b")
+        with pytest.raises(CommandFailed):
+            await client.apply("bad")
+        await host.stop()
+        host.machine_files.replace(older)
+        assert await (await host.start()).query(None) == ["a", "b"]
+
+
+def test_failed_command_hides_no_command_that_the_machine_has_yet_to_write():
+    class Unwritten(Ledger):
+        def open(self, directory):
+            super().open(directory)
+            self.db.execute("BEGIN")
+
+        def applied_index(self) -> int:
+            return 0
+
+    @play(Unwritten)
+    async def _(world, client):
+        await add(client, "a")
+        with pytest.raises(CommandFailed):
+            await client.apply("bad")
+        assert await (await restart(world.hosts[1])).query(None) == ["a"]
 
 
 # -- foreign data
@@ -299,6 +374,15 @@ def test_crash_within_a_batch_repeats_no_command():
     assert all(isinstance(each, OutcomeUnknown) for each in outcomes)
 
 
+def test_mistake_in_recalling_a_result_does_not_stop_the_node():
+    class Careless(SavedLedger):
+        def result_at(self, index):
+            raise TypeError("'NoneType' object is not subscriptable")
+
+    outcomes, _ = crash_within_a_batch(Careless)
+    assert all(isinstance(each, OutcomeUnknown) for each in outcomes)
+
+
 def test_stored_results_are_limited(monkeypatch):
     monkeypatch.setattr(calls, "RESULTS_MAX", 5)
     with Cluster(1, machine=FullLedger) as cluster:
@@ -344,6 +428,7 @@ class JudgingLedger(FullLedger):
         (caused_by(ValueError("wrapped"), sqlite3.DatabaseError("malformed")), FullLedger),
         (BufferError("full"), JudgingLedger),
         (LocalFailure("its own"), JudgingLedger),
+        (OSError(errno.ENOSPC, "No space left on device"), JudgingLedger),
     ],
     ids=str,
 )
@@ -488,6 +573,9 @@ def test_query_waits_for_its_answer():
                 raise NotYet("there is no row")
             return super().query(None)
 
+        def is_storage_failure(self, error):
+            return not isinstance(error, ValueError)
+
     @play(Waiting)
     async def _(world, client):
         answer = asyncio.ensure_future(client.query(None))
@@ -590,6 +678,37 @@ def test_comparison_names_a_leader_that_differs():
         leader = await world.elected()
         leader.machine.db.execute("UPDATE rows SET name = 'damaged'")
         assert f"node {leader.id} differs from a majority" in await client.compare(timeout_s=60)
+
+
+def test_difference_without_a_majority_outlasts_a_restart():
+    @play(SavedLedger, size=2)
+    async def _(world, client):
+        await add(client, "ab")
+        host = await damage_follower(world)
+        assert "no majority" in await client.compare(timeout_s=60)
+        await world.sleep(5)
+        for each in world.hosts.values():
+            await each.stop()
+        await world.start_all()
+        await world.until(lambda: "no majority" in str(host.running.status().why), within_s=20)
+
+
+def test_quarantine_of_a_machine_without_snapshots_ends_with_its_data():
+    @play(Ledger, size=3)
+    async def _(world, client):
+        await add(client, "ab")
+        host = await damage_follower(world)
+        host.machine.db.execute("DELETE FROM rows WHERE total = 1")
+        await add(client, "c")
+        await world.until(lambda: host.running.has_diverged)
+        await world.sleep(1)
+        assert (await restart(host)).has_diverged
+        why = host.running.status().why
+        await host.stop()
+        host.machine_files.replace({})
+        assert await (await host.start()).query(None) == ["a", "b", "c"]
+        assert not (await restart(host)).has_diverged
+        assert "without the data of its machine" in why
 
 
 def test_start_completes_an_interrupted_repair_once():

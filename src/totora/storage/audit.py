@@ -1,7 +1,7 @@
 """What a node has found out about its own state, in the file `AUDIT`. It has the format of `IDENTITY`.
 
-The file exists only after a difference or a repair. Earlier releases ignore it. A checkpoint's label has some of the same
-facts, but a checkpoint may take minutes or find no space, and a crash may leave it ahead of the log.
+The file exists only after a difference, a repair or `FailedCommands`. Earlier releases ignore it. A checkpoint's label has
+some of the same facts, but a checkpoint may take minutes or find no space, and a crash may leave it ahead of the log.
 """
 
 from __future__ import annotations
@@ -44,6 +44,13 @@ class Found(msgspec.Struct, frozen=True):
     is_dispute: bool = False
 
 
+class FailedCommands(msgspec.Struct, frozen=True):
+    """All commands after `stored_index` and up to `last_index` have failed, and a stored machine has kept no index of them."""
+
+    stored_index: LogIndex
+    last_index: LogIndex
+
+
 class Audit(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The content of the file.
 
@@ -59,6 +66,7 @@ class Audit(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     rejected: tuple[Snapshot, ...] = ()
     download: Download | None = None
     found: tuple[Found, ...] = ()
+    failed: FailedCommands | None = None
 
 
 class AuditFile:

@@ -59,7 +59,7 @@ BUGS: Final = (
     _bug(
         "cut_batch_executed_again",
         "If the data has a part of a batch, the machine gets only the rest.",
-        (StoredApplier._decode, "max(batch.first_index, self._data.opened_index + 1)", "batch.first_index"),
+        (StoredApplier._decode, "max(batch.first_index, self._data.passed_index + 1)", "batch.first_index"),
         [ONCE],
         "test_crash_within_a_batch_repeats_no_command",
     ),

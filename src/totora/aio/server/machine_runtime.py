@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from dataclasses import replace
+from inspect import Parameter
 from typing import Any, Protocol
 
 from ...errors import ConfigurationError
@@ -34,6 +35,7 @@ from .requests.requests import Requests
 from .requirements import Requirements
 from .stored.applier import StoredApplier
 from .stored.engines import EngineCheck
+from .stored.failed_commands import FailureRecorder
 from .stored.local import LocalStored
 from .stored.saver import StoredSaver
 from .stored.state import StoredState
@@ -107,11 +109,13 @@ class StoredRuntime(MachineRuntime):
         assert isinstance(local, LocalStored), "`runtime_of` has chosen by its type"
         node = self._node
         self._engines = EngineCheck(node, local.data.engine, local.scripts)
+        self._failures = FailureRecorder(node, local.stored_state)
         self._applier = StoredApplier(local, around, node.settings, self._engines.passed)
         return Context(node, self._applier, StoredSaver(node, self._applier, local))
 
     def tick(self) -> None:
         self._engines.tick()
+        self._failures.tick()
         self.replica.checkpoints.remove_overtaken()
 
     def written(self) -> None:
@@ -193,12 +197,18 @@ def local_machine_of(
         kind = LocalObjects
     elif signature.is_stored:
         kind = LocalStored
-    elif (index := index_parameter(machine)) is not None and index.default is index.empty:
+    elif (index := _required_index(machine)) is not None:
         raise ConfigurationError(
             f"{type(machine).__name__}.apply needs `{index.name}`, but only a machine that keeps its data on disk gets "
             "the index of a command: give it a method applied_index(), or remove the parameter"
         )
     return kind(machine, codec, signature, is_dry_run=is_dry_run)
+
+
+def _required_index(machine: object) -> Parameter | None:
+    """A decorator may supply further arguments itself, so only the parameters of the outermost function count."""
+    index = index_parameter(machine, follow_wrapped=False)
+    return index if index is not None and index.default is index.empty else None
 
 
 def restore_of(local: LocalMachine) -> Restore:

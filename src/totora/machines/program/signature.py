@@ -101,13 +101,14 @@ def signature_of(machine: object) -> Signature:
     )
 
 
-def index_parameter(machine: Any) -> Parameter | None:
+def index_parameter(machine: Any, *, follow_wrapped: bool = True) -> Parameter | None:
     """The parameter of `apply` that takes the index of a command, in a state machine or its class. None: there is none.
 
     An optional parameter may serve another purpose, so its name must say that it is an index.
+    follow_wrapped: see `inspect.signature`.
     """
     try:
-        parameters = signature(machine.apply).parameters.values()
+        parameters = signature(machine.apply, follow_wrapped=follow_wrapped).parameters.values()
     except (AttributeError, TypeError, ValueError):  # It is missing, or it is not written in Python.
         return None
     has_self = isinstance(machine, type) and isfunction(getattr_static(machine, "apply"))

@@ -194,6 +194,8 @@ class Auditor:
         remedy = f"run `totora repair --id {id}`"
         if len(self._context.raft.configuration.members) == 1:  # As after a recovery.
             remedy = "move its *.checkpoint files and AUDIT elsewhere while it is stopped, because it is the only member"
+        elif not (self._local.is_in_memory or self._local.takes_snapshots):
+            remedy = "restart it without the data of its machine, which the log builds again"
         elif self._leader_has_loss or not self._has_checkpoints or self._checkpoints.awaits_removal:
             remedy = "restart it; if the difference remains, replace it by a new node"
         elif self._others_differ:
@@ -660,6 +662,10 @@ class Auditor:
         self, source: NodeId | None, resolve: Callable[[RepairStatus | RaftError], None]
     ) -> None:
         """Replace the state with that of `source`; None: of a member of the majority. Raises RepairFailed."""
+        if not (self._local.is_in_memory or self._local.takes_snapshots):
+            raise RepairFailed(
+                "its machine has no snapshots: restart the node without the data of its machine"
+            )
         if not self._has_checkpoints:
             raise RepairFailed(
                 "its state allows no checkpoints: restart the node, which executes the log again"

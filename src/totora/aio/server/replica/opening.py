@@ -263,8 +263,13 @@ class _FilesBesideData(_Files):
         self, directory: DataDirectory, ports: Ports, settings: Settings, stack: ExitStack, data: OwnData
     ) -> None:
         self._data = data
+        stack.callback(self._record_failed)  # It runs after the machine is closed.
         data.open(ports, directory.identity.store_id, stack)
         super().__init__(directory, ports, settings, stack)
+
+    def _record_failed(self) -> None:
+        if self._data.failed is not None:  # Otherwise the start may have ended before the file was read.
+            self._data.record_failed(self.audit)
 
     def _newest_snapshot(self) -> Kept | None:
         with self.snapshots.verifying_only(self._needs_snapshot):
@@ -300,12 +305,31 @@ class _FilesBesideData(_Files):
             start(self.snapshots.parts(snapshot))
         self._commit(checkpoint)
         stored_index = self._data.find_start(self.store, recovered, index_of(checkpoint or snapshot))
-        origin = Origin(checkpoint, stored_index=stored_index)
-        found = self.snapshots.found()
-        origin = with_audit(origin, self.audit.stored, recovered, found, self.checkpoints.found())
+        if self._data.is_empty and not machine.has_snapshots:
+            self._forget_difference()
+        self._pass_over_failed()
+        origin = with_audit(
+            Origin(checkpoint, stored_index=stored_index),
+            self.audit.stored,
+            recovered,
+            self.snapshots.found(),
+            self.checkpoints.found(),
+            has_data=not self._data.is_empty,
+        )
         if self._is_of_repair(checkpoint):  # Otherwise each start would restore it again.
             self.audit.update(rejected=origin.rejected, download=None)
         return origin
+
+    def _forget_difference(self) -> None:
+        """A machine without snapshots cannot be repaired. So its quarantine ends when the log builds its data again."""
+        if self.audit.stored.quarantine is not None:
+            self.audit.update(quarantine=None, mismatch=None, is_disputed=False, failed=None)
+
+    def _pass_over_failed(self) -> None:
+        failed = self.audit.stored.failed
+        # A damaged log may have lost these entries.
+        if failed is not None and failed.last_index <= self.recovered.last_index:
+            self._data.pass_over(failed)
 
 
 def _check_types(

@@ -13,7 +13,7 @@ from ....core.log import Recovered
 from ....core.summary import Snapshot
 from ....ports import Ports
 from ....schema.catalog import Catalog
-from ....storage.audit import Audit
+from ....storage.audit import Audit, AuditFile, FailedCommands
 from ....storage.checkpoints import CheckpointFiles, Label, Labelled, state_of
 from ....storage.snapshots import SnapshotFiles
 from ....storage.store import LogStore
@@ -31,8 +31,13 @@ class OwnData(Protocol):
         """Open the machine. owner: see `stored.Claimable`. stack: closes it."""
         ...
 
+    @property
+    def is_empty(self) -> bool:
+        """Whether the data had no index when it was last opened or restored."""
+        ...
+
     def is_older(self, pieces: Iterator[bytes]) -> bool:
-        """Whether the data lacks commands of this saved state. Reads only its first part."""
+        """Whether the data may lack a part of this saved state. Reads only its first part."""
         ...
 
     def continue_after(self, pieces: Iterator[bytes]) -> None:
@@ -41,6 +46,19 @@ class OwnData(Protocol):
 
     def find_start(self, store: LogStore, recovered: Recovered, saved_index: LogIndex) -> LogIndex:
         """The entry after which the applier begins. saved_index: the end of the saved state; 0: there is none."""
+        ...
+
+    @property
+    def failed(self) -> FailedCommands | None:
+        """The last commands since this start, if they have left no index in the data."""
+        ...
+
+    def record_failed(self, audit: AuditFile) -> None:
+        """Make `failed` durable. An edited program could otherwise execute these commands with success. Raises StorageError."""
+        ...
+
+    def pass_over(self, failed: FailedCommands) -> None:
+        """Do not execute these commands again, if the data is that on which they have failed."""
         ...
 
 
@@ -97,9 +115,18 @@ def index_of(saved: Snapshot | None) -> LogIndex:
 
 
 def with_audit(
-    origin: Origin, audit: Audit, recovered: Recovered, snapshots: list[Snapshot], checkpoints: list[Snapshot]
+    origin: Origin,
+    audit: Audit,
+    recovered: Recovered,
+    snapshots: list[Snapshot],
+    checkpoints: list[Snapshot],
+    *,
+    has_data: bool = False,
 ) -> Origin:
-    """Add what the node has found out since its checkpoint. snapshots, checkpoints: the files in the directory."""
+    """Add what the node has found out since its checkpoint.
+
+    snapshots, checkpoints: the files in the directory. has_data: a stored machine continues with its own data.
+    """
     rejected = audit.rejected
     if audit.download is not None and audit.download.checkpoint in checkpoints:
         rejected += audit.download.rejects(snapshots)
@@ -109,7 +136,7 @@ def with_audit(
         quarantine = (
             quarantine or "its checkpoint is lost, and its snapshot has the state from before a repair"
         )
-    if not (snapshots or checkpoints):  # The whole log is executed and compared again.
+    if not (snapshots or checkpoints or has_data):  # The whole log is executed and compared again.
         audit = Audit(program=audit.program)
     is_alone = len(recovered.summary.configuration.members) == 1  # No member could repair it.
     if is_alone or not (quarantine or audit.mismatch or audit.is_disputed):

@@ -38,7 +38,9 @@ class StoredApplier(Applier):
     def __init__(
         self, local: LocalStored, around: Surroundings, settings: Settings, on_passed: Callable[[Batch], None]
     ) -> None:
-        self._stored, self._data, self._on_passed = local, local.data, on_passed
+        self._stored = local
+        self._data = local.data
+        self._on_passed = on_passed
         self._jobs = Jobs(local, around.guard)
         super().__init__(local, around, settings)
         self._chunk_bytes = settings.threshold(RUN_BYTES)
@@ -97,9 +99,8 @@ class StoredApplier(Applier):
     def _upgrade(self, batch: Batch) -> Steps[None]:
         """An error stops the node. It cannot leave out commands until it gets another state, because its data would last."""
         yield from self.migrator.upgrade(batch, may_migrate=True)
-        self._jobs.submit(
-            ignore, ignore
-        )  # The machine may change its tables, which need not wait for a command.
+        # Each job passes the version first. So the machine changes its tables now, and not with the next command.
+        self._jobs.submit(ignore, ignore)
         self.calls.parked.wake_all()
 
     # -- runs
@@ -113,7 +114,7 @@ class StoredApplier(Applier):
             return super()._begin_batch(steps)
         if self.migrator.is_due(batch):
             finish(self._enter(batch))
-        if batch.last_index <= self._data.opened_index:
+        if batch.last_index <= self._data.passed_index:
             self._end_old_batch()
         else:
             self._begin_run()
@@ -137,7 +138,7 @@ class StoredApplier(Applier):
 
     def _decode(self, batch: Batch) -> Commands:
         """Without a transaction for each run, the data may have some commands of a batch and lack the others."""
-        first_index = max(batch.first_index, self._data.opened_index + 1)
+        first_index = max(batch.first_index, self._data.passed_index + 1)
         payloads = islice(payloads_of(batch), first_index - batch.first_index, None)
         read = self.local.reader().read
         commands: list[object] = []

@@ -11,9 +11,10 @@ from typing import Any, Final, NamedTuple, TypeVar
 import msgspec
 
 from .... import stored
-from ....errors import CommandFailed, ConfigurationError, LocalFailure, RaftError
+from ....errors import CommandFailed, ConfigurationError, LocalFailure, NotYet, RaftError
 from ....machines.transactions.local_failures import causes_of, is_of_the_disk
 from ....ports import VersionedMachine
+from ....storage.audit import FailedCommands
 from ....types import LogIndex
 from ....wire.results import RecordedFailure, Results, decode_results
 from ..apply.batches import encode_outcomes
@@ -70,6 +71,8 @@ class StoredData:
     """A stored machine, with a default for each optional method. All methods must run in one thread.
 
     opened_index: `applied_index` when the data was last opened or restored.
+    passed_index: the machine needs no command up to this one: the data had it then, or it is known to have failed.
+    failed: the last commands since then, if they have left no index in the data.
     current_index: the command that was begun last, for messages.
     engine: see `stored.DescribesEngine`; empty: the machine does not say.
     """
@@ -82,9 +85,12 @@ class StoredData:
         self._judge = machine.is_storage_failure if isinstance(machine, stored.JudgesErrors) else None
         self._version = 0
         self._forgotten_index: LogIndex = 0
+        self._succeeded_index: LogIndex = 0
         self._reading: object = None
         """The iterator of the machine that is being read."""
         self.opened_index: LogIndex = 0
+        self.passed_index: LogIndex = 0
+        self.failed: FailedCommands | None = None
         self.current_index: LogIndex = 0
         self.engine = ""
         self.takes_directory: Final = isinstance(machine, stored.Openable)
@@ -102,7 +108,7 @@ class StoredData:
         found = machine.claim(owner) if isinstance(machine, stored.Claimable) else owner
         if isinstance(machine, stored.DescribesEngine):
             self.engine = str(machine.describe_engine())[:ENGINE_CHARACTERS_MAX]
-        self.opened_index = self.applied_index()
+        self.opened_index = self.passed_index = self.applied_index()
         return found
 
     def close(self) -> None:
@@ -149,7 +155,16 @@ class StoredData:
             is_complete = True
         if not is_complete:
             raise LocalFailure("transaction() has suppressed a failure of the storage")
+        has_failed = isinstance(executed[-1].outcomes[-1], RaftError)
+        self.failed = self._failed_commands() if has_failed else None
         return executed
+
+    def _failed_commands(self) -> FailedCommands | None:
+        stored_index = self.applied_index()
+        # A machine that writes later may still lack a successful command, which must come again.
+        if self._succeeded_index <= stored_index < self.current_index:
+            return FailedCommands(stored_index, self.current_index)
+        return None
 
     def _execute_batch(self, batch: Commands, rules: int) -> Executed:
         apply = self._machine.apply
@@ -157,7 +172,11 @@ class StoredData:
         for index, command in enumerate(batch.commands, batch.first_index):
             self.current_index = index
             try:
-                outcomes.append(command if isinstance(command, RaftError) else apply(command, index))
+                if isinstance(command, RaftError):
+                    outcomes.append(command)
+                else:
+                    outcomes.append(apply(command, index))
+                    self._succeeded_index = index
             except Exception as error:
                 if self._stops_command(error):
                     raise
@@ -168,8 +187,9 @@ class StoredData:
         return Executed(outcomes, results, digests)
 
     def _stops_command(self, error: Exception) -> bool:
+        """Whether an error of a command stops the node."""
         judge = self._judge or may_be_of_storage
-        return any(isinstance(each, MemoryError | LocalFailure) or judge(each) for each in _causes(error))
+        return any(isinstance(each, MemoryError) or _stops_node(each, judge) for each in _causes(error))
 
     def ask(self, query: object) -> Answer:
         """After an error, the node must stop."""
@@ -181,15 +201,18 @@ class StoredData:
             return Answer(None, error)
 
     def stops_reading(self, error: Exception) -> bool:
-        """Whether an error of a query or a snapshot stops the node.
+        """Whether an error of a query, a snapshot or a stored result stops the node.
 
         In doubt it does not: nothing has changed, and a client could otherwise stop one node after another.
         """
         judge = self._judge or is_of_the_disk
-        return any(isinstance(each, LocalFailure) or judge(each) for each in _causes(error))
+        return any(_stops_node(each, judge) for each in _causes(error))
 
     def recall(self, first_index: LogIndex, count: int) -> Sequence[object] | None:
-        """The outcomes of a batch that the data includes. None: the machine has not kept all of them."""
+        """The outcomes of a batch that the data includes. None: the machine has not kept all of them.
+
+        Raises the errors of the machine.
+        """
         if self._keeper is not None:
             data = self._keeper.kept_results(first_index)
             return None if data is None else _outcomes_in(_DECODE(data), first_index)
@@ -224,9 +247,10 @@ class StoredData:
     def restore(self, parts: Iterator[bytes], saved_index: LogIndex) -> None:
         """saved_index: `applied_index` when the parts were made. Raises the errors of the machine, and ConfigurationError."""
         self.end_reading()
-        self._version = self._forgotten_index = 0
+        self._version = self._forgotten_index = self._succeeded_index = 0
         self._machine.restore(parts)
-        self.opened_index = self.applied_index()
+        self.opened_index = self.passed_index = self.applied_index()
+        self.failed = None
         if self.opened_index != saved_index:
             raise ConfigurationError(
                 f"applied_index() is {self.opened_index:,} after restore(), but it was {saved_index:,} at snapshot(): "
@@ -240,6 +264,13 @@ def _outcomes_in(results: Results, first_index: LogIndex) -> list[object]:
     for raised in results.raised:
         outcomes[raised.position] = RecordedFailure(raised)
     return outcomes
+
+
+def _stops_node(error: Exception, judge: Callable[[Exception], bool]) -> bool:
+    """A machine's judge knows the errors of its database. It is not asked about those whose meaning is certain."""
+    if isinstance(error, LocalFailure) or (isinstance(error, OSError) and is_of_the_disk(error)):
+        return True
+    return not isinstance(error, NotYet) and judge(error)
 
 
 def _causes(error: Exception) -> Iterator[Exception]:

@@ -75,12 +75,23 @@ class StoredGate(CallGate):
             return
         batch = batches[0]
 
-        def recalled(outcomes: Sequence[object] | None) -> None:
+        def recalled(outcomes: Sequence[object] | OutcomeUnknown) -> None:
             start = recall.first_index - batch.first_index
             end = start + (recall.size or batch.count)
-            self._end(recall, recall.unknown if outcomes is None else outcomes[start:end])
+            self._end(recall, outcomes if isinstance(outcomes, OutcomeUnknown) else outcomes[start:end])
 
-        self._jobs.submit(partial(self._data.recall, batch.first_index, batch.count), recalled)
+        self._jobs.submit(partial(self._read, recall, batch), recalled)
+
+    def _read(self, recall: _Recall, batch: Batch) -> Sequence[object] | OutcomeUnknown:
+        """Runs in the thread. Like a query, it stops the node only if the storage has failed."""
+        try:
+            return self._data.recall(batch.first_index, batch.count) or recall.unknown
+        except Exception as error:
+            if self._data.stops_reading(error):
+                raise
+            return OutcomeUnknown(
+                f"applied at {recall.first_index}; its result cannot be read: {error!r:.200}"
+            )
 
     def _end(self, recall: _Recall, outcomes: Sequence[object] | RaftError) -> None:
         if recall in self._recalls:

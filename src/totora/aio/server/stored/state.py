@@ -20,6 +20,7 @@ from ....core.version_numbers import program_of
 from ....errors import ConfigurationError, SnapshotFailed
 from ....machines.program.signature import Signature
 from ....ports import MachineThread, Ports, SnapshotMachine
+from ....storage.audit import AuditFile, FailedCommands
 from ....storage.store import LogStore
 from ....types import LogIndex
 from ....wire.entries import EntryCodec
@@ -66,13 +67,17 @@ class StoredState(MachineState):
         if found != owner:
             raise _foreign(f"its owner is {found!r:.100}, and this data directory is {owner!r}")
 
+    @property
+    def is_empty(self) -> bool:
+        return self._data.opened_index == 0
+
     def is_older(self, pieces: Iterator[bytes]) -> bool:
         time = next(parts_of(pieces), None)
         if time is None:  # It is of a log without a state machine, which the restore reports.
             return True
         _, saved_index = split_time(time)
-        # A snapshot without an index is from the time when the state was in memory. The first start takes it over.
-        return self._data.opened_index < (1 if saved_index is None else saved_index)
+        # The index 0 says nothing about the data. A state that was in memory has it too, and so has a part of a restore.
+        return self.is_empty or self._data.opened_index < (saved_index or 0)
 
     def continue_after(self, pieces: Iterator[bytes]) -> None:
         self.restore_head(islice(pieces, 1))
@@ -94,6 +99,22 @@ class StoredState(MachineState):
         if known_index <= saved_index:
             return saved_index
         return _batch_at(store, known_index).first_index - 1
+
+    # -- failed commands
+
+    def pass_over(self, failed: FailedCommands) -> None:
+        if (
+            failed.stored_index == self._data.opened_index
+        ):  # Otherwise the data is newer, or has lost commands.
+            self._data.passed_index = failed.last_index
+
+    @property
+    def failed(self) -> FailedCommands | None:
+        return self._data.failed
+
+    def record_failed(self, audit: AuditFile) -> None:
+        if (failed := self.failed) not in (None, audit.stored.failed):
+            audit.update(failed=failed)
 
     # -- restores
 
