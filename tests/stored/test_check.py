@@ -79,6 +79,17 @@ class LazySnapshot(SavedLedger):
         return (json.dumps(row).encode() for _ in [0] for row in self.rows())
 
 
+class LazyContent(SavedLedger):
+    def content(self):
+        return (("rows", json.dumps(row).encode()) for _ in [0] for row in self.rows())
+
+
+class DamagingClose(Ledger):
+    def close(self):
+        self.db.execute("UPDATE rows SET name = ''")
+        super().close()
+
+
 class MergingRestore(SavedLedger):
     def restore(self, parts):
         self.db.executemany("INSERT OR REPLACE INTO rows VALUES (?, ?, ?)", map(json.loads, parts))
@@ -116,6 +127,8 @@ def test_correct_machine_passes(kind):
         (WritingQuery, "a query must not change the data"),
         (UndoesOthers, "must undo only its own changes"),
         (LazySnapshot, "must fix its data and its index before it returns"),
+        (LazyContent, r"content\(\) must fix its data"),
+        (DamagingClose, "after a clean stop, the data"),
         (MergingRestore, r"restore\(\) must replace both"),
         (InterruptibleRestore, "after a crash during restore"),
         (WrongResult, "when it is recalled"),
@@ -135,6 +148,31 @@ def test_recalled_error_of_a_library_counts_as_the_same():
             return super().apply(name, index)
 
     check_stored_machine(Constrained, COMMANDS, [None])
+
+
+def test_copies_keep_empty_directories():
+    class WithFolder(Ledger):
+        def open(self, directory):
+            self.folder = directory / "uploads"
+            if not (directory / "ledger.db").exists():
+                self.folder.mkdir(exist_ok=True)
+            super().open(directory)
+
+        def query(self, _: None) -> list[str]:
+            return super().query(None) + [each.name for each in self.folder.iterdir()]
+
+    check_stored_machine(WithFolder, COMMANDS, [None])
+
+
+def test_error_that_would_stop_every_node_is_explained():
+    class Guarded(Ledger):
+        def apply(self, name: str, index: int) -> int:
+            if name == "bad":
+                raise PermissionError("only the owner may do that")
+            return super().apply(name, index)
+
+    with pytest.raises(AssertionError, match=r"command 2, 'bad', would stop every node"):
+        check_stored_machine(Guarded, COMMANDS, [None])
 
 
 def test_check_that_could_find_nothing_is_refused():

@@ -18,7 +18,7 @@ from typing import Any, Final, NamedTuple, TypeVar, cast
 
 import msgspec
 
-from ..aio.server.stored.data import Commands, Run, StoredData
+from ..aio.server.stored.data import Commands, Executed, Run, StoredData
 from ..aio.server.stored.hooks import require_usable
 from ..core.rules import RULES
 from ..errors import CommandFailed, ConfigurationError
@@ -123,6 +123,13 @@ def _comparable(outcome: object) -> Plain:
     return {"result": plain(msgspec.msgpack.decode(results.values)[0])}
 
 
+def _joined(content: Iterable[tuple[str, bytes]]) -> dict[str, str]:
+    joined: dict[str, str] = {}
+    for name, part in content:
+        joined[f"content {name}"] = joined.get(f"content {name}", "") + part.hex()
+    return joined
+
+
 def _require(holds: object, error: str) -> None:
     if not holds:
         raise AssertionError(error)
@@ -158,6 +165,8 @@ class _Check:
         self._check_one_transaction()
         if isinstance(opened.machine, SnapshotMachine):
             self._check_snapshot(read_image(opened.directory))
+        if opened.data.is_comparable and not opened.data.reads_lazily("content"):
+            self._check_content()
 
     # -- machines
 
@@ -194,9 +203,7 @@ class _Check:
 
     def _state(self, opened: _Opened) -> Plain:
         def read() -> Plain:
-            state: dict[str, Any] = {}
-            for name, part in opened.data.content() if opened.data.is_comparable else ():
-                state[f"content {name}"] = state.get(f"content {name}", "") + part.hex()
+            state: dict[str, Any] = _joined(opened.data.content()) if opened.data.is_comparable else {}
             opened.data.end_reading()
             for query in self._queries:
                 answer, error = opened.data.ask(query)
@@ -239,7 +246,7 @@ class _Check:
         )
         self._steps.append(_Step(None, 0, self._state(opened)))
         for position in range(1, len(self._commands) + 1):
-            (executed,) = opened.watch(partial(opened.data.execute, self._run_of([position])), images)
+            executed = self._execute_first(opened, position, images)
             (outcome,), before = executed.outcomes, self._steps[-1]
             self._steps.append(_Step(_comparable(outcome), opened.index, self._state(opened)))
             self._require_state(opened, position, "after queries", "a query must not change the data")
@@ -258,6 +265,17 @@ class _Check:
                 "no command changes the answer of a query, so the check would find nothing: pass commands that "
                 "succeed, and queries that show their effects"
             )
+
+    def _execute_first(self, opened: _Opened, position: int, images: list[Image]) -> Executed:
+        """The disk of the check has not failed, so an error that stops a node would come on all of them."""
+        try:
+            (executed,) = opened.watch(partial(opened.data.execute, self._run_of([position])), images)
+        except Exception as error:
+            raise AssertionError(
+                f"{self._name(position)}, would stop every node with {error!r:.200}: if that is no failure of the "
+                "storage, raise another error from None within apply(), or decide in is_storage_failure()"
+            ) from error
+        return executed
 
     def _check_crash(self, image: Image) -> None:
         with self._opened(image) as opened:
@@ -292,6 +310,9 @@ class _Check:
                 f"after a clean stop, applied_index() is {opened.index} instead of {self._steps[-1].stored_index}: "
                 "commit each transaction, and keep the files in the given directory",
             )
+            if opened.index == self._steps[-1].stored_index:
+                remedy = "store all data together with its index"
+                self._require_state(opened, len(self._commands), "after a clean stop", remedy)
             if isinstance(opened.machine, Claimable):
                 found = opened.call(opened.machine.claim, OTHER_OWNER)
                 _require(
@@ -315,6 +336,21 @@ class _Check:
                 opened.index == self._steps[last].stored_index,
                 f"{when}, applied_index() is {opened.index} instead of {self._steps[last].stored_index}: store the "
                 "same index however the commands are grouped",
+            )
+
+    def _check_content(self) -> None:
+        """A node whose content includes later commands would be quarantined although its data is right."""
+        position = len(self._commands) // 2
+        with self._opened({}) as opened:
+            for each in range(1, position + 1):
+                opened.call(opened.data.execute, self._run_of([each]))
+            expected = opened.call(_joined, opened.call(opened.data.content))
+            content = opened.call(opened.data.content)
+            opened.call(opened.data.execute, self._run_of(range(position + 1, len(self._commands) + 1)))
+            _require(
+                opened.call(_joined, content) == expected,
+                "later commands change what content() has returned: content() must fix its data before it "
+                "returns, or be a generator function",
             )
 
     def _check_snapshot(self, last_image: Image) -> None:

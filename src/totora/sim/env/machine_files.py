@@ -17,8 +17,8 @@ from typing import Final, TypeAlias
 from ...ports import Random
 from .sampling import pick
 
-Image: TypeAlias = Mapping[str, bytes]
-"""The files of a directory at one moment, by their relative paths."""
+Image: TypeAlias = Mapping[str, bytes | None]
+"""The files of a directory at one moment, by their relative paths. None: a subdirectory, which may be empty."""
 
 IMAGES_MAX: Final = 8
 KEPT_SHARE: Final = 0.25
@@ -27,15 +27,18 @@ KEPT_SHARE: Final = 0.25
 
 def read_image(directory: Path) -> Image:
     """What a killed process would leave in this directory."""
-    files = (path for path in directory.rglob("*") if path.is_file())
-    return {str(path.relative_to(directory)): path.read_bytes() for path in files}
+    paths = (path for path in directory.rglob("*") if path.is_file() or path.is_dir())
+    return {str(path.relative_to(directory)): None if path.is_dir() else path.read_bytes() for path in paths}
 
 
 def write_image(image: Image, directory: Path) -> None:
     for name, data in image.items():
         path = directory / name
-        path.parent.mkdir(parents=True, exist_ok=True)
-        path.write_bytes(data)
+        if data is None:
+            path.mkdir(parents=True, exist_ok=True)
+        else:
+            path.parent.mkdir(parents=True, exist_ok=True)
+            path.write_bytes(data)
 
 
 class MachineFiles:
