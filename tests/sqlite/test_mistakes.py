@@ -11,6 +11,7 @@ import pytest
 
 from tests.sqlite.machines import TABLES, Anything, add, machine_with, names, run, run_all
 from totora import ConfigurationError
+from totora.errors import LocalFailure
 
 LARGEST = (1 << 63) - 1
 
@@ -245,3 +246,18 @@ def test_engine_names_the_options_that_change_results(start):
         options = [option for (option,) in plain.execute("PRAGMA compile_options")]
     for option in ("LIKE_DOESNT_MATCH_BLOBS", "ENABLE_MATH_FUNCTIONS"):
         assert (option in start(name=option).describe_engine()) == (option in options)
+
+
+def test_failure_of_the_storage_while_another_error_is_handled(start):
+    """Some versions of Python give the group of `except*` no traceback, like the hidden error of a parameter."""
+
+    def command(db):
+        try:
+            raise KeyError("pear")
+        except* KeyError:
+            add(bytes(1_000_000))(db)
+
+    machine = start()
+    machine._SqliteMachine__store.own_tables.execute("PRAGMA max_page_count = 50").close()
+    with pytest.raises(LocalFailure, match="disk is full"):
+        run(machine, command)

@@ -6,6 +6,7 @@ They refuse what would make replicas differ. They also remember a failure of the
 from __future__ import annotations
 
 import sqlite3
+import sys
 import weakref
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Set
@@ -92,9 +93,12 @@ class CheckedConnection(ABC):
             raise self.failure
         if refusal is not None:
             raise sqlite3.NotSupportedError(refusal)
+        handled = sys.exception()
         try:
             cursor = self._connection.execute(sql, parameters)
         except (sqlite3.Error, MemoryError) as error:
+            if (real_error := error_of_parameter(error, handled)) is not None:
+                raise real_error from None
             self._raise_for(error)
         if cursor.description is not None:
             self._cursors[weakref.ref(cursor, self._forget_cursor)] = None
@@ -132,8 +136,6 @@ class CheckedConnection(ABC):
     def _raise_for(self, error: Exception) -> NoReturn:
         refusal = self._refusal
         self._refusal = None
-        if (real_error := error_of_parameter(error)) is not None:
-            raise real_error from None
         if self._is_failure(error):
             self._fail(error)
         if refusal is not None:

@@ -34,14 +34,15 @@ def code_of(error: BaseException) -> int | None:
     return None if extended_code is None else extended_code & 0xFF
 
 
-def error_of_parameter(error: BaseException) -> BaseException | None:
+def error_of_parameter(error: BaseException, handled: BaseException | None) -> BaseException | None:
     """The real error, if a parameter could not be bound, for example an integer of over 64 bits.
 
-    `sqlite3` hides it behind the last result code of the connection, which belongs to an earlier statement. Unlike an
-    error that the caller is handling, it was never raised, so it has no traceback.
+    `sqlite3` hides it behind the last result code of the connection, which belongs to an earlier statement.
+
+    handled: the error that the caller was handling before the statement. It is the context of every other error.
     """
     hidden = error.__context__
-    return hidden if hidden is not None and hidden.__traceback__ is None else None
+    return None if hidden is handled else hidden
 
 
 def is_local_to_command(error: BaseException) -> bool:
