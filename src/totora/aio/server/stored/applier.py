@@ -38,7 +38,9 @@ class StoredApplier(Applier):
     def __init__(
         self, local: LocalStored, around: Surroundings, settings: Settings, on_passed: Callable[[Batch], None]
     ) -> None:
-        self._stored, self._data, self._on_passed = local, local.data, on_passed
+        self._stored = local
+        self._data = local.data
+        self._on_passed = on_passed
         self._jobs = Jobs(local, around.guard)
         super().__init__(local, around, settings)
         self._chunk_bytes = settings.threshold(RUN_BYTES)
@@ -113,7 +115,7 @@ class StoredApplier(Applier):
             return 1
         if self.migrator.is_due(batch):
             finish(self._enter(batch))
-        if batch.last_index <= self._data.opened_index:
+        if batch.last_index <= self._data.passed_index:
             self._end_old_batch()
         else:
             self._begin_run()
@@ -150,7 +152,7 @@ class StoredApplier(Applier):
 
     def _decode(self, batch: Batch) -> Commands:
         """Without a transaction for each run, the data may have some commands of a batch and lack the others."""
-        first_index = max(batch.first_index, self._data.opened_index + 1)
+        first_index = max(batch.first_index, self._data.passed_index + 1)
         payloads = islice(payloads_of(batch), first_index - batch.first_index, None)
         read = self.local.reader().read
         commands: list[object] = []
