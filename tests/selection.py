@@ -225,8 +225,8 @@ def _check_budget(required_s: float, turn_s: float, budget_s: float) -> None:
     if left_s < ROTATION_SHARE * budget_s:
         raise OverBudget(
             f"the required tests of CI cost {required_s:,.0f} s of its budget of {budget_s:,.0f} s, but must leave "
-            f"{ROTATION_SHARE:.0%} to the others. Record the costs of new tests with `make test-all RECORD=1`, "
-            "or make the compatibility tests cheaper"
+            f"{ROTATION_SHARE:.0%} to the others. Record the costs of new tests with "
+            "`LEVEL=all pytest --record-costs FOLDER`, or make the compatibility tests cheaper"
         )
     if left_s < turn_s:
         raise OverBudget(

@@ -367,3 +367,11 @@ def test_workers_record_costs(project):
     assert marked.large.each_s >= 0.15
     assert Function("test_sample.py", "test_gone") not in recorded
     assert passed(project, "quick", "--record-costs") == {"new", "costly"}
+
+
+@pytest.mark.ci
+def test_chosen_tests_are_recorded_only_at_large_sizes(project):
+    assert passed(project, "all", "--record-costs", "-k", "marked") == {"marked"}
+    recorded = costs.parse((project / "tests/costs.txt").read_text())
+    assert {function.name for function in recorded} == {"test_costly", "test_marked"}
+    assert run_pytest(project, "quick", "--record-costs", "-k", "new")[0] == pytest.ExitCode.USAGE_ERROR
