@@ -6,7 +6,7 @@ import asyncio
 import errno
 import random
 import sqlite3
-from contextlib import closing
+from contextlib import closing, suppress
 from functools import partial
 
 import pytest
@@ -18,6 +18,7 @@ from totora import (
     CommandFailed,
     ConfigurationError,
     LocalFailure,
+    NodeStopped,
     NotYet,
     OutcomeUnknown,
     QueryFailed,
@@ -458,6 +459,42 @@ def test_error_of_a_command_is_its_result(error, base):
         assert raised.value.error is error
 
 
+def test_callers_learn_of_an_error_that_has_no_text():
+    @play(failing(MemoryError()))
+    async def _(world, client):
+        node = world.hosts[1].running
+        world.hosts[1].fail_next("expected")
+        await asyncio.gather(node.apply("fail"), node.stopped(), return_exceptions=True)
+        with pytest.raises(NodeStopped, match="has stopped: MemoryError"):
+            await node.apply("a")
+
+
+def test_error_of_use_version_blames_no_command():
+    """An operator who skips the named command would change the data, and the node would still stop."""
+    errors = []
+
+    class Versioned(SavedLedger):
+        def use_version(self, version):
+            if errors:
+                raise errors.pop()
+
+    @play(Versioned)
+    async def _(world, client):
+        host = world.hosts[1]
+        await add(client, "a")
+        older = host.machine_files.image
+        await add(client, "bc")
+        await host.stop()
+        host.machine_files.replace(older)
+        errors.append(error := ValueError("a mistake"))
+        host.fail_next("expected")
+        with suppress(ValueError):  # The start may end before the error or with it.
+            await (await host.start()).stopped()
+        assert not errors
+        assert not hasattr(error, "__notes__")
+        assert not events(world, "local_failure")
+
+
 def test_query_stops_the_node_only_for_a_damaged_disk():
     @play(failing(sqlite3.OperationalError("no such table")))
     async def _(world, client):
@@ -729,6 +766,57 @@ def test_start_completes_an_interrupted_repair_once():
         assert await (await host.start()).query(None) == ["a", "b"]
         assert await (await restart(host)).query(None) == ["a", "b"]
         assert host.machine.calls == []
+
+
+@pytest.mark.parametrize("end", ["kill", "error"])
+def test_failed_repair_leaves_no_partial_data_for_the_log(end):
+    """The node has no snapshot, and neither the repair nor the return to its own state is completed."""
+    failures = []
+
+    class Unfinished(SavedLedger):
+        def restore(self, parts):
+            if failures:
+                self.db.executescript("DELETE FROM rows; INSERT INTO rows VALUES (0, 'partial', 0)")
+                host = failures.pop()
+                if end == "kill" and not failures:
+                    host.kill()
+                raise OSError(errno.ENOSPC, "No space left on device")
+            super().restore(parts)
+
+    @play(Unfinished, size=3)
+    async def _(world, client):
+        await add(client, "ab")
+        host = await damage_follower(world)
+        failures.extend([host, host])
+        host.fail_next("expected")
+        node = host.running
+        repair = node.repair(world.leader().id)
+        if end == "kill":
+            await world.until(lambda: not host.up)
+        else:
+            await asyncio.gather(repair, node.stopped(), return_exceptions=True)
+        assert not failures
+        await host.start()
+        await world.sleep(1)
+        assert host.machine.query(None) == ["a", "b"]
+
+
+def test_command_that_has_failed_on_one_node_only_is_not_passed_over_when_the_quarantine_ends():
+    """It is the first command. So the data has no index, and the start compares the whole log again."""
+    machines = [CorrectedLedger(), CorrectedLedger(), SavedLedger()]
+
+    @play(machines.pop, size=3)
+    async def _(world, client):
+        host = next(host for host in world.hosts.values() if type(host.machine) is SavedLedger)
+        await asyncio.gather(client.apply("bad"), return_exceptions=True)
+        await world.until(lambda: host.running.has_diverged)
+        await world.sleep(1)
+        world.machine = CorrectedLedger
+        for _ in range(2):
+            node = await restart(host)
+            await world.sleep(1)
+            assert host.machine.query(None) == ["corrected"]
+            assert not node.has_diverged
 
 
 def test_comparison_that_cannot_show_anything_fails():

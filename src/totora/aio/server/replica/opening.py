@@ -305,7 +305,8 @@ class _FilesBesideData(_Files):
             start(self.snapshots.parts(snapshot))
         self._commit(checkpoint)
         stored_index = self._data.find_start(self.store, recovered, index_of(checkpoint or snapshot))
-        if self._data.is_empty and not machine.has_snapshots:
+        has_saved_state = machine.has_snapshots and bool(self.snapshots.found() or self.checkpoints.found())
+        if self._data.is_empty and not has_saved_state:
             self._forget_difference()
         self._pass_over_failed()
         origin = with_audit(
@@ -321,8 +322,12 @@ class _FilesBesideData(_Files):
         return origin
 
     def _forget_difference(self) -> None:
-        """A machine without snapshots cannot be repaired. So its quarantine ends when the log builds its data again."""
-        if self.audit.stored.quarantine is not None:
+        """The log builds the data again, and all results are compared again.
+
+        That includes the failed commands, because their failure may have been the difference.
+        """
+        audit = self.audit.stored
+        if audit.quarantine or audit.mismatch or audit.is_disputed:
             self.audit.update(quarantine=None, mismatch=None, is_disputed=False, failed=None)
 
     def _pass_over_failed(self) -> None:

@@ -176,18 +176,32 @@ class Repair:
                 raise ConfigurationError(difference)
             self._audit.record_repair(Download(checkpoint, self._kept_index))
         except Exception as error:
-            # The download has replaced any file with its index. If that was the last checkpoint of another program, the
-            # next start needs the download in its place, or it would not know what was acknowledged.
-            if fallback is not None or checkpoint.last_included_index not in map(index_of, self._former):
-                files.keep_only(set(files.found()) - {checkpoint})
+            if not self._start_needs(checkpoint, has_fallback=fallback is not None):
+                self._remove(checkpoint)
             if fallback is None:
                 if self._refusal is not None and isinstance(error, ConfigurationError):
                     raise self._refusal from error
                 raise
             self._local.state.restore(state_of(copies.parts(fallback)))
+            self._remove(checkpoint)
             return str(error) or type(error).__name__
         files.keep_only([checkpoint, *self._former])
         return None
+
+    def _start_needs(self, checkpoint: Snapshot, *, has_fallback: bool) -> bool:
+        """Whether a start would need this download, whose restore has just failed."""
+        # A stored machine may have a part of the data now, with the index 0. A start without a saved state would take that
+        # for empty data, and execute the log on it.
+        if not self._local.is_in_memory and self._context.snapshot_index == 0:
+            return True
+        # The download has replaced any file with its index. If that was the last checkpoint of another program, the
+        # next start needs the download in its place, or it would not know what was acknowledged.
+        return not has_fallback and checkpoint.last_included_index in map(index_of, self._former)
+
+    def _remove(self, checkpoint: Snapshot) -> None:
+        files = self._checkpoints.files
+        if checkpoint in (found := files.found()):
+            files.keep_only(set(found) - {checkpoint})
 
     def _undone(self, index: LogIndex, failure: str) -> None:
         self.was_undone = True

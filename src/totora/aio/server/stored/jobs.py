@@ -29,18 +29,24 @@ class Jobs:
         done: Callable[[T], None],
         failed: Callable[[BaseException], None] = stop_node,
     ) -> None:
-        """Run a job after all earlier ones, with the version that is in force now. failed: must raise an error."""
+        """Run a job after all earlier ones, with the version that is in force now.
+
+        failed: gets an error of the job, and must raise one. An error of `use_version` is not the fault of the job.
+        """
         local = self._local
         version = program_of(local.time.version)
+        has_begun = False
 
         def work() -> T:
+            nonlocal has_begun
             local.data.use_version(version)
+            has_begun = True
             return job()
 
         def ended(result: T | None, error: BaseException | None) -> None:
             if error is None:
                 self._guard(done, cast(T, result))
             else:
-                self._guard(failed, error)
+                self._guard(failed if has_begun else stop_node, error)
 
         local.stored_state.thread.submit(work, ended)
