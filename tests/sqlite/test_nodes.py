@@ -7,6 +7,7 @@ import shutil
 import sqlite3
 import subprocess
 import sys
+import threading
 from contextlib import closing
 from functools import partial
 from itertools import count
@@ -20,7 +21,7 @@ from support.waiting import HANG_S, eventually, run
 from tests.nodes import QUICK
 from tests.pages import ROOT
 from tests.sqlite.shop import Ledger, PricedLedger
-from totora import Client, CommandFailed, LocalFailure, Node, QueryFailed, Settings
+from totora import Client, CommandFailed, LocalFailure, Node, NodeStopped, QueryFailed, Settings, Unavailable
 
 ROWS = "SELECT * FROM rows ORDER BY id"
 PATIENT = Settings(request_timeout_s=HANG_S)
@@ -162,6 +163,36 @@ def test_errors_of_queries_leave_the_node_running_and_a_failed_migration_stops_i
             await run_broken()
         async with Node(1, addresses, machine=PricedLedger(), data_dir=tmp_path, settings=QUICK) as node:
             assert await node.query(ROWS) == [(1, "a", 10)]
+
+    run(scenario())
+
+
+@pytest.mark.parametrize("end", ["timeout", "stop"])
+def test_endless_query_ends_when_nobody_waits_for_it(end):
+    endless = "WITH RECURSIVE up(n) AS (SELECT 1 UNION ALL SELECT n FROM up) SELECT count(*) FROM up"
+    has_begun = threading.Event()
+
+    class Watched(Ledger):
+        def query(self, sql: str) -> list:
+            has_begun.set()
+            return super().query(sql)
+
+    async def scenario():
+        async with Node(1, free_addresses(1), machine=Watched(), settings=QUICK) as node:
+            await node.apply("a")
+            if end == "timeout":
+                while not has_begun.is_set():  # On a busy machine, it may time out before its turn.
+                    with pytest.raises(Unavailable):
+                        await node.query(endless, timeout_s=0.1)
+                await node.apply("b")
+                assert await node.query(ROWS) == [(1, "a"), (2, "b")]
+            else:
+                answer = asyncio.ensure_future(node.query(endless, timeout_s=2 * HANG_S))
+                await eventually("the query runs", has_begun.is_set)
+                await node.stop()
+                with pytest.raises(NodeStopped):
+                    await answer
+        assert await node.stopped() is None
 
     run(scenario())
 

@@ -27,6 +27,9 @@ T = TypeVar("T")
 ROW_BYTES_MAX: Final = 32 << 20
 """The largest row or value. A snapshot and a restore hold several copies of one row in memory."""
 
+_STEPS_PER_CHECK: Final = 1_000_000
+"""SQLite needs about 20 ms for so many steps. More checks would slow a query down, because each waits for the GIL."""
+
 # A build of SQLite can raise these limits, and a statement must fail on all replicas or on none.
 _LIMITS: Final = {
     sqlite3.SQLITE_LIMIT_VARIABLE_NUMBER: 32_766,
@@ -163,7 +166,18 @@ class CheckedConnection(ABC):
 
 
 class QueryConnection(CheckedConnection):
-    """Executes queries on a connection that cannot write. They change no replica, so they may use all functions."""
+    """Executes queries on a connection that cannot write. They change no replica, so they may use all functions.
+
+    is_abandoned: whether nobody waits for the current query any more. Then its statements are interrupted.
+    """
+
+    def __init__(self, connection: sqlite3.Connection, path: Path) -> None:
+        super().__init__(connection, path)
+        self.is_abandoned: Callable[[], bool] = lambda: False
+        connection.set_progress_handler(self._must_interrupt, _STEPS_PER_CHECK)
+
+    def _must_interrupt(self) -> bool:
+        return self._is_in_call and self.is_abandoned()
 
     def call(self, method: Callable[..., T], *arguments: object) -> T:
         self._begin_call()
@@ -184,7 +198,8 @@ class QueryConnection(CheckedConnection):
         super()._raise_for(error)
 
     def _is_failure(self, error: Exception) -> bool:
-        return is_damage(error)
+        # A virtual table may report an interrupted statement of its own as damage.
+        return is_damage(error) and not self._must_interrupt()
 
     def _refusal_of_inner_tables(self, tables: Set[str]) -> str | None:
         return None  # A query cannot change them.

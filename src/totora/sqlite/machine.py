@@ -165,6 +165,10 @@ class SqliteMachine:
             version: scripts.checksum(version) for version, _ in scripts.between(0, scripts.latest_version)
         }
 
+    def __totora_watch_query__(self, is_abandoned: Callable[[], bool], /) -> None:
+        """Interrupt the SQL of the next query once this function returns true."""
+        self.__opened().watch_query(is_abandoned)
+
     def open(self, directory: Path, /) -> None:
         if self.__store is not None:
             raise ConfigurationError(f"this {type(self).__name__} is open already: give each node its own")

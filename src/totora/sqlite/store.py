@@ -104,6 +104,9 @@ class Store:
     def query(self, method: Callable[..., T], query: object) -> T:
         return self._database._call(self._queries, method, query)
 
+    def watch_query(self, is_abandoned: Callable[[], bool]) -> None:
+        self._queries.is_abandoned = is_abandoned
+
     def begin_reading(self, read: Callable[[Reader], Generator[T]]) -> Reading[T]:
         return Reading(self.file.connect_reader(), read, self._copy_wal)
 

@@ -88,6 +88,7 @@ class StoredData:
         self._forgets_results = isinstance(machine, stored.ForgetsResults)
         judges_errors = isinstance(machine, stored.JudgesErrors)
         self._judge = partial(self._call, "is_storage_failure") if judges_errors else None
+        self._watch_query = getattr(machine, "__totora_watch_query__", None)
         self._version = 0
         self._forgotten_index: LogIndex = 0
         self._succeeded_index: LogIndex = 0
@@ -215,8 +216,10 @@ class StoredData:
         judge = self._judge or may_be_of_storage
         return any(isinstance(each, MemoryError) or _stops_node(each, judge) for each in _causes(error))
 
-    def ask(self, query: object) -> Answer:
-        """After an error, the node must stop."""
+    def ask(self, query: object, is_abandoned: Callable[[], bool] = lambda: False) -> Answer:
+        """After an error, the node must stop. is_abandoned: tells a `SqliteMachine` that nobody waits for the answer."""
+        if self._watch_query is not None:
+            self._watch_query(is_abandoned)
         try:
             return Answer(evaluated("query", self._machine.query(query)))
         except Exception as error:

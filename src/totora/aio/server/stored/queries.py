@@ -87,11 +87,15 @@ class StoredQueries(QueryScheduler):
         until_ns = self._clock.awake_ns() + GROUP_NS
         answered: set[_Question] = set()
         for question in questions:
-            question.answer = self._data.ask(question.query)
+            question.answer = self._data.ask(question.query, partial(self._is_abandoned, question))
             answered.add(question)
             if self._clock.awake_ns() >= until_ns:
                 break
         return answered
+
+    def _is_abandoned(self, question: _Question) -> bool:
+        """Runs in the thread. Whether `_answered` will ignore the answer."""
+        return all(query.ask is not question for query in self._calls.deferred.copy())
 
     def _answered(self, answered: set[_Question]) -> None:
         """Queries have left `deferred` if they have ended, or if the state was replaced."""
