@@ -15,7 +15,10 @@ from tests.nodes import QUICK
 from tests.threads.pairs import alone
 from totora import Client, ConfigurationError, LeaseLost, Node, NodeStopped, Service, StorageError
 from totora.aio.api import flag
+from totora.aio.api.leadership import LeaderFeed, Leaders, Leading
+from totora.aio.api.portal import Portal
 from totora.objects import Counter
+from totora.types import Leader
 
 
 def new_node(size=1, **options):
@@ -95,6 +98,25 @@ def test_body_on_another_event_loop_is_cancelled(opened):
         assert await reading
 
     run(job())
+
+
+@pytest.mark.parametrize("waiter", ["block", "iterator"])
+def test_other_event_loop_notices_that_the_loop_of_the_node_was_closed(waiter, monkeypatch):
+    monkeypatch.setattr(flag, "SIGNAL_CHECK_S", 0.001)
+    own_loop = asyncio.new_event_loop()
+    feed = LeaderFeed(Portal(own_loop))
+    feed.publish(Leader(id=1, term=1, members=(), token=1))
+
+    async def scenario():
+        asyncio.get_running_loop().call_later(0.01, own_loop.close)
+        if waiter == "block":
+            async with Leading(feed):
+                await asyncio.Event().wait()
+        async for _ in Leaders(feed):
+            pass
+
+    with pytest.raises(LeaseLost if waiter == "block" else NodeStopped):
+        run(scenario())
 
 
 def test_error_of_the_body_is_not_hidden_by_the_loss(opened):

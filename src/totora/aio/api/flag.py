@@ -45,6 +45,18 @@ class Flag:
         if self.is_set():
             self._call(callback)
 
+    def add_callback_on_loop(self, callback: Callable[[], None]) -> None:
+        """Like `add_callback`, for a coroutine. Its loop calls it if that of the node is closed, which sets no flag."""
+        self.add_callback(callback)
+        if not self._portal.is_here:
+            self._poll(callback)
+
+    def _poll(self, callback: Callable[[], None]) -> None:
+        if self.is_set():
+            self._call(callback)
+        elif callback in self._callbacks:
+            asyncio.get_running_loop().call_later(SIGNAL_CHECK_S, self._poll, callback)
+
     def remove_callback(self, callback: Callable[[], None]) -> None:
         self._callbacks.pop(callback, None)
 
@@ -79,7 +91,7 @@ class Flag:
                     loop.call_soon_threadsafe(settle, future, None)
 
         try:
-            self.add_callback(wake)
+            self.add_callback_on_loop(wake)
             await future
         finally:
             self.remove_callback(wake)

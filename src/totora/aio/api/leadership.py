@@ -213,7 +213,8 @@ class Leading:
         self._use()
         while (notice := self._feed.latest()).period is None:
             notice.replaced.wait()
-        self._begin(notice.period)
+        self._period = notice.period
+        notice.period.ended.add_callback(self._lose)
         return self
 
     async def __aenter__(self) -> Self:
@@ -221,17 +222,14 @@ class Leading:
         while (notice := self._feed.latest()).period is None:
             await notice.replaced.wait_async()
         self._body = Body(repeat_s=CANCEL_AGAIN_S)
-        self._begin(notice.period)
+        self._period = notice.period
+        notice.period.ended.add_callback_on_loop(self._lose)
         return self
 
     def _use(self) -> None:
         if self._is_used:
             raise ConfigurationError("this block was entered before: call leading() for each block")
         self._is_used = True
-
-    def _begin(self, period: _Period) -> None:
-        self._period = period
-        period.ended.add_callback(self._lose)
 
     def _lose(self) -> None:
         self._lost.set()
