@@ -1,7 +1,7 @@
 """Describes the call that each thread executes, and tells the calls of state machines from those of users.
 
-Every replica executes each command. If a command called `self.add(...)` as users do, each replica would send another request, and
-would send it again at each restart.
+A command can be executed more than once: by another leader, or by every replica and at each restart if the log holds its call.
+If it called `self.add(...)` as users do, each execution would send another request.
 """
 
 from __future__ import annotations
