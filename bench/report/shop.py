@@ -5,11 +5,11 @@ from __future__ import annotations
 from statistics import median
 from typing import Final
 
-from bench.report.markdown import NOT_MEASURED, listed, paragraph, table, with_trial_warning
+from bench.report.markdown import NOT_MEASURED, listed, paragraph, table
 from bench.report.results import Case, Results, Samples
 from bench.systems.shop.worker import RECORDS, RIVALS
 
-__all__ = ["shop", "shop_headline"]
+__all__ = ["shop", "shop_sentence"]
 
 COLUMNS: Final = {
     "per_s": "calls/s",
@@ -35,47 +35,28 @@ def _ratio(case: Case, call: str, own: str, rival: str) -> Samples:
     return Samples(ours / theirs for ours, theirs in zip(*rates, strict=False))
 
 
-def _losses(case: Case) -> str:
-    """A call is named if either kind of record loses."""
+def _losses(case: Case, own: str) -> str:
+    """Name the calls for which this kind of record loses. The kinds differ, so each has its own sentence."""
+    calls = case.distinct("call")
     parts = []
     for rival in RIVALS:
-        ratios = {call: [_ratio(case, call, own, rival) for own in RECORDS] for call in case.distinct("call")}
-        if lost := [call for call, both in ratios.items() if any(each and median(each) < 1 for each in both)]:
-            parts.append(f"than {rival} for {'every call' if len(lost) == len(ratios) else listed(lost)}")
-    return f"totora is slower {'; '.join(parts)}. " if parts else ""
+        ratios = {call: _ratio(case, call, own, rival) for call in calls}
+        if lost := [call for call, ratio in ratios.items() if ratio and median(ratio) < 1]:
+            parts.append(f"than {rival} for {'every call' if len(lost) == len(calls) else listed(lost)}")
+    return f"With {own}, totora is slower {'; '.join(parts)}. " if parts else ""
 
 
-def _leader(results: Results) -> str:
-    lines = results["shop"].select(call="mix", system=RECORDS[0])
-    sizes = [
-        f"With {line['rows']:,} rows of dataclasses, it needs {Samples(line['leader_us']).median} µs for a call of the mix, "
-        f"and {Samples(line['peak_mib']).median} MiB."
-        for line in lines
-    ]
-    return " ".join(sizes)
-
-
-def shop_headline(results: Results) -> str:
-    """The part for the README."""
-    case, link = _usual_size(results), "[small shop](docs/performance.md#a-shop)"
-    if not case.lines:
-        return with_trial_warning(results, f"**Speed.** The {link} was not measured in this run.")
-    systems = case.distinct("system")
-    rows = [
-        [call, *(case.samples("per_s", call=call, system=system).median for system in systems)]
-        for call in case.distinct("call")
-    ]
-    before = (
-        f"**Speed.** These are the calls per second of a {link} with {case.lines[0]['workers']} workers. Django's ORM, "
-        "psycopg and stored procedures use PostgreSQL with synchronous replication."
-    )
-    after = (
-        f"{_losses(case)}Workers and servers share the cores here. On separate hosts, PostgreSQL can use many cores, "
-        f"while one core of the leader is totora's limit. {_leader(results)}"
-    )
-    return "\n\n".join(
-        [with_trial_warning(results, before), table(["call", *map(_title, systems)], rows), paragraph(after)]
-    )
+def shop_sentence(results: Results) -> str:
+    """The rates of the mix, for the README."""
+    case = _usual_size(results)
+    link = "[small shop](docs/performance.md#a-shop)"
+    rates = {system: case.samples("per_s", call="mix", system=system) for system in (*RECORDS, *RIVALS)}
+    own = rates[RECORDS[0]]
+    if not own:
+        return f"The {link} was not measured in this run."
+    sentence = f"A {link} with {RECORDS[0]} answers {own.median} mixed reads and writes per second."
+    rivals = [f"{rates[rival].median} with {rival}" for rival in RIVALS if rates[rival]]
+    return f"{sentence} On replicated PostgreSQL, it answers {listed(rivals)}." if rivals else sentence
 
 
 def shop(results: Results) -> str:
@@ -102,10 +83,11 @@ def shop(results: Results) -> str:
         ]
         for line in results["shop"].select(call="mix")
     ]
+    losses = "".join(_losses(case, own) for own in RECORDS)
     return "\n\n".join(
         [
             table(["call", "records", "calls/s", *(f"relative to {rival}" for rival in RIVALS)], ratios),
-            paragraph(f"{_losses(case)}This run used Python {case.lines[0]['python']}."),
+            paragraph(f"{losses}This run used Python {case.lines[0]['python']}."),
             table(["the mix", "rows", *COLUMNS.values(), "peak memory of a node, MiB"], costs),
         ]
     )

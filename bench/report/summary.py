@@ -9,6 +9,7 @@ from typing import Final, NamedTuple
 from bench.harness.loads import Load
 from bench.report.markdown import listed, paragraph, with_trial_warning
 from bench.report.results import Results, Samples
+from bench.report.shop import shop_sentence
 from bench.report.web_workers import most_workers
 from bench.systems.web.servers import LEASED
 
@@ -123,39 +124,32 @@ def opening(results: Results) -> str:
 
 
 def headline(results: Results) -> str:
-    """The paragraph for the README."""
+    """The four figures for the README."""
     figures = main_figures(results)
     sentences = [
         _sentence(
-            figures.latency,
-            "A write of one counter takes {} ms",
-            "A call through `Service`",
-            compares=False,
-        )
-    ]
-    if figures.writes.own:
-        text = f"With {most_workers(results)} web workers, totora answers {{}} writes per second"
-        sentences.append(_sentence(figures.writes, text, ""))
-    if figures.reads.own:
-        leased = figures.lease_reads.own
-        more = f", or {leased.median} with a lease, which relies on clocks" if leased else ""
-        sentences.append(
-            f"It answers {figures.reads.own.median} reads per second that a majority confirms{more}."
-        )
-    sentences += [
-        _sentence(
             figures.log,
-            "The log alone commits {} small entries per second (1,024 in flight)",
+            "The log commits {} small entries per second, with 1,024 in flight",
             "The rate of the log",
             compares=False,
         ),
+        _sentence(
+            figures.latency,
+            "A command of a transactional class that changes one counter takes {} ms",
+            "The time of a command",
+            compares=False,
+        ),
+        shop_sentence(results),
         _sentence(
             figures.failover,
             "A new leader answers {} ms after `kill -9`, and 1 to 2 s after a host loses power",
             "Failover",
             compares=False,
         ),
-        f"Three nodes sync every write to disk, and share {results.hardware}.",
-        "`make bench` measures this; [Performance](docs/performance.md) has the methods and comparisons.",
     ]
-    return with_trial_warning(results, f"**Other figures.** {' '.join(sentences)}")
+    method = (
+        "`make bench` measures [these figures](docs/performance.md). Three nodes sync every write to disk, "
+        f"and share {results.hardware} with their callers."
+    )
+    items = "\n".join(paragraph(f"* {sentence}", indent="  ") for sentence in sentences)
+    return "\n\n".join([with_trial_warning(results, method), items])

@@ -8,7 +8,7 @@ from typing import Final, TypeAlias
 
 from bench.report.markdown import NOT_MEASURED, listed, paragraph, table, with_trial_warning
 from bench.report.results import Case, Results, Samples, format_number
-from bench.report.shop import shop, shop_headline
+from bench.report.shop import shop
 from bench.report.summary import BUSY, LIBRARIES, headline, opening
 from bench.report.transactions import COSTS, SCANS
 from bench.report.web_workers import web_worker_ratios, web_workers
@@ -367,7 +367,6 @@ BLOCKS: Final[dict[str, Block]] = {
     **{
         block.__name__: block
         for block in (
-            shop_headline,
             headline,
             opening,
             machine,

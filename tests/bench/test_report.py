@@ -87,8 +87,7 @@ def test_sentences_are_true_whichever_system_wins(factor, time, rate):
     assert sentences[0].endswith(f"takes 2.00 ms: {time}.")
     assert sentences[1].endswith(f"1,000 writes per second: {rate}.")
     readme = " ".join(headline(results).split())
-    assert readme.startswith("**Other figures.** A write of one counter takes 2.00 ms.")
-    assert rate in readme
+    assert "changes one counter takes 2.00 ms." in readme
 
 
 def test_lease_reads_are_shown_beside_confirmed_ones_with_their_guarantees():
@@ -96,7 +95,6 @@ def test_lease_reads_are_shown_beside_confirmed_ones_with_their_guarantees():
     confirmed, leased = (" ".join(each.split()) for each in opening(results).split("\n* ")[3:5])
     assert "1,000 reads per second, each confirmed by a majority: fewer than Redis" in confirmed
     assert "more than 10 %, it answers 3,000 per second: more than Redis" in leased
-    assert "a majority confirms, or 3,000 with a lease, which relies" in " ".join(headline(results).split())
     texts = [each.text for each in ET.fromstring(chart(results)).findall("{*}text")]
     first = texts.index("Reads per second, 12 workers") + 2
     assert texts[first : first + 6] == ["totora", "1,000", "totora, lease", "3,000", "Redis", "2,000"]

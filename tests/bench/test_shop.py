@@ -6,7 +6,7 @@ import pytest
 
 from bench.report.recording import run_case
 from bench.report.results import Case, Results
-from bench.report.shop import COLUMNS, shop, shop_headline
+from bench.report.shop import COLUMNS, shop, shop_sentence
 from bench.systems.shop.workload import CALLS, PER_CUSTOMER, broken_invariants, check_answer
 from support.waiting import HANG_S
 
@@ -15,7 +15,7 @@ def results_of(case):
     return Results(False, "commit", "date", "hardware", [], {"shop": case})
 
 
-def test_pages_name_each_call_that_either_kind_of_record_loses():
+def test_pages_name_the_calls_that_each_kind_of_record_loses():
     systems = "dataclasses", "pydantic", "Django", "psycopg", "procedures"
     rates = {"order": (6, 5, 1, 4, 9), "mix": (6, 3, 1, 4, 9)}
     lines = [
@@ -25,9 +25,13 @@ def test_pages_name_each_call_that_either_kind_of_record_loses():
         for system, rate in zip(systems, rates[call], strict=True)
     ]
     results = results_of(Case(lines=[*lines, lines[5] | {"rows": 810, "per_s": [1], "peak_mib": [200]}]))
-    readme = " ".join(shop_headline(results).split())
-    assert "slower than psycopg for mix; than procedures for every call." in readme
-    assert "With 810 rows of dataclasses, it needs 6.00 µs for a call of the mix, and 200 MiB." in readme
+    page = " ".join(shop(results).split())
+    assert "With dataclasses, totora is slower than procedures for every call." in page
+    assert "With pydantic, totora is slower than psycopg for mix; than procedures for every call." in page
+    assert "| totora, dataclasses | 810 | 1.00 | 6.00 | 6.00 | 6.00 | 6.00 | 200 |" in page
+    readme = shop_sentence(results)
+    assert "with dataclasses answers 6.00 mixed reads and writes per second" in readme
+    assert "1.00 with Django, 4.00 with psycopg and 9.00 with procedures." in readme
     assert "| mix | dataclasses | 6.00 | 6.00 | 1.50 | 0.67 |" in shop(results)
 
 

@@ -1,4 +1,4 @@
-"""Tests of `RaftNode.start` as in the README: three nodes in one process, with channels that plain threads use."""
+"""Tests of `RaftNode.start`: three nodes in one process, with channels that plain threads use."""
 
 from __future__ import annotations
 
