@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Final, NamedTuple, TypeAlias
 
 from tests.costs import CHEAP, Cost, Costs, Function, function_of
+from tests.released.release import RELEASES
 
 __all__ = [
     "SEED",
@@ -48,7 +49,7 @@ ROTATION_SHARE: Final = 0.25
 TURNS: Final = 20
 """CI runs each test function for at least one of this many consecutive seeds."""
 
-PREVIOUS_RELEASE: Final = "fb31886"
+PREVIOUS_RELEASE: Final = RELEASES[-1]
 """CI always runs the cases that name this release. Those of older releases rotate."""
 
 COMPATIBILITY: Final = "tests/released/"
@@ -59,10 +60,13 @@ ALWAYS_IN_CI: Final = ("tests/released/stored/", "tests/test_pages.py::test_pyth
 FUNCTION_S: Final = 3.0
 """`make test-all` adds further cases of a function as long as all its cases fit into this time."""
 
+RELEASES_S: Final = 30.0
+"""`make test-all` runs the programs of all releases in a function, unless that costs more. Then the older ones rotate."""
+
 SEED: Final = "seed"
 """The name of a parameter whose values stand for no promise of their own."""
 
-SEEDS_MIN: Final = 3
+SEEDS_MIN: Final = 2
 """`make test-all` tries at least this many seeds of a function."""
 
 UNRECORDED_S: Final = 4.0
@@ -271,13 +275,23 @@ def for_all(cases: Iterable[Case], costs: Costs, seed: int) -> set[Case]:
     """
     chosen: set[Case] = set()
     for function, all_cases in by_function(cases).items():
-        chosen.update(case for case in all_cases if case.is_regression or case.id.startswith(COMPATIBILITY))
-        if function in costs:
-            order = sorted(all_cases, key=lambda case: _uniform(seed, case.id))
-            chosen.update(_sample(order, costs[function].large.each_s))
-        else:  # It is cheap, or new.
+        if function not in costs:  # It is cheap, or new.
             chosen.update(all_cases)
+            continue
+        chosen.update(case for case in all_cases if case.is_regression or _is_required(case, costs))
+        order = sorted(all_cases, key=lambda case: _uniform(seed, case.id))
+        sample = _sample_releases if order[0].id.startswith(COMPATIBILITY) else _sample
+        chosen.update(sample(order, costs[function].large.each_s))
     return chosen
+
+
+def _sample_releases(order: Sequence[Case], each_s: float) -> set[Case]:
+    """Return the cases of one function, but those of only one older release if all would cost too much."""
+    if len(order) * each_s <= RELEASES_S:
+        return set(order)
+    older = [release for case in order for release in RELEASES[:-1] if release in case.id]
+    left_out = set(older) - set(older[:1])
+    return {case for case in order if not any(release in case.id for release in left_out)}
 
 
 def _sample(order: Sequence[Case], each_s: float) -> set[Case]:

@@ -19,7 +19,6 @@ from tests.released.release import RELEASES
 from tests.selection import (
     ALWAYS_IN_CI,
     FUNCTION_S,
-    PREVIOUS_RELEASE,
     SEEDS_MIN,
     TURNS,
     Case,
@@ -137,7 +136,6 @@ def test_ci_requires_all_data_and_the_programs_of_the_previous_release():
 
 def test_required_tests_exist():
     root = Path(__file__).parents[1]
-    assert RELEASES[-1] == PREVIOUS_RELEASE
     for prefix in ALWAYS_IN_CI:
         path, _, name = prefix.partition("::")
         assert f"def {name}(" in (root / path).read_text() if name else any((root / path).glob("test_*.py"))
@@ -186,11 +184,24 @@ def test_all_tries_few_seeds_unless_they_are_cheap(each_s, count):
     assert len(for_all(table(A.name, seed=50), {A: same(50, each_s)}, 0)) == count
 
 
-def test_all_keeps_regressions_releases_new_tests_and_costly_functions():
-    released = Function("released/test_a.py", "test_a")
-    recorded = {A: same(50, 10), B: same(1, 500), released: same(50, 10)}
+def test_all_rotates_only_costly_programs_of_older_releases():
+    data = Function("released/stored/test_a.py", "test_data")
+    cheap = Function("released/test_a.py", "test_cheap")
+    costly = Function("released/test_a.py", "test_costly")
+    recorded = {data: marked(6, 99), cheap: marked(6, 0.1), costly: marked(6, 99)}
+    cases = [Case(f"tests/{file}::{name}[{release}]") for file, name in recorded for release in RELEASES]
+    runs = [for_all(cases, recorded, seed) for seed in range(40)]
+    for chosen in runs:
+        counts = Counter(function_of(case.id) for case in chosen)
+        assert counts == {data: len(RELEASES), cheap: len(RELEASES), costly: 2}
+        assert cases[-1] in chosen
+    assert set().union(*runs) == set(cases)
+
+
+def test_all_keeps_regressions_new_tests_and_costly_functions():
+    recorded = {A: same(50, 10), B: same(1, 500)}
     cases = [case._replace(is_regression=True) for case in table(A.name, seed=50)]
-    cases += collected({B: recorded[B], released: recorded[released]})
+    cases += collected({B: recorded[B]})
     cases += table("test_new", seed=50)
     assert for_all(cases, recorded, 0) == set(cases)
 
@@ -269,6 +280,9 @@ def project(tmp_path: Path):
     """A project with the support code of these tests, and with three tests of its own."""
     here, tests = Path(__file__).parent, tmp_path / "tests"
     shutil.copytree(here / "mutants", tests / "mutants", ignore=shutil.ignore_patterns("test_*"))
+    (tests / "released").mkdir()
+    for name in ("__init__.py", "release.py", "content.json"):
+        shutil.copy(here / "released" / name, tests / "released")
     for name in ("__init__", "choosing", "conftest", "costs", "levels", "programs", "reporting", "selection"):
         shutil.copy(here / f"{name}.py", tests)
     (tmp_path / "pytest.ini").write_text(

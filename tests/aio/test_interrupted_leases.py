@@ -137,6 +137,7 @@ def stopping(injector):
 
 @pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")
 @pytest.mark.parametrize(("way", "loop", "kind"), CASES)
+@pytest.mark.sampled("loop")
 def test_exception_at_any_line_leaves_nothing_renewed(way, loop, kind):
     check_all_lines(way, loop, kind)
     gc.collect()  # An interrupted call may leave a coroutine, which must not warn in a later test.

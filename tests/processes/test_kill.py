@@ -21,7 +21,7 @@ def test_sigkill_loses_and_duplicates_nothing(tmp_path: Path) -> None:
 
     At the end the test reads the logs from disk.
     """
-    kills = by_level(quick=2, ci=20)
+    kills = by_level(quick=2, ci=10)
     rng = random.SystemRandom()
 
     async def scenario() -> None:

@@ -142,6 +142,7 @@ def observed(request, moment, leader_is, can_move):
     "moment", [pytest.param(each, marks=pytest.mark.ci) for each in ("before", "during")] + ["after"]
 )
 @pytest.mark.parametrize("kind", REQUESTS)
+@pytest.mark.sampled("kind")
 def test_request_is_not_affected_by_a_move(kind, moment, leader_is):
     assert observed(kind, moment, leader_is, True) == observed(kind, moment, leader_is, False)
 

@@ -87,6 +87,7 @@ def traced():
 @pytest.mark.parametrize(
     ("name", "way"), [*product(["once", "mixed"], WAYS), ("all", "checkpoint"), ("mixed checked", "both")]
 )
+@pytest.mark.sampled("way")
 def test_start_and_first_checkpoint_cost_what_they_read(tmp_path, name, way):
     async def scenario():
         async with AsyncExitStack() as stack:

@@ -24,6 +24,7 @@ def large_state(monkeypatch):
 @pytest.mark.parametrize("wrong", by_level(quick=[3], ci=[1, 2, 3]))
 @pytest.mark.parametrize("release", by_level(quick=["removed field"], ci=list(RELEASES)))
 @pytest.mark.parametrize("way", EVERY_NODE)
+@pytest.mark.sampled("release", "ending")
 def test_difference_that_nobody_has_noticed_keeps_the_version(way, release, wrong, ending):
     site = Site(way)
     second = unmarked(RELEASES[release](site.first))
@@ -51,6 +52,7 @@ def test_difference_that_nobody_has_noticed_keeps_the_version(way, release, wron
 @pytest.mark.parametrize("ending", ["finalize", "no hold"])
 @pytest.mark.parametrize("release", by_level(quick=["removed field"], ci=list(RELEASES)))
 @pytest.mark.parametrize("way", WAYS)
+@pytest.mark.sampled("release")
 def test_equal_replicas_need_not_wait_for_a_regular_comparison(way, release, ending):
     site = Site(way)
     second = RELEASES[release](site.first)

@@ -172,6 +172,7 @@ def refusal(data, source):
 
 
 @pytest.mark.parametrize("name", [*EDITS, "all"])
+@pytest.mark.sampled("version")
 def test_printed_code_makes_the_check_pass(name, version, data):
     source = edited(version, *((*EDITS.values(), CONVERSION) if name == "all" else [EDITS[name]]))
     printed = refusal(data, source)

@@ -16,7 +16,8 @@ def test_guide_lists_all_edits():
 
 
 @pytest.mark.parametrize(("name", "record", "how"), CASES[:: by_level(quick=13, ci=1)])
-@pytest.mark.sampled("record")
+# `test_transactional_edits.py` tries each edit in each situation.
+@pytest.mark.sampled("record", "how")
 def test_edit_has_documented_outcome(name, record, how):
     assert SITUATIONS[how](EDITS[name].releases(record)) == documented()[name][how]
 

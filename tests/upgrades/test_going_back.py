@@ -256,6 +256,7 @@ CASES = [(name, way) for name in VALUES for way in WAYS][:: by_level(quick=22, c
 
 
 @pytest.mark.parametrize(("name", "way"), CASES)
+@pytest.mark.sampled("way")
 def test_value_has_documented_outcome(name, way):
     async def scenario(cluster, shop):
         await shop.sell(2)
@@ -475,6 +476,7 @@ RESULTS = {
 @pytest.mark.parametrize(
     ("name", "way"), [(name, way) for name in RESULTS for way in WAYS][:: by_level(quick=15, ci=1)]
 )
+@pytest.mark.sampled("way")
 def test_retry_gets_its_result_after_going_back(name, way):
     async def scenario(cluster, shop):
         await shop.sell.using(key="a")(2)

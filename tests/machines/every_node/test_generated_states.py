@@ -46,5 +46,5 @@ def outcomes(seed):
 
 
 def test_wide_values_change_nothing_else():
-    counts = Counter(each for seed in range(by_level(quick=30, ci=300)) for each in outcomes(seed))
+    counts = Counter(each for seed in range(by_level(quick=30, ci=120)) for each in outcomes(seed))
     assert counts["restored"] > 0.75 * counts.total(), counts

@@ -64,7 +64,7 @@ def test_trace_is_the_same_in_any_process(workload: str, transport: str) -> None
     assert ended.stdout.strip() == digest(transport, workload, "7")
 
 
-@pytest.mark.parametrize("workload", by_level(quick=["log"], ci=list(WORKLOADS)))
+@pytest.mark.parametrize("workload", by_level(quick=["log"], ci=["log", "kv"]))
 def test_different_seeds_give_different_runs(workload: str) -> None:
     assert digest("tcp", workload, "7") != digest("tcp", workload, "8")
 

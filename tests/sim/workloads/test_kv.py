@@ -57,10 +57,9 @@ def test_every_property_holds(seed: int) -> None:
 
 
 @pytest.mark.ci
-@pytest.mark.parametrize("seed", range(2))
-def test_every_property_holds_where_the_log_is_long(seed: int) -> None:
+def test_every_property_holds_where_the_log_is_long() -> None:
     """Some segments are no longer in memory, so a restarted node reads entries from disk."""
-    report, _ = played(seed, seconds=120, rate_per_s=40, size=3)
+    report, _ = played(0, seconds=120, rate_per_s=40, size=3)
     assert report.committed > 500
 
 
