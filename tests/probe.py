@@ -83,6 +83,11 @@ def codec(node: AnyNode) -> EntryCodec[Any]:
     return node._codec
 
 
+def local_machine(node: AnyNode) -> Any:
+    """The wrapper of the state machine, also before the start."""
+    return node._local_machine
+
+
 def objects(node: AnyNode) -> Any:
     """The `Objects` of a node, also if the simulator has wrapped them."""
     return node._local_machine.objects

@@ -705,7 +705,7 @@ def test_commands_wait_for_a_generator_of_a_stored_machine(name, wrap):
         yield from getattr(Keeping, name)(self)
 
     node = Node(1, {1: ("127.0.0.1", 1)}, machine=type("Subject", (Keeping,), {name: wrap(read)})())
-    assert node._local_machine.data.reads_lazily(name)
+    assert probe.local_machine(node).data.reads_lazily(name)
 
 
 # -- functions that users pass
