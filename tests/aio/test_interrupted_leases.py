@@ -10,6 +10,7 @@ import pytest
 from support.ports import free_addresses
 from support.waiting import HANG_S, eventually_in_thread
 from tests.aio.interrupts import SOURCE, AlarmError, Injector
+from tests.marks import LEAVES_COROUTINES
 from totora import Node, Settings
 from totora.objects import Barriers, Dict, Locks, Once, Queue
 
@@ -135,7 +136,7 @@ def stopping(injector):
         injector.stop()
 
 
-@pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")
+@LEAVES_COROUTINES
 @pytest.mark.parametrize(("way", "loop", "kind"), CASES)
 @pytest.mark.sampled("loop")
 def test_exception_at_any_line_leaves_nothing_renewed(way, loop, kind):

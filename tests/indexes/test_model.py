@@ -11,6 +11,7 @@ import pytest
 
 from tests.indexes.nodes import Nodes
 from tests.levels import by_level
+from tests.marks import LEAVES_COROUTINES
 from tests.transactions.machines import Machine
 from totora import NotUnique, Table, Transactional, command, query
 from totora.machines.store.containers import rows as rows_module
@@ -240,7 +241,7 @@ def test_workload_meets_duplicates_and_a_seed_replays_it():
 
 
 @pytest.mark.ci
-@pytest.mark.filterwarnings("ignore:coroutine .* was never awaited:RuntimeWarning")
+@LEAVES_COROUTINES
 @pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")
 @pytest.mark.parametrize("seed", range(by_level(quick=1, ci=4)))
 def test_unique_index_holds_under_all_faults(seed):

@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 
 from tests import probe
+from tests.marks import LEAVES_COROUTINES
 from totora import (
     CommandFailed,
     ConfigurationError,
@@ -655,7 +656,7 @@ def test_methods_of_stored_machines_are_no_hooks_of_other_machines():
 
 
 @pytest.mark.parametrize("name", ["apply", "query", "use_version", "close"])
-@pytest.mark.filterwarnings("ignore:coroutine .Runtime.* was never awaited:RuntimeWarning")
+@LEAVES_COROUTINES
 def test_simulator_checks_a_stored_machine(name):
     def play(form):
         with Cluster(1, machine=partial(subclass_of, Keeping, name, form, [])) as cluster:
