@@ -240,7 +240,8 @@ async def use_stored_hooks(host):
     def use_rare_hooks():
         """A node needs these only for repeated requests, after many commands, and for comparisons."""
         data.recall(1, 1)
-        data.execute(Run([Commands(1, [])], versions.RULES, forget_index=1))
+        skipped = Commands(1, [CommandFailed(1, RuntimeError("skipped"))])
+        data.execute(Run([skipped], versions.RULES, forget_index=1))
         data.content()
 
     applier._jobs.submit(use_rare_hooks, lambda _: None)
