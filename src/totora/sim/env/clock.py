@@ -154,9 +154,20 @@ class VirtualLoop(asyncio.BaseEventLoop):
         if self._failure is None and not self._is_over:
             self._failure = error
 
+    def _drop_ready(self) -> None:
+        """Drop the callbacks that are ready, and forget the tasks that they would have continued.
+
+        Not even a cancellation ends such a task. `shut_down` would wait for it in vain, while the nodes go on running.
+        """
+        for handle in self._ready:
+            owner = getattr(getattr(handle, "_callback", None), "__self__", None)
+            if isinstance(owner, asyncio.Task):
+                self._tasks.pop(owner, None)
+        self._ready.clear()
+
     def _run_once(self) -> None:
         if self._failure is not None:
-            self._ready.clear()
+            self._drop_ready()
             failure, self._failure = self._failure, None
             raise failure
         if not self._ready and not self._stopping:
