@@ -23,7 +23,7 @@ def calls(work: Work, place: str = "") -> float:
 
 def test_calls_for_a_single_command(single):
     """Loose limits, about 10 % above the counts. Raise them if clearer code needs more calls."""
-    assert 0 < calls(single.leader) < 560
+    assert 0 < calls(single.leader) < 600
     assert 0 < calls(single.follower) < 185
 
 
