@@ -3,6 +3,7 @@
 import enum
 import gc
 import sys
+import typing
 import weakref
 from dataclasses import dataclass, field, make_dataclass
 from types import ModuleType
@@ -107,13 +108,17 @@ def test_number_of_results_is_bounded(monkeypatch):
 )
 def test_classes_are_collected_after_an_analysis(analyse):
     tier = enum.Enum("Tier", ["GOLD"])
-    inner = msgspec.defstruct("Inner", [("tier", tier, tier.GOLD)])
-    outer = row(inner=inner)
+    # msgspec 0.21 never releases the classes that the fields of a Struct name, so `tier` is not among them.
+    inner = msgspec.defstruct("Inner", [("seats", int, 1)])
+    outer = row(inner=inner, tier=tier)
     for hint in outer, dict[tier, outer], list[inner | None]:
         analyse(hint)
-    assert fields_of(outer) == ("inner",)
+    assert fields_of(outer) == ("inner", "tier")
     references = [weakref.ref(kind) for kind in (tier, inner, outer)]
     del tier, inner, outer, hint
+    # msgspec 0.21 builds unions through the bounded caches of `typing`.
+    for clear_cache in typing._cleanups:
+        clear_cache()
     gc.collect()
     assert [reference() for reference in references] == [None, None, None]
 
