@@ -2,6 +2,7 @@
 
 import gc
 import inspect
+import sys
 from contextlib import asynccontextmanager, nullcontext, suppress
 from functools import cache, partial, partialmethod, wraps
 from types import MethodType
@@ -62,9 +63,17 @@ def asynchronous_generator(body):
     return method
 
 
+def annotate(function, annotations):
+    """Set annotations so that `wraps` copies them. From Python 3.14 on, it copies only `__annotate__`."""
+    function.__annotations__ = annotations
+    if sys.version_info >= (3, 14):
+        function.__annotate__ = lambda _: dict(annotations)
+
+
 def like(body, function):
     """Give a function the signature of the body, but no `__wrapped__` that leads to it."""
-    function.__signature__, function.__annotations__ = inspect.signature(body), body.__annotations__
+    function.__signature__ = inspect.signature(body)
+    annotate(function, body.__annotations__)
     function.__dict__.pop("__wrapped__", None)
     return function
 
@@ -293,7 +302,7 @@ def of_call(base, mark, returns, entrance="run", **options):
         def set_timer(self) -> None:
             Context(self).after(0, self.run)
 
-        run.__annotations__ = {"return": returns}
+        annotate(run, {"return": returns})
         return objects_of(base, {"run": mark(form(run)), "set_timer": command(set_timer)})
 
     async def use(host):
