@@ -45,8 +45,9 @@ class Worker:
 
     def _begin(self):
         link = getattr(counter.__totora__.binding.caller, "_link", None)
+        lender = None if link is None else link.lender
         record = Record(
-            random.random() < 0.7, time.monotonic_ns(), link is not None and link.loan is not None
+            random.random() < 0.7, time.monotonic_ns(), lender is not None and lender.loan is not None
         )
         self._records.append(record)
         return record, counter.add if record.adds else counter.get

@@ -21,7 +21,7 @@ from support.waiting import HANG_S, eventually_in_thread
 from tests.aio.interrupts import SOURCE, AlarmError, Injector
 from totora import Node, Replicated, Service, Settings, Stale, command, query, tls_contexts
 from totora.aio.api.portal import Portal
-from totora.aio.remote import client_link, own_io
+from totora.aio.remote import lender, own_io
 from totora.aio.remote.loan import OwnRequest
 from totora.aio.server.apply.query_runner import QueryRunner
 from totora.aio.system.loops import new_event_loop
@@ -102,7 +102,7 @@ class App:
 
         def is_lent():
             self.prices.machine.delete.wait("nothing", None)
-            loan = self.journal.caller._link.loan
+            loan = self.journal.caller._link.lender.loan
             return loan is not None and not loan.turn.steps and loan
 
         return eventually_in_thread("the connection is lent", is_lent)
@@ -111,7 +111,7 @@ class App:
 @pytest.fixture(params=[False, True], ids=["plain", "tls"])
 def app(request, tmp_path, monkeypatch):
     monkeypatch.setattr(own_io, "OWN_WAIT_NS", int(HANG_S * 1e9))
-    monkeypatch.setattr(client_link, "CHECK_NS", int(10 * HANG_S * 1e9))
+    monkeypatch.setattr(lender, "CHECK_NS", int(10 * HANG_S * 1e9))
     app = App(tmp_path, request.param)
     with app.node, closing(app.service):
         app.lend()
@@ -143,7 +143,7 @@ def test_calls_do_not_change_threads(app, style, monkeypatch):
         assert call(style, prices.put_if, "pear", 4, revision)
         assert call(style, prices.get, "pear") == 4
         assert call(style, prices.delete, "pear")
-    assert journal.caller._link.loan is loan
+    assert journal.caller._link.lender.loan is loan
 
 
 @pytest.mark.parametrize("style", ["blocking", "asyncio", "uvloop"])
@@ -155,7 +155,7 @@ def test_query_that_is_reported_keeps_the_loan(app, style, monkeypatch):
     for _ in range(10):
         assert call(style, app.journal.lengths) == []
         assert reads.acquire(blocking=False), "the caller has read the answer too"
-    assert app.journal.caller._link.loan is loan
+    assert app.journal.caller._link.lender.loan is loan
     assert list(loan.routine._answers.values()) == [10]
 
 
@@ -180,9 +180,9 @@ def test_calls_between_those_of_a_lock_do_their_own_io(app):
 
     def does_its_own_io():
         with app.locks.lock("a"):
-            loan = link.loan
+            loan = link.lender.loan
             app.journal.write.wait("a")
-            return loan is not None and link.loan is loan
+            return loan is not None and link.lender.loan is loan
 
     for _ in range(5):
         eventually_in_thread("the call does its own I/O", does_its_own_io)
@@ -190,10 +190,10 @@ def test_calls_between_those_of_a_lock_do_their_own_io(app):
 
 def test_client_that_only_takes_locks_stops_lending(app):
     link, loans = app.journal.caller._link, []
-    for _ in range(2 * client_link.UNUSED_LOANS_MAX):
+    for _ in range(2 * lender.UNUSED_LOANS_MAX):
         with app.locks.lock("a"):
-            loans.append(link.loan)
-    assert not any(loans[client_link.UNUSED_LOANS_MAX :])
+            loans.append(link.lender.loan)
+    assert not any(loans[lender.UNUSED_LOANS_MAX :])
 
 
 def test_calls_leave_nothing_to_the_garbage_collector(app):
@@ -362,7 +362,7 @@ def test_blocked_event_loop_leaves_time_to_read_a_large_answer(tmp_path, monkeyp
         monkeypatch.setattr(own_io, "OwnRequest", older_request)
         future = app.journal.line.using(timeout_s=HANG_S)(1)
         link = app.journal.caller._link
-        eventually_in_thread("the client takes the call over", lambda: link.loan is not loan)
+        eventually_in_thread("the client takes the call over", lambda: link.lender.loan is not loan)
         return await future
 
     monkeypatch.setattr(own_io, "OWN_WAIT_NS", int(HANG_S * 1e9))
@@ -379,7 +379,7 @@ def test_own_calls_count_for_the_next_check_of_the_leader(app):
     for method in app.journal.all, app.journal.all.using(read=Stale(60)), app.prices.size:
         method.wait()
     app.journal.write.wait("a")
-    app.journal.caller.wait(link.end_loan)
+    app.journal.caller.wait(link.lender.end_loan)
     assert checks._requests == 3
 
 
@@ -442,7 +442,9 @@ def test_call_continues_without_its_event_loop(app, is_closed, monkeypatch):
             eventually_in_thread("the client takes the call over", lambda: link._proposals.in_flight)
             app.journal.caller.wait(lambda: link._connection.give_up("a test"))
         eventually_in_thread("it is sent again", lambda: app.at_node.lines)
-        eventually_in_thread("it has its outcome", lambda: not link._proposals.pending and not link.loan)
+        eventually_in_thread(
+            "it has its outcome", lambda: not link._proposals.pending and not link.lender.loan
+        )
     assert app.journal.all.wait() == ["a"]
 
 

@@ -11,7 +11,7 @@ import pytest
 
 from tests.aio.clients import link
 from totora import Client, Replicated, Settings, command, query
-from totora.aio.remote.client_link import LONE_CALLS_MIN
+from totora.aio.remote.lender import LONE_CALLS_MIN
 from totora.aio.remote.loan import REPORTED, OwnRequest
 from totora.machines.objects import Objects
 from totora.session.requests import LINEARIZABLE
@@ -159,9 +159,9 @@ class Callers:
         self.expected.append((self.count, self.journal.write(self.count)))
 
     async def call(self):
-        loan, changes = link(self.client).loan, self.rng.random() < 0.7
+        loan, changes = link(self.client).lender.loan, self.rng.random() < 0.7
         if loan is None or loan.turn.steps or loan.turn.position is None:
-            link(self.client).lone_calls = LONE_CALLS_MIN
+            link(self.client).lender.lone_calls = LONE_CALLS_MIN
             self._call_on_loop()
             await self.expected[-1][1]
             return
@@ -185,7 +185,7 @@ class Callers:
             if self.rng.random() < 0.5:
                 loan.abandon(request)
             else:  # It is dead. The next call, or a timer, finds that.
-                link(self.client).end_loan()
+                link(self.client).lender.end_loan()
         result = await future
         assert result == before if changes else before <= result <= self.count
 
@@ -224,7 +224,7 @@ def test_each_command_counts_once_and_in_order(seed):
         callers = Callers(world)
         async with callers.client as client:
             own = link(client)
-            own.allow_loans(partial(world.loop.call_soon, own.given_back), lambda: True)
+            own.allow_loans(lambda *given: world.loop.call_soon(own.lender.given_back, *given), lambda: True)
             faults = world.task(disturb(world, world.fork()))
             for _ in range(150):
                 await callers.call()

@@ -39,7 +39,7 @@ BUGS: Final = (
         "commands_have_no_limit",
         "A client leaves a node that answers pings, but no commands.",
         "design/network.md",
-        [(Progress._due_ns.fget, "self._commands.due_ns, ", "")],
+        [(Progress._due_ns.fget, "self._commands, ", "")],
         ["each client advances"],
         ["test_stale_reads_hide_no_stuck_commands"],
     ),

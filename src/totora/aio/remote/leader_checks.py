@@ -37,14 +37,19 @@ class LeaderChecks:
         """This many commands or linearizable queries were made."""
         self._requests += count
 
-    def begins(self, now: int, term: Term) -> bool:
-        """Whether to check now, after an answer from this term; 0: the answer has none."""
-        if term > self.term:
-            self.term, self._due_ns, self._interval_ns = term, 0, CHECK_NS
-        if not self.is_enabled or self._requests < REQUESTS_MIN or now < self._due_ns:
-            return False
-        self._requests, self._due_ns = 0, now + self._interval_ns
-        return True
+    def term_began(self, term: Term) -> None:
+        """An answer is from a later term, so another node may lead."""
+        self.term = term
+        self._due_ns = 0
+        self._interval_ns = CHECK_NS
+
+    def is_due(self, now: int) -> bool:
+        return self.is_enabled and self._requests >= REQUESTS_MIN and now >= self._due_ns
+
+    def asked(self, now: int) -> None:
+        """A check has begun."""
+        self._requests = 0
+        self._due_ns = now + self._interval_ns
 
     def found(self, *, is_at_leader: bool) -> None:
         self._interval_ns = CHECK_NS if is_at_leader else min(2 * self._interval_ns, CHECK_MAX_NS)

@@ -109,7 +109,7 @@ class Loan:
     """term: an answer from a later one ends the loan, because another node may lead.
 
     until_ns: no request begins after this time. attempt_ns: see `progress.Limits`.
-    give_back: calls `ClientLink.given_back` on the event loop, with this loan and the same arguments.
+    give_back: calls `Lender.given_back` on the event loop, with this loan and the same arguments.
     allows_stale: whether it may be used for stale reads, because the client stays at its own node.
     """
 
@@ -131,7 +131,8 @@ class Loan:
         """The latest turn, or the one before it if its caller was interrupted."""
         self.routine: Final = RoutineQueries()
         """The reported queries that callers have got an answer to. A slow one ends the loan before that."""
-        self._term, self._attempt_ns = term, attempt_ns
+        self._term: Final = term
+        self._attempt_ns: Final = attempt_ns
         self._give_back: Final = give_back
         self._borrower: OwnRequest | None = None
         self.unread = b""
@@ -173,24 +174,22 @@ class Loan:
         """
         steps = request.turn.steps
         report: bytes = steps.get(_READ) or b""
-        readable, read = (_READABLE_AGAIN, _READ_AGAIN) if report else (_READABLE, _READ)
+        readable = _READABLE_AGAIN if report else _READABLE
+        read = _READ_AGAIN if report else _READ
         if not steps.setdefault(readable, True):
+            return None  # The loan has ended, so the event loop has the socket.
+        data = self._read_after(report, request)
+        if data is None:
             return None
-        try:
-            data = report + self.socket.receive()
-        except OSError as error:
-            if not report or error.errno is None:
-                self._broken(request, error)
-                return None
-            data = report  # The event loop must get it, and then notices the failure itself.
-        if not report and request.level is not None and data.startswith(_REPORT, PREFIX_BYTES):
+        is_query = request.level is not None
+        if is_query and not report and data.startswith(_REPORT, PREFIX_BYTES):
             report = _begun(request, data)
             if data == report and steps.setdefault(read, report):
                 return REPORTED
         try:
             turn = self._after(request, data.removeprefix(report))
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
-            turn = None
+            turn = None  # It is another message, or only a part of one. The event loop reads it again.
         if report and turn is not None:
             self.routine.add(request.payload)
         if turn is None or steps.setdefault(read, turn) is not turn:
@@ -200,6 +199,16 @@ class Loan:
         # The request refers to its turn, so only the garbage collector could free them.
         steps[_CLAIMED] = True
         return turn.last_outcome
+
+    def _read_after(self, report: bytes, request: OwnRequest) -> bytes | None:
+        """The report and the data that follows it; None: the connection has failed, and the request was abandoned."""
+        try:
+            return report + self.socket.receive()
+        except OSError as error:
+            if report and error.errno is not None:
+                return report  # The event loop must get it, and then notices the failure itself.
+            self._broken(request, error)
+            return None
 
     def _broken(self, request: OwnRequest, error: OSError) -> None:
         if error.errno is None:  # It is not from the system: signal handlers often raise TimeoutError.
@@ -211,7 +220,8 @@ class Loan:
 
         An error of a method is not created here, because that ignores all exceptions, also those of signal handlers.
         """
-        turn, header = request.turn, only_header(data)
+        turn = request.turn
+        header = only_header(data)
         if request.level is not None:
             answered = _DECODE_ANSWERED(header)
             if answered.request_id == turn.request_id and (value := only_value(answered.answer)) is not None:
@@ -252,8 +262,8 @@ class Loan:
             turn = value
         return turn, None, False
 
-    def is_given_back_by(self, request: OwnRequest) -> bool:
-        """Whether the caller of this request had the socket at the end of the loan. It is true only once."""
+    def release(self, request: OwnRequest) -> bool:
+        """The caller of this request no longer uses the socket. Returns whether it had kept it after the end of the loan."""
         if request is not self._borrower:
             return False
         self._borrower = None

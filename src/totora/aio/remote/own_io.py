@@ -1,6 +1,6 @@
 """`OwnIo`: a call sends its request and reads the answer in its own thread, or on its own event loop.
 
-This saves two changes of thread. It is possible while the client has lent its connection (`loan`).
+This saves two changes of thread. It is possible while the client has lent its connection (`lender`).
 """
 
 from __future__ import annotations
@@ -43,11 +43,22 @@ class Codec(Protocol):
 class OwnIo:
     """`machines.classes.metadata.OwnIo` for a client with a thread of its own. It is created on the event loop of that thread.
 
-    timeout_ns: the default of calls.
+    timeout_ns: the default of calls. is_idle: see `Lender`.
     """
 
-    def __init__(self, link: ClientLink, codec: Codec, portal: Callable[[], Portal], timeout_ns: int) -> None:
-        self._link, self._codec, self._portal, self._timeout_ns = link, codec, portal, timeout_ns
+    def __init__(
+        self,
+        link: ClientLink,
+        codec: Codec,
+        portal: Callable[[], Portal],
+        timeout_ns: int,
+        is_idle: Callable[[], bool],
+    ) -> None:
+        self._link: Final = link
+        self._lender: Final = link.allow_loans(self.give_back, is_idle)
+        self._codec: Final = codec
+        self._portal: Final = portal
+        self._timeout_ns: Final = timeout_ns
         self._loop: Final = asyncio.get_running_loop()
         self._thread: Final = get_ident()
         self._now_ns: Final = link.clock.now_ns
@@ -59,25 +70,27 @@ class OwnIo:
         """See `Loan`."""
         if not self._portal().is_forked:
             try:
-                self._loop.call_soon_threadsafe(self._link.given_back, loan, request, rest)
+                self._loop.call_soon_threadsafe(self._lender.given_back, loan, request, rest)
             except RuntimeError:  # The client was closed, and has left only the descriptor open.
-                if loan.is_given_back_by(request):
+                if loan.release(request):
                     loan.socket.take_back()
 
     @property
     def is_elsewhere(self) -> bool:
         return self._link.is_open and not self._portal().is_forked and current_loop() is not self._loop
 
-    def _free_loan(self) -> Loan | None:
-        """The loan, if this call may use it. Earlier calls that are still in the portal must start first."""
-        portal, link = self._portal(), self._link
-        if portal.has_calls:
-            link.lone_calls = 0
-        elif (loan := link.loan) is None:
-            link.lone_calls += 1
-        elif not portal.is_forked and not uses_gevent():
-            return loan
-        return None
+    def _begin_call(self) -> Loan | None:
+        """Count a call for the `Lender`. Returns the loan, if the call may use it."""
+        portal = self._portal()
+        lender = self._lender
+        if portal.has_calls:  # Earlier calls that are still in the portal must start first.
+            lender.lone_calls = 0
+            return None
+        loan = lender.loan
+        if loan is None:
+            lender.lone_calls += 1
+            return None
+        return None if portal.is_forked or uses_gevent() else loan
 
     def _request(
         self,
@@ -88,10 +101,14 @@ class OwnIo:
         respond: Callable[[object], None],
     ) -> OwnRequest | None:
         """None: the event loop of the client must send this call, or report what is wrong with it."""
-        turn, now = loan.turn, self._now_ns()
-        if turn.steps or now >= loan.until_ns or (changes and turn.position is None):
+        turn = loan.turn
+        now = self._now_ns()
+        if turn.steps or now >= loan.until_ns:  # Another caller has this turn, or the loan is over.
             return None
-        timeout_ns, level = self._timeout_ns, None if changes else LINEARIZABLE
+        if changes and turn.position is None:  # Only the event loop opens a session.
+            return None
+        timeout_ns = self._timeout_ns
+        level = None if changes else LINEARIZABLE
         try:
             if "timeout_s" in options:
                 timeout_ns = timeout_ns_of(options["timeout_s"])
@@ -105,8 +122,10 @@ class OwnIo:
             return None
         except RaftError:
             return None
+        if timeout_ns <= 0:
+            return None
         # The node may have left. After sending, the outcome of a command could only be reported as unknown.
-        if timeout_ns <= 0 or (changes and loan.socket.wait(0)):
+        if changes and loan.socket.wait(0):
             return None
         return OwnRequest(turn, payload, level, now, timeout_ns, respond)
 
@@ -120,7 +139,7 @@ class OwnIo:
     # -- blocking calls
 
     def wait(self, call: object, changes: bool, options: Mapping[str, Any]) -> Any:
-        if get_ident() == self._thread or (loan := self._free_loan()) is None:
+        if get_ident() == self._thread or (loan := self._begin_call()) is None:
             return NOT_SENT
         later: SimpleQueue[object] = SimpleQueue()
         if (request := self._request(loan, call, changes, options, later.put)) is None:
@@ -148,7 +167,7 @@ class OwnIo:
 
     def submit(self, call: object, changes: bool, options: Mapping[str, Any]) -> asyncio.Future[Any] | None:
         loop = current_loop()
-        if loop is None or loop is self._loop or (loan := self._free_loan()) is None:
+        if loop is None or loop is self._loop or (loan := self._begin_call()) is None:
             return None
         future: asyncio.Future[Any] = loop.create_future()
 
@@ -208,10 +227,10 @@ class OwnIo:
         if when_ns != self._check_ns:
             return
         self._check_ns = FAR_NS  # First, so that a call which is not seen below asks for a check.
-        loan = self._link.loan
+        loan = self._lender.loan
         if loan is not None and (request := loan.request) is not None:
             if _due_ns(request) <= self._now_ns():
-                self._link.end_loan()
+                self._lender.end_loan()
             else:
                 self._check_at(_due_ns(request))
 
@@ -246,7 +265,8 @@ class _Reader:
     """
 
     def __init__(self, loop: asyncio.AbstractEventLoop, loan: Loan) -> None:
-        self.loop, self.loan = loop, loan
+        self.loop: Final = loop
+        self.loan: Final = loan
         self.expected: tuple[OwnRequest, Callable[[object], None]] | None = None
         self._descriptor: Final = cast(SharedSocket, loan.socket).duplicate()
         self.is_active = True

@@ -81,7 +81,8 @@ class RequestQueue:
     """
 
     def __init__(self, next_request_id: Callable[[], int], in_flight_max: int) -> None:
-        self._next_request_id, self._in_flight_max = next_request_id, in_flight_max
+        self._next_request_id = next_request_id
+        self._in_flight_max = in_flight_max
         self.requests: Final[dict[int, PendingRequest]] = {}
         self._unsent: OrderedDict[int, PendingRequest] = OrderedDict()
         self._deadlines_ns: Final[dict[int, int]] = {}
@@ -175,25 +176,35 @@ class RequestQueue:
             if not request.query or request_id in self._unsent:
                 continue
             is_running = request_id in self.running
-            if loss.cause == "useless":  # No query has harmed this node.
-                request.losses += is_running
-            elif is_running:
-                request.losses = 1 if self.may_repeat(request_id) else LOSSES_MAX
-                request.was_lost_running = True
-            elif not (loss.reports and request.losses):
-                request.losses += 1
-            if request.losses < LOSSES_MAX or (loss.cause == "useless" and not is_running):
+            self._count_loss(request_id, loss)
+            is_suspect = is_running or loss.cause != "useless"
+            if request.losses < LOSSES_MAX or not is_suspect:
                 continue
             text = f"{loss.why}; the query may be the cause, so it is not sent to another node"
             self.routine.discard(request.query)
             if loss.cause != "broken":
                 self.answered("", request_id, Unavailable(text))
             else:
-                request.only_at, waits = (loss.process, text), True
+                request.only_at = loss.process, text
+                waits = True
         self.running.clear()
         self._queued.clear()
         self._unsent = OrderedDict(self.requests)
         return waits
+
+    def _count_loss(self, request_id: int, loss: Loss) -> None:
+        """Count the loss against a query that was sent, if the node may have executed it."""
+        request = self.requests[request_id]
+        is_running = request_id in self.running
+        if loss.cause == "useless":  # No query has harmed this node.
+            request.losses += is_running
+        elif is_running:
+            request.losses = 1 if self.may_repeat(request_id) else LOSSES_MAX
+            request.was_lost_running = True
+        else:
+            would_be_reported = loss.reports and request.losses > 0
+            if not would_be_reported:
+                request.losses += 1
 
     def answered(self, node: str, request_id: int, outcome: object, count: int = 1) -> None:
         """The next `count` parts of a request have this outcome, if it is in flight. The rest is sent again.
@@ -232,7 +243,11 @@ class RequestQueue:
         if isinstance(error, OutcomeUnknown) and not request.changes:
             return False
         if isinstance(error, NotYet):
-            request.was_sent, request.refusal, request.losses, request.only_at = False, error, 0, None
+            request.was_sent = False
+            request.refusal = error
+            # The node has survived the query.
+            request.losses = 0
+            request.only_at = None
             self._unsent[request_id] = request
             if request_id != self._repeated:
                 self._parked[request_id] = request

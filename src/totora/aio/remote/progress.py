@@ -92,7 +92,9 @@ class _Lane:
     @property
     def since_ns(self) -> int:
         """Since when there is no progress."""
-        return max(self.sent_ns, self.moved_ns) if self.owed else FAR_NS
+        for sent_ns, _ in self.owed.values():
+            return max(sent_ns, self.moved_ns)
+        return FAR_NS
 
     @property
     def due_ns(self) -> int:
@@ -108,7 +110,8 @@ class Progress:
     """
 
     def __init__(self, limits: Limits, address: Address) -> None:
-        self._limits, self._address = limits, address
+        self._limits = limits
+        self._address = address
         self._lanes: dict[Kind, _Lane] = {"command": _Lane(), "read": _Lane(), "wait": _Lane()}
         self._commands, self._reads, self._waits = self._lanes.values()
         self._accepted: set[int] = set()
@@ -168,15 +171,18 @@ class Progress:
         """
         if request_id in self._unordered:
             return self._overtook(request_id, now)
-        lane = self._reads
-        if request_id not in lane.owed:
-            lane = self._commands if request_id in self._commands.owed else self._waits
-            if request_id not in lane.owed:
-                self._accepted.discard(request_id)
-                self._blocking.discard(request_id)
-                return None
+        if request_id in self._reads.owed:
+            lane = self._reads
+        elif request_id in self._commands.owed:
+            lane = self._commands
+        elif request_id in self._waits.owed:
+            lane = self._waits
+        else:
+            self._accepted.discard(request_id)
+            self._blocking.discard(request_id)
+            return None
         sent_ns = lane.owed[request_id][0]
-        for each in self._commands, self._reads, self._waits:
+        for each in self._lanes.values():
             if each.owed:
                 first_id, (first_ns, allowed_ns) = next(iter(each.owed.items()))
                 if sent_ns <= first_ns:  # Messages that were sent later may have waited behind this one.
@@ -184,7 +190,8 @@ class Progress:
                 elif sent_ns >= first_ns + allowed_ns:
                     each.overtaken_id = first_id
         if lane is self._commands:  # Earlier attempts were rejected, or nobody waits for them.
-            lane.moved_ns, self._awaited_index = now, None
+            lane.moved_ns = now
+            self._awaited_index = None
             while lane.owed.popitem(last=False)[0] != request_id:
                 pass
         else:
@@ -194,7 +201,8 @@ class Progress:
         return now - sent_ns
 
     def _overtook(self, request_id: int, now: int) -> int | None:
-        owed, stop = self._commands.owed.get(request_id), self._unordered.index(request_id) + 1
+        owed = self._commands.owed.get(request_id)
+        stop = self._unordered.index(request_id) + 1
         for each in self._unordered[:stop]:
             self._commands.owed.pop(each, None)
         del self._unordered[:stop]
@@ -255,21 +263,32 @@ class Progress:
 
     @property
     def _urgent_since_ns(self) -> int:
-        return min(self._commands.since_ns, self._reads.since_ns)
+        """Since when commands or reads make no progress. A caller waits for those."""
+        since_ns = FAR_NS
+        for lane in self._commands, self._reads:
+            if lane.owed:
+                since_ns = min(since_ns, lane.since_ns)
+        return since_ns
 
     @property
     def _due_ns(self) -> int:
-        return min(self._commands.due_ns, self._reads.due_ns, self._waits.due_ns)
+        due_ns = FAR_NS
+        for lane in self._commands, self._reads, self._waits:
+            if lane.owed:
+                due_ns = min(due_ns, lane.due_ns)
+        return due_ns
 
     def _ask_ns(self, leader_ns: int, due_ns: int) -> int:
         """The answer shows whether the node lives, why it is slow, and which queries it is executing."""
         if self.heard_ns < self._asked_ns or self._asked_ns >= due_ns:
             return FAR_NS
         pause_ns = min(ATTEMPT_NS // 2, leader_ns or FAR_NS)
-        quiet_ns = max(self._waits.since_ns, self.heard_ns) + ATTEMPT_NS
+        when_ns = min(self._urgent_since_ns + pause_ns, due_ns)
+        # No answer is expected soon for accepted queries and for waits, so only silence is a reason to ask.
         if self._must_answer:
-            quiet_ns = self.heard_ns + ATTEMPT_NS // 2
-        when_ns = min(self._urgent_since_ns + pause_ns, quiet_ns, due_ns)
+            when_ns = min(when_ns, self.heard_ns + ATTEMPT_NS // 2)
+        elif self._waits.owed:
+            when_ns = min(when_ns, max(self._waits.since_ns, self.heard_ns) + ATTEMPT_NS)
         return max(when_ns, self._asked_ns + pause_ns)
 
     def _silent_ns(self, leader_ns: int) -> int:

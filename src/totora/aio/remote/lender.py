@@ -1,0 +1,162 @@
+"""`Lender`: decides when an idle client lends its connection to callers, and takes it back.
+
+A *loan* is the time in which callers use the socket and the next numbers of the session themselves, one request at a
+time (`loan`). Everything in this module runs on the event loop of the client.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import Final, Protocol
+
+from ...ports import Clock, Timer
+from .connection import ClusterConnection
+from .leader_checks import CHECK_NS, REQUESTS_MIN
+from .loan import GiveBack, Lendable, Loan, OwnRequest, Turn
+from .routine import RoutineQueries
+
+LONE_CALLS_MIN: Final = REQUESTS_MIN
+"""The connection is lent after this many calls in a row found nothing else pending. With overlapping calls, each loan would
+only cost time."""
+
+UNUSED_LOANS_MAX: Final = 3
+"""The connection is no longer lent after this many loans in a row without a call. Two are usual between the blocks of a lock."""
+
+RETURN_NS: Final = 250_000_000
+"""A caller that is sending or reading when its loan ends has this time to give the socket back."""
+
+
+class Requests(Protocol):
+    """The owner of the numbers that are lent. See `ClientLink`."""
+
+    @property
+    def is_idle(self) -> bool: ...
+
+    def pause(self, now: int) -> Turn: ...
+
+    def calls_before(self, turn: Turn) -> int: ...
+
+    def resume(self, turn: Turn, routine: RoutineQueries) -> None: ...
+
+    def adopt(self, request: OwnRequest) -> None: ...
+
+
+class Lender:
+    """give_back: see `Loan`. is_idle: whether no command waits outside of `requests`.
+
+    loan: the connection, while it is lent. Call `end_loan` before any other use of the requests or the connection.
+    lone_calls: counted by the callers, see `LONE_CALLS_MIN`. They may count wrongly, which only costs time.
+    """
+
+    def __init__(
+        self,
+        requests: Requests,
+        connection: ClusterConnection,
+        clock: Clock,
+        give_back: GiveBack,
+        is_idle: Callable[[], bool],
+    ) -> None:
+        self._requests: Final = requests
+        self._connection: Final = connection
+        self._clock: Final = clock
+        self._give_back: Final = give_back
+        self._is_idle: Final = is_idle
+        self.loan: Loan | None = None
+        self.lone_calls = 0
+        self._unused_loans = 0
+        self._borrowers: dict[int, Timer] = {}
+        """By request ID, the callers that still have the socket of a loan that has ended."""
+
+    def lend(self) -> None:
+        """Lend the connection, if nothing else needs it."""
+        if not self._may_lend():
+            return
+        socket = self._socket()
+        if not isinstance(socket, Lendable) or not socket.lend():
+            return
+        connection = self._connection
+        now = self._clock.now_ns()
+        self.loan = Loan(
+            socket,
+            self._requests.pause(now),
+            term=connection.checks.term,
+            # The loan ends from time to time, so that the client finds a new leader and renews its session.
+            until_ns=now + CHECK_NS,
+            attempt_ns=connection.progress.limit_ns,
+            give_back=self._give_back,
+            allows_stale=connection.stays,
+        )
+
+    def _may_lend(self) -> bool:
+        if self.loan is not None or self._borrowers:
+            return False
+        if not (self._requests.is_idle and self._is_idle()):
+            return False
+        # A caller accepts only its own answer, so no other message may be on its way.
+        connection = self._connection
+        end = connection.end
+        if end is None or not end.is_between_frames:
+            return False
+        return connection.is_settled and connection.progress.is_idle
+
+    def _socket(self) -> object:
+        end = self._connection.end
+        return None if end is None else getattr(end.stream, "transport", None)
+
+    def end_loan(self) -> None:
+        """Take the numbers and the connection back, and continue the request of the last caller as one that was sent."""
+        loan = self.loan
+        if loan is None:
+            return
+        self.loan = None
+        turn, request, has_socket = loan.end()
+        self._count_calls(self._requests.calls_before(turn), is_interrupted=request is not None)
+        self._requests.resume(turn, loan.routine)
+        if request is not None:
+            self._requests.adopt(request)
+            loan.socket.wake()
+        if has_socket:
+            # A signal handler may have stopped the caller, and may itself wait for a call.
+            when_ns = self._clock.now_ns() + RETURN_NS
+            self._borrowers[turn.request_id] = self._clock.call_at(
+                when_ns, partial(self._give_up, loan, turn)
+            )
+        else:
+            loan.socket.take_back(b"", loan.unread)
+
+    def _count_calls(self, answered: int, *, is_interrupted: bool) -> None:
+        """Judge whether loans pay. is_interrupted: the loan ended during a further call."""
+        calls = answered + is_interrupted
+        self._unused_loans = 0 if calls else self._unused_loans + 1
+        if is_interrupted or self._unused_loans >= UNUSED_LOANS_MAX:
+            self.lone_calls = 0
+            self._unused_loans = 0
+        self._connection.checks.leader_needed(calls)
+
+    def _give_up(self, loan: Loan, turn: Turn) -> None:
+        del self._borrowers[turn.request_id]
+        self._replace_socket(loan)
+
+    def _replace_socket(self, loan: Loan) -> None:
+        if self._socket() is loan.socket:  # Otherwise it is closed already.
+            self._connection.reconnect()
+
+    def given_back(self, loan: Loan, request: OwnRequest, rest: tuple[bytes, bytes] | None) -> None:
+        """A caller has left its request to the event loop. This may be called more than once.
+
+        rest: the data that it has not sent, and that it has read without using it; None: that is unknown.
+        """
+        unsent, unread = rest or (b"", b"")
+        if loan is self.loan:
+            lone_calls = self.lone_calls
+            self.end_loan()
+            if unread:  # Only the answer was unusual, so the next call may be alone too.
+                self.lone_calls = lone_calls
+        if not loan.release(request):
+            return
+        if (timer := self._borrowers.pop(request.turn.request_id, None)) is not None:
+            timer.cancel()
+        if rest is None:
+            self._replace_socket(loan)
+        loan.socket.take_back(unsent, unread)
