@@ -80,5 +80,8 @@ class Arrivals:
 
     def take(self) -> list[Proposed]:
         """Remove and return the group."""
-        held, self.held, self._size_bytes, self.due_ns = self.held, [], 0, FAR_NS
+        held = self.held
+        self.held = []
+        self._size_bytes = 0
+        self.due_ns = FAR_NS
         return held

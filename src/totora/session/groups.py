@@ -42,7 +42,7 @@ ResolvePart: TypeAlias = Callable[[int, int, Appended | RaftError], None]
 class Request:
     """Entries to append, all or none.
 
-    resolve: None after the outcome. count: the number of user requests that it contains. number: its place among all requests.
+    resolve: None after the outcome. count: the number of user requests that it contains. number: its position among all requests.
     """
 
     payloads: Sequence[bytes]
@@ -126,14 +126,16 @@ class Proposal(msgspec.Struct):
     last_sent_ns: int = 0
 
     def mark_for_resend(self) -> None:
-        """The latest attempt may be lost, or was rejected. Send it again with a new request ID."""
+        """The latest attempt may be lost, or was rejected. Send it again with a new request ID, and the same numbers."""
         if self.request_id:
             self.given_up = (*self.given_up[1 - GIVEN_UP_MAX :], self.request_id)
         self.is_sent, self.request_id = False, 0
 
     @property
     def had_no_effect_before(self) -> bool:
-        return self.unanswered == (self.request_id != 0)
+        """Whether all attempts before the latest one were rejected without an effect."""
+        latest = 1 if self.request_id else 0
+        return self.unanswered == latest
 
     @property
     def abandoned(self) -> bool:
@@ -143,8 +145,10 @@ class Proposal(msgspec.Struct):
     def take_first(self, count: int) -> list[Request]:
         """Remove the first entries, and return their requests. The others keep their numbers, and must be sent again."""
         singles = [part for request in self.requests for part in request.parts()]
-        self.requests, self.is_rest = singles[count:], True
-        self.sequence, self.count = self.sequence + count, self.count - count
+        self.requests = singles[count:]
+        self.is_rest = True
+        self.sequence += count
+        self.count -= count
         self.body = join_payloads([request.payloads[0] for request in self.requests])
         self.mark_for_resend()
         return singles[:count]

@@ -43,7 +43,8 @@ class Responder:
 
     def accept(self, key: RequestKey, first_index: LogIndex, last_index: LogIndex, term: Term) -> None:
         """The entries of this request are committed."""
-        (origin, request_id), count = key, last_index + 1 - first_index
+        origin, request_id = key
+        count = last_index + 1 - first_index
         if origin == self._id:
             self._accepted(request_id, first_index, term, count)
         else:

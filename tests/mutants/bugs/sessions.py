@@ -40,7 +40,7 @@ BUGS: Final = (
         "late_copy_of_an_earlier_session_taken",
         "After a client has appended in a new session, its earlier sessions are closed.",
         "thesis 6.3",
-        [(Proposals._build_proposal, "if not self._holder or self._epoch == EPOCHS_MAX:", "if True:")],
+        [(Proposals._open_session, "if not self._holder or self._epoch == EPOCHS_MAX:", "if True:")],
         tests=["test_8_overtaken_proposal_is_refused"],
         unlikely="A copy must be delayed until its sender has abandoned it and continued, and a leader must then accept it.",
     ),
