@@ -7,7 +7,7 @@ import pytest
 from support.ports import free_addresses
 from tests.effects.ledger import RUNS, Ledger, Ledgers, Overdrawn, kinds
 from totora import CommandInterrupted, ConfigurationError, EntryTooLarge, KeyReused, Node, Replicated, command
-from totora.aio.server.execution import appender, executor, job
+from totora.aio.server.execution import appender, job, stages
 from totora.core.batch import Kind
 
 SECOND_NS = 10**9
@@ -115,7 +115,7 @@ def test_command_with_too_large_effects_fails(monkeypatch):
 
 
 def test_leader_takes_a_new_state_from_time_to_time(monkeypatch):
-    monkeypatch.setattr(executor, "RENEW_CALLS", 3)
+    monkeypatch.setattr(stages, "RENEW_CALLS", 3)
 
     async def scenario(cluster):
         async def pay(id):

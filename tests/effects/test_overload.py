@@ -107,7 +107,7 @@ def test_client_stays_only_while_the_leader_executes(place, is_stuck, monkeypatc
 
     async def scenario(world, app):
         if is_stuck:
-            monkeypatch.setattr(Executor, "_current_recorder", lambda _: None)
+            monkeypatch.setattr(Executor, "_prepare_state", lambda _: None)
         async with app.locks.lock("renewed often", ttl_s=1):
             with pytest.raises(OutcomeUnknown):
                 await work(app, 1, 7_000, 3)

@@ -152,7 +152,7 @@ def test_short_command_that_takes_long_is_named_and_then_gets_a_thread(cluster, 
     monkeypatch.setattr(Store, "put", put_slowly)
     assert stock.add.using(timeout_s=30).wait("pear") == 1
     assert logged == [("short command", "Stock.add")]
-    assert not probe.engine(host.running).executor._short.include({"Stock.add"})
+    assert not probe.engine(host.running).executor._runner._short.include({"Stock.add"})
 
 
 class Signalled(BaseException):

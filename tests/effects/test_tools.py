@@ -224,7 +224,9 @@ def within_effects(data, monkeypatch):
 
     with Node(1, nodes, objects=listed, data_dir=data, settings=SETTINGS) as node:
         listed[0].fill.wait(3)
-        monkeypatch.setattr(appender.Appender, "can_step", property(lambda self: not self._outgoing.after))
+        monkeypatch.setattr(
+            appender.Appender, "can_step", property(lambda self: not self.appending.pieces.after)
+        )
         raft = probe.raft(node)
         before = raft.commit_index
         node.wait(begin)

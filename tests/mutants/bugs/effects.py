@@ -16,7 +16,9 @@ OTHER_STATE: Final = (
     "a caller sees only what is committed",
 )
 NO_EFFECTS: Final = "NondeterminismError"
-APPLY_ALL: Final = "lambda: self._context.applier.committed(self._state.log.last_index)"
+APPLY_ALL: Final = "lambda: self._context.applier.committed(self._raft.log.last_index)"
+KEEP_STATE: Final = "self._stage = Ready((), kept.recorder, 0) if hasattr(kept, 'recorder') else NoState()"
+"""The empty origin stands for the one of the next leadership."""
 
 
 def _bug(name: str, breaks: str, mistakes: Sequence[Mistake], violates: Sequence[str], test: str) -> Bug:
@@ -28,9 +30,21 @@ BUGS: Final = (
         "leader_state_outlives_its_term",
         "A node that loses the leadership drops the state on which it has executed commands.",
         [
-            (Executor.abandon, "self._refuse_all(", "kept = self._recorder; self._refuse_all("),
-            (Executor.abandon, '"not_leader")', '"not_leader"); self._recorder = kept'),
-            (Executor._current_recorder, "self._start_over()", "self._basis and self._start_over()"),
+            (
+                Executor.abandon,
+                'self._refuse_all("not_leader")',
+                f'kept = self._stage; self._refuse_all("not_leader"); {KEEP_STATE}',
+            ),
+            (
+                Executor._prepare_state,
+                "self._stage.origin != origin",
+                "self._stage.origin not in (origin, ())",
+            ),
+            (
+                Executor._prepare_state,
+                "stage = self._stage\n",
+                "stage = self._stage; stage.origin = origin\n",
+            ),
         ],
         OTHER_STATE,
         "test_leader_that_returns_has_forgotten_its_uncommitted_commands",
@@ -40,9 +54,9 @@ BUGS: Final = (
         "A caller gets the outcome of a command only when its effects are committed.",
         [
             (
-                Executor._append_finished,
-                "appender.begin(",
-                f"self._context.clock.call_soon({APPLY_ALL}); appender.begin(",
+                Executor._begin_appending,
+                "self._appender.begin(",
+                f"self._context.clock.call_soon({APPLY_ALL}); self._appender.begin(",
             )
         ],
         OTHER_STATE[1:],
@@ -51,7 +65,7 @@ BUGS: Final = (
     _bug(
         "execution_before_the_log_is_applied",
         "A leader executes a command only when it has applied all earlier ones in its log.",
-        [(Executor._current_recorder, "progress.applied_index >= self._awaited_index", "True")],
+        [(Executor._prepare_state, "progress.applied_index >= stage.last_index", "True")],
         OTHER_STATE,
         "test_new_leader_applies_its_log_before_it_executes_a_command",
     ),

@@ -36,8 +36,8 @@ BUGS: Final = (
         "The leader keeps the order of a client across its sessions.",
         (
             Waiting.has_client,
-            "(proposal.session & HOLDER_MASK) in self._clients",
-            "proposal.session in dict(self._repetitions.keys())",
+            "work.client in self._calls_by_client",
+            "work.proposal.session in dict(self._retries.keys())",
         ),
         "a finished command is kept",
         "test_new_session_does_not_discard_a_running_command",

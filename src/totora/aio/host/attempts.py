@@ -35,13 +35,17 @@ Call: TypeAlias = tuple[int, int]
 
 _CURRENT: Final = struct.Struct("<QQ112s")
 _ENDED: Final = struct.Struct("<QQQ")
-_NONE: Final = bytes(16)
+_NO_CALL: Final = bytes(16)
 _UNNAMED: Final = struct.pack("<QQ", 1, 0)
-"""Takes the place of `_NONE` in the file once short commands run without a note."""
+"""The file has this instead of `_NO_CALL` once short commands run without a note."""
 
 
 class Attempts:
-    """The calls during which earlier processes of this node have ended. note: None: the node has no data directory."""
+    """The calls during which earlier processes of this node have ended. note: None: the node has no data directory.
+
+    running: the note of the call that runs. None: there is none, so `executed` has nothing to do.
+    largest: that of the uncommitted call with the largest effects. None: there is none, so `committed` has nothing to do.
+    """
 
     def __init__(self, note: CrashNote | None, log: Callable[..., None]) -> None:
         size_bytes = _CURRENT.size + CALLS_MAX * _ENDED.size
@@ -50,11 +54,21 @@ class Attempts:
         self._ends: Final[dict[Call, int]] = {
             (first, number): count for first, number, count in ended if number
         }
+        """How often the process has ended during a call."""
         self._losses: Final[dict[Call, int]] = {}
+        """How often this node has lost the leadership after a call had blocked its event loop."""
         self._blockers: Final[deque[Call]] = deque(maxlen=CALLS_MAX)
-        self._noted = self._running = self._largest = self._idle = _NONE
-        self._largest_bytes = self._short_calls = 0
+        """The calls that have blocked it in this leadership."""
+        self.running: bytes | None = None
+        self.largest: bytes | None = None
+        self._largest_bytes = 0
         self._until_index: LogIndex = 0
+        """The largest call stays uncommitted at least until this entry is committed."""
+        self._idle = _NO_CALL
+        """What the file should have if there is neither of the two notes."""
+        self._noted = _NO_CALL
+        """What was written last."""
+        self._short_calls = 0
         first, number, name = _CURRENT.unpack_from(self._memory)
         self._notes_all: Final = bool(first or number)
         if number:
@@ -92,8 +106,9 @@ class Attempts:
                 "and has had no effect: look for a lack of memory or disk space, or a crash of an extension"
             )
         if self._losses and self._losses.get(call, 0) >= ENDS_MAX:
-            if not call[0]:
-                self._losses[call] -= 1
+            is_timer = call[0] == 0
+            if is_timer:
+                self._losses[call] -= 1  # It gets one more attempt after its delay.
                 raise TimerSuspected(
                     f"{name} has blocked the event loop of a leader, so its timer is postponed"
                 )
@@ -104,9 +119,9 @@ class Attempts:
             )
         self._short_calls += is_short
         if not is_short or self._short_calls <= SHORT_NOTED_MAX or self._notes_all:
-            self._running = _CURRENT.pack(*call, name.encode())
+            self.running = _CURRENT.pack(*call, name.encode())
             self._write()
-        elif self._idle is _NONE:
+        elif self._idle is _NO_CALL:
             self._idle = _UNNAMED
             self._write()
 
@@ -125,34 +140,39 @@ class Attempts:
 
         is_in_group: `begin` or `end` follows at once, and writes the file. That saves a system call.
         """
-        if self._running is not _NONE:
-            if size_bytes >= self._largest_bytes:
-                self._largest, self._largest_bytes, self._until_index = self._running, size_bytes, index
-            self._running = _NONE
-            if not is_in_group:
-                self._write()
+        if self.running is None:
+            return
+        if size_bytes >= self._largest_bytes:
+            self.largest = self.running
+            self._largest_bytes = size_bytes
+            self._until_index = index
+        self.running = None
+        if not is_in_group:
+            self._write()
 
     def end(self) -> None:
         """No call runs now."""
-        self._running = _NONE
+        self.running = None
         self._write()
 
     def committed(self, index: LogIndex) -> None:
         """All commands that were executed are committed, and this entry is the last one."""
-        if self._largest is not _NONE and index >= self._until_index:
-            self._largest, self._largest_bytes = _NONE, 0
+        if self.largest is not None and index >= self._until_index:
+            self.largest = None
+            self._largest_bytes = 0
             self._write()
 
     def stop(self, cause: BaseException | None) -> None:
+        """The file keeps naming a call only if that call may have caused this stop."""
         if not isinstance(cause, MemoryError | StorageError):
-            self._largest = self._idle = _NONE
+            self.largest = None
+            self._idle = _NO_CALL
         if not isinstance(cause, MemoryError):  # A call that still runs has written nothing to the log.
             self.end()
         self._memory = bytearray(len(self._memory))  # The file may soon belong to the next start.
 
     def _write(self) -> None:
-        note = self._largest if self._running is _NONE else self._running
-        if note is _NONE:
-            note = self._idle
+        note = self.running or self.largest or self._idle
         if note is not self._noted:
-            self._memory[: len(note)] = self._noted = note
+            self._noted = note
+            self._memory[: len(note)] = note

@@ -44,17 +44,28 @@ class Terms:
     counts_pauses: bool = False
 
 
+@dataclass(slots=True)
+class _Watch:
+    """What a call has from `SupervisedCall.watch` until its end. timer: for its next tick."""
+
+    terms: Terms
+    naming: Naming
+    timer: Timer
+
+
 class Supervisor:
     """The threads of one node. calls: those that run beside the event loop, also abandoned ones."""
 
     def __init__(
         self, ports: Ports, settings: Settings, guard: Callable[..., None], log: Callable[..., None]
     ) -> None:
-        self.ports, self.guard, self.log = ports, guard, log
+        self.ports: Final = ports
+        self.guard: Final = guard
+        self.log: Final = log
         self.tick_ns: Final = min(TICK_NS_MAX, settings.election_min_ns // 4)
         self.block_ns: Final = settings.election_min_ns * 3 // 4
         self.calls: Final[dict[SupervisedCall, None]] = {}
-        self.idle: Final[list[CallThread]] = []
+        self._idle: Final[list[CallThread]] = []
 
     @cached_property
     def attempts(self) -> Attempts:
@@ -75,6 +86,18 @@ class Supervisor:
         """The end of a sentence about each call that harms others. It may be called from any thread."""
         return list(filter(None, (call.problem() for call in list(self.calls))))
 
+    def take_thread(self) -> CallThread | None:
+        """An idle thread, or a new one. None: the node has no threads for calls."""
+        if self._idle:
+            return self._idle.pop()
+        return None if self.ports.calls is None else self.ports.calls.new()
+
+    def return_thread(self, thread: CallThread) -> None:
+        if len(self._idle) < IDLE_THREADS_MAX:
+            self._idle.append(thread)
+        else:
+            thread.close()
+
     def note_stop(self, cause: BaseException | None) -> None:
         """If the node lacks memory or disk space, the noted call may be the cause. Call this before any call is given up."""
         if "attempts" in vars(self):
@@ -89,22 +112,27 @@ class Supervisor:
 class SupervisedCall:
     """One job in a thread. Call `run`, and then `watch` if it has not ended.
 
+    A watched call is looked at regularly (`_tick`), and abandoned at its time limit. Its owner can also abandon it earlier.
+    Either way it stays watched until its thread has left it (`end`).
+
     on_block: the event loop could not run for about an election timeout during the job, although the process ran.
     """
 
     def __init__(self, supervisor: Supervisor, on_block: Callable[[], None] | None = None) -> None:
-        self._supervisor, self._clock, self._on_block = supervisor, supervisor.ports.clock, on_block
-        threads = supervisor.ports.calls
-        self._thread = (
-            supervisor.idle.pop() if supervisor.idle else None if threads is None else threads.new()
-        )
+        self._supervisor: Final = supervisor
+        self._clock: Final = supervisor.ports.clock
+        self._on_block: Final = on_block
+        self._thread = supervisor.take_thread()
         self.current: Final = CurrentCall(may_keep=True)
-        self._began_ns = self._seen_ns = self._clock.awake_ns()
-        self._paused_ns = self._expired_ns = 0
+        self._began_ns: Final = self._clock.awake_ns()
+        self._seen_ns = self._began_ns
+        """When the event loop last looked at the call."""
+        self._paused_ns = 0
+        self._abandoned_at_age_ns = 0
         self._ended_ns: int | None = None
         self._ran_ns = None if on_block is None else supervisor.ports.stopwatch()
-        self._terms: Terms
-        self._timer: Timer | None = None
+        """Tells how long the process has computed, or waited for the interpreter's lock, since the latest tick."""
+        self._watch: _Watch | None = None
 
     @property
     def age_ns(self) -> int:
@@ -118,9 +146,10 @@ class SupervisedCall:
     @property
     def abandoned_ns(self) -> int:
         """For how long the call has been abandoned; 0: it is not."""
-        return self.age_ns - self._expired_ns if self.is_abandoned else 0
+        return self.age_ns - self._abandoned_at_age_ns if self.is_abandoned else 0
 
     def place(self) -> str:
+        """The line of code that the thread executes, for messages."""
         return "totora" if self._thread is None else self._thread.place()
 
     def run(self, job: Callable[[], None], wait_ns: int = WAIT_NS) -> bool:
@@ -147,26 +176,25 @@ class SupervisedCall:
         self._ended_ns = self._clock.awake_ns()
 
     def watch(self, terms: Terms) -> None:
-        self._terms = terms
         self._supervisor.calls[self] = None
         self._look()
-        self._arm(Naming(self._clock, self._supervisor.log))
+        self._watch = _Watch(terms, Naming(self._clock, self._supervisor.log), self._arm(terms))
 
     def abandon(self) -> None:
         """The outcome is not needed. From now on, the call can have no effect."""
         if not self.is_abandoned:
             self._look()
-            self._expired_ns, self.current.is_expired = self.age_ns, True
+            self._abandoned_at_age_ns = self.age_ns
+            self.current.is_expired = True
             if self._thread is not None:
                 self._thread.interrupt()
 
     def end(self) -> None:
         """The thread has left a call that is watched."""
-        if self._unwatch():
+        if (watch := self._watch) is not None:
+            self._unwatch()
             self._release()
-            ended = self._terms.ended
-            del self._terms  # They refer to the job, and so to all its effects.
-            ended()
+            watch.terms.ended()
 
     def close(self) -> None:
         """Abandon the call and forget it."""
@@ -180,10 +208,10 @@ class SupervisedCall:
             self._thread.close()
 
     def problem(self) -> str | None:
-        terms: Terms | None = getattr(self, "_terms", None)  # The call may just have ended.
-        if terms is None:
+        watch = self._watch  # It is read once, because the event loop may end the call meanwhile.
+        if watch is None:
             return None
-        kind, name, _ = terms.activity()
+        kind, name, _ = watch.terms.activity()
         if self.abandoned_ns >= LINGERING_NS:
             what = "has an abandoned thread"
         elif not self.is_abandoned and kind != "query in a thread" and self.age_ns >= LONG_NS:
@@ -192,64 +220,65 @@ class SupervisedCall:
             return None
         return f"{what} that has been executing {name} for {self.age_ns / 1e9:.0f} s, now at {self.place()}"
 
-    def _unwatch(self) -> bool:
-        if self._timer is None:
-            return False
-        self._timer.cancel()
-        self._timer = None
-        del self._supervisor.calls[self]
-        return True
+    def _unwatch(self) -> None:
+        if self._watch is not None:
+            self._watch.timer.cancel()
+            self._watch = None  # The terms refer to the job, and so to all its effects.
+            del self._supervisor.calls[self]
 
     def _release(self) -> None:
         self._look()
-        thread, self._thread = self._thread, None
-        if thread is not None and len(self._supervisor.idle) < IDLE_THREADS_MAX:
-            self._supervisor.idle.append(thread)
-        elif thread is not None:
-            thread.close()
+        thread = self._thread
+        self._thread = None
+        if thread is not None:
+            self._supervisor.return_thread(thread)
 
     # -- the time
 
     def _look(self) -> None:
         """If the event loop comes late, decide whether it was blocked, or the whole process was paused."""
-        supervisor, before_ns, self._seen_ns = self._supervisor, self._seen_ns, self._clock.awake_ns()
-        if self._seen_ns - before_ns < supervisor.block_ns:
+        supervisor = self._supervisor
+        before_ns = self._seen_ns
+        self._seen_ns = self._clock.awake_ns()
+        gap_ns = self._seen_ns - before_ns
+        if gap_ns < supervisor.block_ns:
             return
         # The process may have run for one tick before a pause.
-        if self._ran_ns is None or self._ran_ns() < 2 * supervisor.tick_ns:
-            self._paused_ns += self._seen_ns - before_ns - supervisor.tick_ns
-        elif (
-            self._on_block is not None
-            and not self.is_abandoned
-            and (self._ended_ns or self._seen_ns) - before_ns >= supervisor.block_ns
-        ):
-            self._on_block()
+        was_paused = self._ran_ns is None or self._ran_ns() < 2 * supervisor.tick_ns
+        if was_paused:
+            self._paused_ns += gap_ns - supervisor.tick_ns
+        elif self._on_block is not None and not self.is_abandoned:
+            # Something else has blocked the event loop if the call ended early in the gap.
+            running_ns = (self._ended_ns or self._seen_ns) - before_ns
+            if running_ns >= supervisor.block_ns:
+                self._on_block()
 
-    def _left_ns(self) -> int:
-        return self._terms.limit_ns - self.age_ns - (self._paused_ns if self._terms.counts_pauses else 0)
+    def _left_ns(self, terms: Terms) -> int:
+        return terms.limit_ns - self.age_ns - (self._paused_ns if terms.counts_pauses else 0)
 
-    def _arm(self, naming: Naming) -> None:
+    def _arm(self, terms: Terms) -> Timer:
+        """Set the timer for the next tick, which is at the time limit at the latest."""
         supervisor = self._supervisor
-        wait_ns = (
-            supervisor.tick_ns if self.is_abandoned else max(0, min(supervisor.tick_ns, self._left_ns()))
-        )
+        wait_ns = supervisor.tick_ns
+        if not self.is_abandoned:
+            wait_ns = max(0, min(wait_ns, self._left_ns(terms)))
         self._ran_ns = supervisor.ports.stopwatch()
-        self._timer = self._clock.call_at(
-            self._clock.now_ns() + wait_ns, partial(supervisor.guard, self._tick, naming)
-        )
+        return self._clock.call_at(self._clock.now_ns() + wait_ns, partial(supervisor.guard, self._tick))
 
-    def _tick(self, naming: Naming) -> None:
-        terms = self._terms
+    def _tick(self) -> None:
+        watch = self._watch
+        assert watch is not None, "the timer ends with the watch"
+        terms = watch.terms
         self._look()
-        if naming.is_due:
+        if watch.naming.is_due:
             activity = terms.activity()
-            naming.report(
-                activity._replace(kind="abandoned") if self.is_abandoned else activity, self.place()
-            )
-        self._arm(naming)
-        if self.is_abandoned or self._left_ns() > 0:
+            if self.is_abandoned:
+                activity = activity._replace(kind="abandoned")
+            watch.naming.report(activity, self.place())
+        watch.timer = self._arm(terms)
+        if self.is_abandoned or self._left_ns(terms) > 0:
             terms.review()
         else:
-            place = self.place()
+            line = self.place()
             self.abandon()
-            terms.timed_out(place)
+            terms.timed_out(line)

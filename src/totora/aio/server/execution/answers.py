@@ -7,34 +7,39 @@ from typing import Final
 
 from ....machines.effects.applying import known_outcomes
 from ....types import LogIndex, Term
-from .waiting import Part
+from .work import Part
 
 EFFECTS_BYTES_MAX: Final = 16 << 10
 """Larger effects are not decoded twice. Their caller waits until they are applied."""
 
 
 class Answers:
-    """The effects of the batches that this leader has appended and not applied yet. The executor limits their number."""
+    """The effects of the batches that this leader has appended and not applied yet. The executor limits their number.
+
+    batches: the term and the effects of each, by its first index. Other modules only read it.
+    """
 
     def __init__(self) -> None:
-        self._batches: Final[dict[LogIndex, tuple[Term, list[bytes]]]] = {}
+        self.batches: Final[dict[LogIndex, tuple[Term, list[bytes]]]] = {}
 
     def add(self, parts: Sequence[Part], last_index: LogIndex, term: Term) -> None:
         """These proposals are in the log, and end at this index."""
+        first_index = last_index + 1
         for part in reversed(parts):
-            last_index -= len(part.items)
+            first_index -= len(part.items)
             if sum(map(len, part.items)) <= EFFECTS_BYTES_MAX:
-                self._batches[last_index + 1] = term, part.items
+                self.batches[first_index] = term, part.items
 
-    def find(self, index: LogIndex, term: Term) -> list[object] | None:
+    def take(self, index: LogIndex, term: Term) -> list[object] | None:
         """The outcomes of the batch that begins with this entry. None: they are known only when it is applied."""
-        own_term, items = self._batches.pop(index, (0, []))
-        return known_outcomes(items) if own_term == term else None
+        appended_term, items = self.batches.pop(index, (0, []))
+        return known_outcomes(items) if appended_term == term else None
 
     def forget(self, applied_index: LogIndex) -> None:
-        """Callers in this process and at other nodes do not ask."""
-        for index in [index for index in self._batches if index <= applied_index]:
-            del self._batches[index]
+        """Callers in this process and at other nodes never take their outcomes from here."""
+        for index in list(self.batches):
+            if index <= applied_index:
+                del self.batches[index]
 
     def clear(self) -> None:
-        self._batches.clear()
+        self.batches.clear()

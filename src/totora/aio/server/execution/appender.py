@@ -6,9 +6,11 @@ from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from typing import Final, TypeAlias
 
+from msgspec import Struct
+
 from ....config import Settings
 from ....core.batch import HEADER_BYTES
-from ....core.events import EffectsProposed
+from ....core.events import EffectsProposed, Proposed
 from ....core.proposals import can_continue
 from ....core.roles import Leader
 from ....machines.store.effects import RangeItem, encode_effects, is_last_piece, pieces_of
@@ -16,7 +18,7 @@ from ....session.engine import Engine
 from ....session.groups import LENGTH_BYTES
 from ....types import LogIndex, Term
 from .answers import Answers
-from .waiting import Part
+from .work import Part
 
 PIECE_BYTES: Final = 256 << 10
 STEP_BYTES: Final = 1 << 20
@@ -40,23 +42,25 @@ class Pieces:
     """
 
     def __init__(self, engine: Engine, settings: Settings, all_pieces: Callable[[], Iterator[bytes]]) -> None:
-        self._state, self._settings, self._all = engine.raft.state, settings, all_pieces
+        self._state: Final = engine.raft.state
+        self._settings: Final = settings
+        self._all: Final = all_pieces
         self._rest: Iterator[bytes] | None = None
         self.after: LogIndex = 0
 
     @property
     def must_wait(self) -> bool:
-        role, threshold = self._state.role, self._settings.threshold
-        return (
-            self.after > 0
-            and isinstance(role, Leader)
-            and role.uncommitted_bytes > threshold(UNCOMMITTED_BYTES)
-        )
+        """Whether further pieces wait for a commit. The first ones never do."""
+        leader = self._state.role
+        if not self.after or not isinstance(leader, Leader):
+            return False
+        return leader.uncommitted_bytes > self._settings.threshold(UNCOMMITTED_BYTES)
 
     def take(self) -> list[bytes]:
         """Those for this turn. They begin again if another entry has come in between, such as a change of the members."""
         if self._rest is None or not can_continue(self._state, self.after):
-            self._rest, self.after = self._all(), 0
+            self._rest = self._all()
+            self.after = 0
         pieces = [next(self._rest)]
         while not is_last_piece(pieces[-1]):
             if len(pieces) * len(pieces[0]) >= self._settings.threshold(STEP_BYTES):
@@ -66,71 +70,95 @@ class Pieces:
         return pieces
 
 
+class Appending(Struct):
+    """What the appender has, until it gives the last piece to the core. parts: empty: the pieces hold row ranges."""
+
+    pieces: Pieces
+    parts: Sequence[Part]
+    basis: Basis
+
+
 class Appender:
     """Call `begin`, and then `step` until it is no longer busy. Each proposal has got its response or its entries by then.
 
-    last_index: the last call that it has appended. ranges_index: the last piece of row ranges.
+    appending: None: it is not busy.
+    last_index: the last call that it has appended.
+    ranges_index: the last piece of row ranges.
     """
 
     def __init__(self, engine: Engine, settings: Settings) -> None:
-        self._engine, self._state = engine, engine.raft.state
-        self._piece_bytes: Final = piece_bytes_for(settings)
+        self._engine: Final = engine
+        self._log: Final = engine.raft.state.log
         self._settings: Final = settings
-        self._outgoing: Pieces | None = None
-        self._parts: Sequence[Part] = ()
-        """Empty: the pieces hold row ranges."""
-        self._basis: Basis
+        self._piece_bytes: Final = piece_bytes_for(settings)
         self.answers: Final = Answers()
+        self.appending: Appending | None = None
         self.last_index: LogIndex = 0
         self.ranges_index: LogIndex = 0
 
     @property
     def is_busy(self) -> bool:
-        return self._outgoing is not None
+        return self.appending is not None
 
     @property
     def can_step(self) -> bool:
         """Whether it is busy, and need not wait for a commit."""
-        return self._outgoing is not None and not self._outgoing.must_wait
+        return self.appending is not None and not self.appending.pieces.must_wait
 
     def begin(self, parts: Sequence[Part], basis: Basis) -> None:
-        self._begin(parts, basis, [item for part in parts for item in part.items])
+        items: list[bytes] = []
+        for part in parts:
+            items += part.items
+        all_pieces = partial(pieces_of, items, self._piece_bytes)
+        self.appending = Appending(Pieces(self._engine, self._settings, all_pieces), parts, basis)
 
     def begin_ranges(self, ranges: Sequence[RangeItem], basis: Basis) -> None:
-        self._begin((), basis, list(map(encode_effects, ranges)))
-
-    def _begin(self, parts: Sequence[Part], basis: Basis, items: list[bytes]) -> None:
-        pieces = partial(pieces_of, items, self._piece_bytes, are_ranges=not parts)
-        self._outgoing, self._parts, self._basis = Pieces(self._engine, self._settings, pieces), parts, basis
+        all_pieces = partial(pieces_of, list(map(encode_effects, ranges)), self._piece_bytes, are_ranges=True)
+        self.appending = Appending(Pieces(self._engine, self._settings, all_pieces), (), basis)
 
     def step(self) -> bool:
-        """Append the next pieces, and after the last one the calls. Returns False if the core has refused a proposal."""
-        outgoing, log = self._outgoing, self._state.log
-        assert outgoing is not None, "it has begun"
-        if not self.can_step:
+        """Append the next pieces, and after the last one the calls. Returns False if the core has refused any of them."""
+        appending = self.appending
+        assert appending is not None, "it has begun"
+        has_begun = appending.pieces.after > 0
+        if has_begun and not self.can_step:
             return True
-        pieces, parts, basis = outgoing.take(), self._parts, self._basis
-        proposals = [part.proposal for part in parts] if is_last_piece(pieces[-1]) else []
-        expected = log.last_index + len(pieces) + sum(each.count for each in proposals)
-        if not parts:
-            self.ranges_index = expected
+        pieces = appending.pieces.take()
         if is_last_piece(pieces[-1]):
-            self._outgoing, self._parts = None, ()
-        self._engine.append(EffectsProposed(basis, outgoing.after, pieces, proposals))
-        outgoing.after = log.last_index
-        if proposals:
-            self.last_index = log.last_index
-            if log.summary.last_user_index != expected:
-                return False
-            self.answers.add(parts, expected, basis[0])
-            return True
-        if log.last_index != expected:
-            for part in self.cancel():
-                self._engine.refuse(part.proposal, "transfer")
+            self.appending = None  # Before the core gets them, because its responses may lead back here.
+            if appending.parts:
+                return self._append_with_calls(appending, pieces)
+        return self._append_pieces(appending, pieces)
+
+    def _append_with_calls(self, appending: Appending, pieces: list[bytes]) -> bool:
+        """The core responds to each of the proposals, also if it refuses them."""
+        expected_index = self._log.last_index + len(pieces)
+        proposals: list[Proposed] = []
+        for part in appending.parts:
+            proposals.append(part.proposal)
+            expected_index += part.proposal.count
+        self._engine.append(EffectsProposed(appending.basis, appending.pieces.after, pieces, proposals))
+        self.last_index = self._log.last_index
+        if self._log.summary.last_user_index != expected_index:
             return False
+        term, _, _ = appending.basis
+        self.answers.add(appending.parts, expected_index, term)
         return True
+
+    def _append_pieces(self, appending: Appending, pieces: list[bytes]) -> bool:
+        expected_index = self._log.last_index + len(pieces)
+        if not appending.parts:
+            self.ranges_index = expected_index
+        self._engine.append(EffectsProposed(appending.basis, appending.pieces.after, pieces, []))
+        appending.pieces.after = self._log.last_index
+        if self._log.last_index == expected_index:
+            return True
+        for part in self.cancel():  # The core has not seen these proposals, so it has not responded.
+            self._engine.refuse(part.proposal, "transfer")
+        return False
 
     def cancel(self) -> Sequence[Part]:
         """Give up, and return the proposals. The next entry makes their pieces void."""
-        parts, self._parts, self._outgoing = self._parts, (), None
-        return parts
+        appending = self.appending
+        self.appending = None
+        return () if appending is None else appending.parts

@@ -7,6 +7,8 @@ from __future__ import annotations
 
 from typing import Final
 
+from msgspec import Struct
+
 from ....core.events import Proposed
 
 ANSWER_NS: Final = 250_000_000
@@ -14,6 +16,17 @@ ANSWER_NS: Final = 250_000_000
 
 VALID_NS: Final = 2_000_000_000
 """A measured duration counts for this time. So a command that is refused because of it is soon measured again."""
+
+
+class _Durations(Struct):
+    """The durations of the last two executions of a command, and the end of the last one."""
+
+    former_ns: int = 0
+    last_ns: int = 0
+    ended_ns: int = 0
+
+
+_UNMEASURED: Final = _Durations()
 
 
 class Deadlines:
@@ -24,20 +37,22 @@ class Deadlines:
 
     def __init__(self) -> None:
         self.latest: tuple[int, int] = 0, 0
-        self._durations: Final[dict[str, tuple[int, int, int]]] = {}
-        """By the name of a command: the durations of its last two executions, and the end of the last one."""
+        self._durations: Final[dict[str, _Durations]] = {}
 
     def took(self, name: str, duration_ns: int, now: int) -> None:
-        self._durations[name] = self._durations.get(name, (0, 0, 0))[1], duration_ns, now
+        former_ns = self._durations.get(name, _UNMEASURED).last_ns
+        self._durations[name] = _Durations(former_ns, duration_ns, now)
 
     def is_late(self, proposal: Proposed, position: int, name: str, now: int) -> bool:
         """Whether the call at this position must not begin now."""
-        sequence, waited_ns = proposal.sequence + position, now - proposal.arrived_ns
+        sequence = proposal.sequence + position
         timeout_ns = next(
             (each for stop, each in proposal.timeouts if sequence < stop), proposal.remaining_ns
         )
-        former_ns, last_ns, ended_ns = self._durations.get(name, (0, 0, 0))
+        waited_ns = now - proposal.arrived_ns
         needed_ns = min(ANSWER_NS, waited_ns // 2)
-        if now - ended_ns < VALID_NS and (proposal.session, sequence) != self.latest:
-            needed_ns += min(former_ns, last_ns)  # One slow execution says little about the next.
+        measured = self._durations.get(name, _UNMEASURED)
+        if now - measured.ended_ns < VALID_NS and (proposal.session, sequence) != self.latest:
+            # One slow execution says little about the next.
+            needed_ns += min(measured.former_ns, measured.last_ns)
         return timeout_ns - waited_ns <= min(needed_ns, waited_ns)

@@ -1,59 +1,64 @@
-"""`Executor`: the proposals that wait at the leader until their calls are executed.
+"""`Executor`: takes the proposals of a leader through their execution into the log.
 
-    engine -> waiting -> a `Job`, in a thread unless it is short, on the `LeaderState` -> `Appender` -> the core
+    engine -> `Waiting` -> `CallOrder` chooses -> `Runner` runs a `Job` on the leader's state -> `Appender` -> the core
 
-A call keeps its session, its number and its bytes. So a retry is recognized, and is not executed again.
+Nothing of a call is in the log until its execution has ended, and only the leader's state has its effects until then. So a
+running command is cancelled by dropping that state (`_drop_state`). Three things can happen while a command runs:
+
+* It reaches `command_timeout_s`. See `Runner._timed_out`, and then `_timed_out`: the call is appended with CommandInterrupted.
+  The timeout of its caller does not stop it. That only keeps a call from beginning, see `Deadlines`.
+* This node loses the leadership. See `abandon`: the call is refused, and its sender proposes it to the next leader.
+* Its sender proposes it again. See `add`: the retry waits for the original, and is not executed.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
-from functools import partial
+from functools import lru_cache, partial
 from typing import Final
 
-from ....core.batch import UNCOMMITTED_BYTES_MAX, Batch, Kind
+from ....core.batch import UNCOMMITTED_BYTES_MAX
 from ....core.events import Proposed, ProposedTogether
 from ....core.messages import RefusalReason
-from ....core.proposals import is_appended, is_new
+from ....core.proposals import is_appended
 from ....core.roles import Leader
 from ....core.rules import Rule
 from ....core.version_numbers import library_of
-from ....core.versions import needs_migration
 from ....machines.effects.leader_state import LeaderState
-from ....machines.effects.recorder import Recorder, Role, roles_of
+from ....machines.effects.recorder import Recorder, roles_of
 from ....machines.objects import Objects
-from ....machines.store.effects import GROUP_MAX, is_renewal
-from ....machines.transactions.running import Moment
-from ....ports import CallThreads, Timer
+from ....machines.store.effects import GROUP_MAX
+from ....ports import CallThreads
 from ....types import LogIndex, Term
-from ..apply.progress import SLOW_NS
 from ..peers import Peers
 from ..replica.confirmation import Confirmation
 from ..replica.context import Context
-from .appender import Appender, Basis
-from .deadlines import Deadlines
-from .job import Job
+from .appender import Appender
+from .bypass import Bypass
+from .order import CallOrder
 from .range_writer import RangeWriter
 from .runner import Runner
-from .short_commands import ShortCommands
-from .waiting import Failure, Part, Waiting, Work
+from .stages import RENEW_BYTES, CatchingUp, Executing, NoState, Origin, Ready, Stage
+from .waiting import Waiting
+from .wakeups import Wakeups
+from .work import Failure, Work
 
 REPORT_NS: Final = 250_000_000
 """At this interval, clients whose calls wait learn that the leader is executing. Otherwise they would leave their node."""
 
-RETRY_NS: Final = 10_000_000
+POLL_NS: Final = 10_000_000
 """While it cannot go on, it looks again at this interval, and whenever entries are applied."""
-
-RENEW_CALLS: Final = 16_384
-RENEW_BYTES: Final = 16 << 20
-"""After this much, the leader waits until all is applied, and takes a new state. That frees what only the old one has."""
 
 
 class Executor:
     """Gets every proposal of a leader whose program runs commands once.
 
-    Calls are executed in the order of their arrival, each on the effects of all earlier ones. So if one of those does not reach
-    the log, the leader's state is dropped. A new one is taken only when all earlier commands are applied.
+    Each call is executed on the effects of all earlier ones. So if one of those does not reach the log, the leader's state is
+    dropped. A new one is taken only when all earlier commands are applied (`stages`).
+
+    A job and the appender can be at work together, because the calls before a slow one do not wait for it.
+
+    runs_once: False: it executes commands only until all members have chosen to execute them on every node.
     """
 
     def __init__(
@@ -65,49 +70,48 @@ class Executor:
         on_slow: Callable[[str, int], None],
         peers: Peers,
     ) -> None:
-        self._context, self._engine = context, context.engine
-        self._gate, self._local, self._progress = context.gate, context.local, context.progress
-        self._state: Final = context.raft.state
+        settings = context.settings
         self.objects: Final = objects
+        self.runs_once: Final = context.local.runs_once(settings)
+        self._context: Final = context
+        self._engine: Final = context.engine
+        self._raft: Final = context.raft.state
         self._attempts: Final = context.supervisor.attempts
-        self._roles: Final = roles_of(self.objects.program)
-        self._passing: Final = {name for name, role in self._roles.items() if role is Role.OTHER}
-        self._short: Final = ShortCommands(objects, self._roles)
-        self._on_slow: Final = on_slow
-        self._do_members_agree: Final = peers.have_same_types
-        self.runs_once: Final = self._local.runs_once(context.settings)
-        """False: it executes commands only until all members have chosen to execute them on every node."""
-        self._runner: Final = Runner(context, threads, self._work, self._timed_out, self._report_if_slow)
-        self._appender: Final = Appender(self._engine, context.settings)
+        self._peers: Final = peers
+        self._can_run_once: Final = lru_cache(maxsize=1)(objects.can_run_once)
+        self._renew_bytes: Final = settings.threshold(RENEW_BYTES)
+
+        self._order: Final = CallOrder(self._raft, settings.threshold(GROUP_MAX))
+        self._waiting: Final = Waiting(self._order, context.clock)
+        self._runner: Final = Runner(context, objects, threads, self._advance, self._timed_out, on_slow)
+        self._appender: Final = Appender(context.engine, settings)
+        self._bypass: Final = Bypass(context, objects.program, self._appender, self._executes_calls)
         self._ranges: Final = RangeWriter(context, objects, self._appender, confirmation, self.review, peers)
-        self._group_max, self._renew_bytes = map(context.settings.threshold, (GROUP_MAX, RENEW_BYTES))
-        self._deadlines: Final = Deadlines()
-        self._waiting: Final = Waiting()
-        self._queued, self._taken = self._waiting.queued, self._waiting.taken
-        self._parts: list[Part] = []
-        """What the appender has got."""
-        self._timer_ns = self._report_ns = self._began_ns = 0
-        self._recorder: Recorder | None = None
-        self._basis: tuple[Basis, int] | None = None
-        """What `_recorder` or `_awaited_index` is for, with the number of restores."""
-        self._awaited_index: LogIndex = 0
-        self._calls = 0
-        self._moment: Moment | None = None
-        self._timer: Timer | None = None
-        self._is_working = self._is_soon = self._is_short = False
+        self._wakeups: Final = Wakeups(context.clock, context.guard, self._advance)
+
+        self._stage: Stage = NoState()
+        self._next_report_ns = 0
+        self._is_advancing = False
+
+    # -- questions
 
     @property
     def is_active(self) -> bool:
-        return bool(self._waiting.calls) or self._is_wanted
+        """Whether it must get all proposals. Otherwise they could overtake those that wait."""
+        return bool(self._waiting.calls) or self._executes_calls()
 
-    @property
-    def _is_wanted(self) -> bool:
-        summary = self._state.log.summary
-        if not self.runs_once:  # The entries of earlier leaders may have a catalog.
-            is_behind = self._progress.is_restoring or self._local.time.term < self._state.current_term
-            may_have = is_behind and library_of(summary.machine_version) >= Rule.LOGGED_CATALOG
-            return may_have or self.objects.database.catalog is not None
-        return summary.rules >= Rule.EFFECTS and self.objects.can_run_once(summary.machine_version)
+    def _executes_calls(self) -> bool:
+        """False: every node executes them, so the leader only appends."""
+        summary = self._raft.log.summary
+        if self.runs_once:
+            return summary.rules >= Rule.EFFECTS and self._can_run_once(summary.machine_version)
+        # execute_on="all" begins only when the catalog has ended.
+        if self.objects.database.catalog is not None:
+            return True
+        # An entry that is not applied yet may begin a catalog.
+        context = self._context
+        is_behind = context.progress.is_restoring or context.local.time.term < self._raft.current_term
+        return is_behind and library_of(summary.machine_version) >= Rule.LOGGED_CATALOG
 
     @property
     def is_appending(self) -> bool:
@@ -115,13 +119,14 @@ class Executor:
 
     @property
     def is_busy(self) -> bool:
-        """Whether a change of the leader would discard long work."""
-        return self._runner.is_running or self._appender.is_busy
+        """Whether a job runs or effects are being appended. A change of the leader would then discard long work."""
+        return self._runner.running is not None or self._appender.appending is not None
 
     @property
     def running_ns(self) -> int:
         """For how long the current commands have been running; 0: none are."""
-        return self._runner.running_ns
+        running = self._runner.running
+        return 0 if running is None else running.age_ns
 
     @property
     def waiting_calls(self) -> int:
@@ -129,98 +134,89 @@ class Executor:
         return self._waiting.calls
 
     def unappended(self) -> list[Proposed]:
-        return [each.proposal for each in self._parts] + [each.rest for each in (*self._taken, *self._queued)]
+        return self._waiting.unappended(self._stage.group)
 
     def outcomes_at(self, index: LogIndex, term: Term) -> list[object] | None:
         """The outcomes of a committed batch, if this leader knows them before it has applied it, and may tell them."""
-        if self._gate.refusal is not None or self._gate.calls.is_held:
+        gate = self._context.gate
+        if gate.refusal is not None or gate.calls.is_held:
             return None
-        return self._appender.answers.find(index, term)
+        return self._appender.answers.take(index, term)
 
     # -- events
 
     def add(self, proposals: list[Proposed]) -> None:
-        if not isinstance(self._state.role, Leader):
-            self._engine.append(ProposedTogether(proposals))
+        """Queue these proposals, unless they are retries or need no execution."""
+        if not isinstance(self._raft.role, Leader):
+            self._engine.append(ProposedTogether(proposals))  # The core refuses them.
             return
-        waiting, now = self._waiting, self._context.clock.now_ns()
+        waiting = self._waiting
+        now = self._context.clock.now_ns()
         if not waiting.calls:
-            self._report_ns = now + REPORT_NS
-        passing: list[Proposed] = []
+            self._next_report_ns = now + REPORT_NS
+        for_core: list[Proposed] = []
         for proposal in proposals:
             proposal.arrived_ns = proposal.arrived_ns or now
-            if waiting.calls and is_appended(self._state, proposal):
-                passing.append(proposal)
-            elif waiting.calls and waiting.join(proposal):
-                continue
-            elif self._may_pass(work := Work(proposal), now) and not waiting.has_client(proposal):
-                passing.append(proposal)
+            if waiting.calls and is_appended(self._raft, proposal):
+                # A retry of calls in the log. The core responds with their index, and that need not wait for other calls.
+                # If none waits, `_take_group` finds it.
+                for_core.append(proposal)
+            elif waiting.calls and waiting.has_original(proposal):
+                # A retry of calls that are queued or running. It comes here again when they are appended.
+                waiting.add_retry(proposal)
+            elif self._bypass.allows(work := Work(proposal), now) and not waiting.has_client(work):
+                self._bypass.mark(work)
+                for_core.append(proposal)
             elif waiting.add(work):
-                self._deadlines.latest = proposal.session, proposal.sequence + proposal.count - 1
+                self._runner.deadlines.latest = proposal.session, proposal.sequence + proposal.count - 1
             else:
                 self._engine.refuse(proposal, "overloaded")
-        if passing:
-            self._engine.append(ProposedTogether(passing))
-        if not self._is_soon:
-            self._work()
-
-    def _may_pass(self, work: Work, now: int) -> bool:
-        """Whether no command depends on a proposal. So leases are renewed, and jobs are taken, beside a slow command."""
-        if not work.names <= self._passing:
-            return False
-        kept = self.objects.program.kept
-        is_known = self.objects.database.catalog or self._local.time.term == self._state.current_term
-        # The other members may lack a queue until the catalog has it.
-        if (new := kept.undeclared if is_known else kept.own_parts) and any(
-            name.rpartition(".")[0] in new for name in work.names
-        ):
-            return False
-        if not all(map(is_renewal, work.calls)):
-            return now < work.safe_ns and not self._appender.is_busy
-        work.proposal.is_renewal = self._may_renew()
-        return work.proposal.is_renewal or not self._appender.is_busy
-
-    def _may_renew(self) -> bool:
-        """Whether a renewal disturbs neither the effects that are being appended, nor an upgrade."""
-        state, leader = self._state, self._state.role
-        is_allowed = library_of(state.log.summary.machine_version) >= Rule.PASSING_RENEWALS
-        if not isinstance(leader, Leader) or (upgrade := leader.upgrade) is None:
-            return is_allowed
-        is_migration = self._is_wanted and needs_migration(state, upgrade.machine_version)
-        return is_migration and (is_allowed or leader.upgrade_index == upgrade.first_index)
-
-    def _let_pass(self) -> None:
-        """Append the proposals that have only waited for large effects, or for earlier calls of their client."""
-        for work in self._waiting.take_passing(partial(self._may_pass, now=self._context.clock.now_ns())):
-            self._pass_on(work.rest)
-
-    def _pass_on(self, proposal: Proposed) -> None:
-        """Let the core respond to a proposal that needs no execution."""
-        self._engine.append(ProposedTogether([proposal]))
-        if repetitions := self._waiting.forget(proposal):
-            self.add(repetitions)
+        if for_core:
+            self._engine.append(ProposedTogether(for_core))
+        if not self._wakeups.is_soon:
+            self._advance()
 
     def applied(self, index: LogIndex) -> None:
-        """More entries are executed."""
-        self._appender.answers.forget(index)
-        if not self._taken and not self.is_busy and index >= self._appender.last_index:
+        """The entries up to this index are applied."""
+        if not isinstance(self._raft.role, Leader) and not self._waiting.calls:
+            return  # `abandon` frees all that a former leader has.
+        if self._appender.answers.batches:
+            self._appender.answers.forget(index)
+        stage = self._stage
+        is_all_applied = not stage.group and not self.is_busy and index >= self._appender.last_index
+        if is_all_applied and self._attempts.largest is not None:
             self._attempts.committed(index)
-            if self._recorder is not None:
-                self._recorder.state.settle()
-                if self._is_worn(self._recorder):
-                    self._drop_state()
+        if is_all_applied and isinstance(stage, Ready):
+            stage.recorder.state.settle()
+            if stage.is_too_large(self._renew_bytes):
+                self._drop_state()
         self.review()
 
     def review(self) -> None:
         """Call this regularly, because a member may get the release of this node without any entry."""
-        if not self._is_soon and (self._queued or self._are_ranges_due()):
-            self._context.guard(self._work)
+        if not self._wakeups.is_soon and (self._order.queued or self._poll_ranges()):
+            self._context.guard(self._advance)
 
-    def _are_ranges_due(self) -> bool:
-        return not self._taken and self._is_wanted and self._ranges.is_due()
+    def _timed_out(self, failure: Failure) -> None:
+        """The running call has reached the time limit, and its job is abandoned.
+
+        That job may have left a part of a command in the state. So the state is dropped, and the calls of the group that are not
+        appended are executed again on a new one. Only this call is not: `Job._begin` gives it the failure as its outcome.
+        """
+        for work in self._stage.group:
+            position = len(work.items)
+            if position < len(work.calls):
+                work.failures[position] = failure
+                break
+        self._drop_state()
+        self._advance()
 
     def abandon(self) -> None:
-        """This node no longer leads. Nothing of the waiting proposals is in a log."""
+        """This node no longer leads. A running job is abandoned, and the leader's state is dropped.
+
+        No call that waits or runs is in any log. So all are refused, and their senders propose them to the next leader, which
+        executes them from the beginning.
+        """
         self._refuse_all("not_leader")
         self._attempts.lost_leadership()
         self._appender.answers.clear()
@@ -228,210 +224,208 @@ class Executor:
     def stop(self) -> None:
         """The node stops."""
         self._ranges.stop()
-        if self._timer is not None:
-            self._timer.cancel()
+        self._wakeups.cancel_timer()
 
-    # -- the work
+    # -- the loop
 
-    def _work(self) -> None:
-        """Do what is possible in this turn of the event loop. Responses to this node itself may lead back here."""
-        if self._is_working:
+    def _advance(self) -> None:
+        """Do what is possible in this iteration of the event loop, and arrange for the next look."""
+        if self._is_advancing:  # A response to this node itself has led back here.
             return
-        self._is_working = True
+        self._is_advancing = True
         try:
-            self._append_finished()
-            has_run = not self.is_busy and self._run_next()
-            if has_run:
+            if self._stage.group or self._appender.appending is not None:
+                self._append_finished()
+            has_begun = not self.is_busy and self._begin_next()
+            if has_begun:
                 self._append_finished()
             if self._waiting.calls:
-                self._report()
+                self._report_when_due()
         finally:
-            self._is_working = False
-        if self._appender.is_busy:
-            self._schedule(0 if self._appender.can_step else RETRY_NS)
-        elif self._runner.is_running:  # The calls that have ended before the slow one must not wait for it.
-            self._schedule(max(RETRY_NS, min(self._runner.running_ns, REPORT_NS)))
+            self._is_advancing = False
+
+        if self._appender.appending is not None:
+            can_go_on = self._appender.can_step
+        elif (running := self._runner.running) is not None:
+            # The calls that have ended before the slow one must not wait for it. The interval grows with the age of the job.
+            self._wakeups.within(max(POLL_NS, min(running.age_ns, REPORT_NS)))
+            return
         elif self._waiting.calls:
-            self._schedule(0 if has_run else RETRY_NS)
-
-    def _report(self) -> None:
-        """A leader that waits for anything else than commands reports nothing, because it may be stuck."""
-        now = self._context.clock.now_ns()
-        if now >= self._report_ns:
-            self._report_ns = now + REPORT_NS
-            if not self._appender.is_busy:
-                self._let_pass()
-            if self.is_busy or now - self._began_ns < REPORT_NS:
-                for proposal in self._waiting.last_attempts(self._parts):
-                    self._engine.refuse(proposal, "executing")
-
-    def _schedule(self, wait_ns: int) -> None:
-        clock, again = self._context.clock, partial(self._context.guard, self._again, not wait_ns)
-        if not wait_ns and not self._is_soon:
-            self._is_soon = True
-            clock.call_soon(again)
-        elif wait_ns and (self._timer is None or clock.now_ns() + wait_ns < self._timer_ns):
-            if self._timer is not None:
-                self._timer.cancel()
-            self._timer_ns = clock.now_ns() + wait_ns
-            self._timer = clock.call_at(self._timer_ns, again)
-
-    def _again(self, was_urgent: bool) -> None:
-        if was_urgent:
-            self._is_soon = False
+            can_go_on = has_begun
         else:
-            self._timer = None
-        self._work()
+            return
+        if can_go_on:
+            self._wakeups.soon()
+        else:
+            self._wakeups.within(POLL_NS)
 
-    def _run_next(self) -> bool:
-        """Begin a job. Returns whether there was one."""
-        leader = self._state.role
-        if not isinstance(leader, Leader) or not (self._waiting.calls or self._are_ranges_due()):
+    def _begin_next(self) -> bool:
+        """Begin a job, or give the appender what `RangeWriter` has. Returns whether it has done either."""
+        leader = self._raft.role
+        if not isinstance(leader, Leader) or not (self._waiting.calls or self._poll_ranges()):
             return False
-        if leader.is_leaving or leader.upgrade is not None or self._gate.refusal is not None:
-            self._refuse_all("transfer")  # A leader whose state is wrong would give that state to all.
+        is_state_wrong = self._context.gate.refusal is not None  # Its effects would give that state to all.
+        if leader.is_leaving or leader.upgrade is not None or is_state_wrong:
+            self._refuse_all("transfer")  # The senders try again in a moment.
             return False
-        if (
-            not self._is_wanted
-        ):  # A member has returned with an earlier release, before the log required these rules.
+        if not self._executes_calls():
+            # A member has returned with an earlier release, before the log required these rules.
             self._engine.append(ProposedTogether(self._take_all()))
             return False
-        if (recorder := self._current_recorder()) is None:
+        stage = self._prepare_state()
+        if stage is None:
             return False
-        if self._are_ranges_due():
-            if not self._ranges.can_begin():
+        if isinstance(stage, Ready):
+            if self._ranges.poll():
+                return self._begin_ranges(stage)
+            if leader.uncommitted_bytes > UNCOMMITTED_BYTES_MAX:
+                return False  # The core sets no limit for calls that are executed already.
+            stage = self._take_group(stage)
+            if stage is None:
                 return False
-            if self._ranges.begin(recorder.state, self._current_basis()[0]):
-                self._drop_state()
-            return True
-        if not self._taken and leader.uncommitted_bytes <= UNCOMMITTED_BYTES_MAX:
-            self._take()
-        if not self._taken:
-            return False
-        is_short = self._is_short = self._short.include({name for work in self._taken for name in work.names})
-        moment, clock = self._next_moment(leader), self._context.clock
-        self._runner.run(
-            Job(recorder, self._taken, moment, clock, self._attempts, self._deadlines, is_short=is_short)
-        )
+        self._runner.run(stage, leader)
         return True
 
-    def _take(self) -> None:
-        """Choose the next proposals. The core answers those that it would not append."""
-        sequences: dict[int, int] = {}
-        while self._queued and len(self._taken) < self._group_max:
-            proposal = self._queued[0].rest
-            if self._taken and proposal.condition is not None:
-                return
-            if is_new(self._state, proposal, sequences):
-                self._taken.append(self._queued.popleft())
-                sequences[proposal.session] = proposal.sequence + proposal.count
-                self._calls += proposal.count
-            elif self._taken:  # Its answer may depend on those.
-                return
-            else:
-                self._pass_on(self._queued.popleft().rest)
+    def _take_group(self, stage: Ready) -> Executing | None:
+        """Go on to the next proposals. None: there are none to execute."""
+        while self._order.queued:
+            if group := self._order.take_group():
+                self._stage = executing = stage.execute(group)
+                return executing
+            # It is a retry, it has a gap before it, its session has ended, or its condition has failed.
+            self._leave_to_core(self._order.take_next())
+        return None
 
     def _append_finished(self) -> None:
-        appender, taken, was_busy = self._appender, self._taken, self._appender.is_busy
-        if not was_busy and taken and len(taken[0].items) > taken[0].appended:
-            assert self._basis is not None, "they were executed on a state"
-            if self._basis != self._current_basis() or self._gate.refusal is not None:
-                self._start_over()
-                return
-            may_divide = not self._is_short and self._state.log.summary.rules >= Rule.DIVIDED_PROPOSALS
-            self._parts = self._waiting.take_finished(self._context.clock if may_divide else None)
-            if self._parts:
-                appender.begin(self._parts, self._basis[0])
-        if not appender.is_busy:
+        """Give the appender the calls that have their effects, unless it still has earlier ones. Then let it take one step."""
+        appender = self._appender
+        was_appending = appender.appending is not None
+        if not was_appending and isinstance(self._stage, Executing):
+            self._begin_appending(self._stage)
+        if appender.appending is None:
             return
         if not appender.step():
-            self._start_over()
-        if not appender.is_busy:
-            parts, self._parts = self._parts, []
-            if repetitions := [each for part in parts for each in self._waiting.forget(part.proposal)]:
-                self.add(repetitions)
-            if was_busy:
-                self._let_pass()
+            self._drop_state()  # It has the effects of a call that the core has refused.
+        if appender.appending is None:
+            if retries := self._waiting.forget_parts():
+                self.add(retries)
+            if was_appending:
+                self._append_bypassing()
 
-    def _timed_out(self, failure: Failure) -> None:
-        """The abandoned job may have left a part of a command in the state. So the unappended calls are executed again."""
-        for work in self._taken:
-            if len(work.items) < len(work.calls):
-                work.failures[len(work.items)] = failure
-                break
-        self._start_over()
-        self._work()
+    def _begin_appending(self, stage: Executing) -> None:
+        first = stage.group[0]
+        if len(first.items) == first.appended:
+            return
+        if stage.origin != self._current_origin() or self._context.gate.refusal is not None:
+            self._drop_state()  # The calls were executed on a state that is outdated or wrong.
+            return
+        may_divide = not stage.is_short and self._raft.log.summary.rules >= Rule.DIVIDED_PROPOSALS
+        self._waiting.collect_parts(stage.group, may_divide=may_divide)
+        if not stage.group:
+            self._stage = stage.finish()
+        if self._waiting.parts:
+            basis, _ = stage.origin
+            self._appender.begin(self._waiting.parts, basis)
 
-    def _report_if_slow(self, name: str, duration_ns: int) -> None:
-        self._deadlines.took(name, duration_ns, self._began_ns + duration_ns)
-        if duration_ns >= SLOW_NS:
-            self._short.took_long(name)
-            self._on_slow(name, duration_ns)
+    def _report_when_due(self) -> None:
+        """Tell the senders that their calls wait for commands. A leader that waits for anything else may be stuck."""
+        now = self._context.clock.now_ns()
+        if now < self._next_report_ns:
+            return
+        self._next_report_ns = now + REPORT_NS
+        if not self._appender.is_busy:
+            self._append_bypassing()
+        if self.is_busy or now - self._runner.began_ns < REPORT_NS:
+            for proposal in self._waiting.last_attempts(self._stage.group):
+                self._engine.refuse(proposal, "executing")  # Only a report: the proposal goes on waiting.
 
-    # -- the state of the leader
+    # -- the leader's state
 
-    def _current_basis(self) -> tuple[Basis, int]:
-        summary = self._state.log.summary
-        term = self._state.current_term
-        return (term, summary.machine_version, summary.rules), self._progress.restore_count
+    def _current_origin(self) -> Origin:
+        summary = self._raft.log.summary
+        basis = self._raft.current_term, summary.machine_version, summary.rules
+        return basis, self._context.progress.restore_count
 
-    def _is_worn(self, recorder: Recorder) -> bool:
-        return self._calls >= RENEW_CALLS or recorder.state.size_bytes >= self._renew_bytes
-
-    def _needs_new_state(self, recorder: Recorder) -> bool:
-        if not self._taken:
-            return recorder.state.is_uncertain or self._is_worn(recorder)
-        return recorder.state.is_uncertain and not self._taken[0].items  # A request is executed on one state.
-
-    def _current_recorder(self) -> Recorder | None:
-        """None: the state after the last command in the log is not known yet."""
-        progress, log, basis = self._progress, self._state.log, self._current_basis()
-        if basis != self._basis or (self._recorder is not None and self._needs_new_state(self._recorder)):
-            self._start_over()
-            self._basis, self._awaited_index = basis, log.last_index
-        if progress.is_restoring or progress.is_unusable or self._gate.calls.is_held:
+    def _prepare_state(self) -> Ready | Executing | None:
+        """Move towards a stage with a usable state, and return it. None: the state after the last command is not known yet."""
+        origin = self._current_origin()
+        if self._stage.origin != origin or self._needs_new_state():
+            self._drop_state()
+            self._stage = CatchingUp(origin, self._raft.log.last_index)
+        progress = self._context.progress
+        if progress.is_restoring or progress.is_unusable or self._context.gate.calls.is_held:
             return None
-        # Until the log requires these rules, a member could go back to a release that cannot apply effects.
-        is_required = library_of(log.summary.machine_version) >= Rule.EFFECTS
-        if self._recorder is None and is_required and progress.applied_index >= self._awaited_index:
-            state = LeaderState(self.objects.program, log.summary.rules)
-            state.check_types(log.summary.machine_version, self._do_members_agree)
-            self._recorder, self._calls = (
-                Recorder(state, roles_of(state.program), self._local.commands.read),
-                0,
-            )
-        return self._recorder
+        stage = self._stage
+        if isinstance(stage, CatchingUp):
+            # Until the log requires these rules, a member could go back to a release that cannot apply effects.
+            requires_effects = library_of(self._raft.log.summary.machine_version) >= Rule.EFFECTS
+            if requires_effects and progress.applied_index >= stage.last_index:
+                stage = self._stage = stage.begin(self._new_recorder())
+        return stage if isinstance(stage, Ready | Executing) else None
 
-    def _next_moment(self, leader: Leader) -> Moment:
-        """The time for the next commands, and an index that is not above theirs."""
-        state, now = self._state, self._context.clock.now_ns()
-        summary, self._began_ns = state.log.summary, now
-        place = Kind.ENTRIES, summary.rules, 0, 0, 1, state.current_term, state.log.last_index + 1, 0, 0
-        batch = Batch(
-            b"", (0, 0, *place, now + leader.epoch_ns, summary.machine_version, leader.correction_s)
-        )
-        draws = 0 if self._moment is None else self._moment.draws  # Jobs may have the same time and index.
-        self._moment = Moment(batch, self._engine.log_age_ns(now) or 0, draws)
-        return self._moment
+    def _needs_new_state(self) -> bool:
+        stage = self._stage
+        if isinstance(stage, Ready):
+            return stage.recorder.state.is_uncertain or stage.is_too_large(self._renew_bytes)
+        if isinstance(stage, Executing):
+            # A proposal that has begun is finished on the same state.
+            return stage.recorder.state.is_uncertain and not stage.group[0].items
+        return False
+
+    def _new_recorder(self) -> Recorder:
+        summary = self._raft.log.summary
+        state = LeaderState(self.objects.program, summary.rules)
+        state.check_types(summary.machine_version, self._peers.have_same_types)
+        return Recorder(state, roles_of(state.program), self._context.local.commands.read)
 
     def _drop_state(self) -> None:
+        """Abandon the running job, and forget all effects that the appender has not got. Their proposals are queued again."""
         self._runner.abandon()
-        self._recorder = self._basis = None
+        group = self._stage.group
+        self._stage = NoState()
+        for work in group:
+            work.discard_effects()
+        self._order.put_back(group)
 
-    def _start_over(self) -> None:
-        """Drop the state, and let the proposals that were executed on it wait again."""
-        self._drop_state()
-        while self._taken:
-            self._queued.appendleft(work := self._taken.pop())
-            work.items = work.items[: work.appended]
+    # -- entries that belong to no call
 
-    # -- the waiting proposals
+    def _poll_ranges(self) -> bool:
+        """See `RangeWriter.poll`. Its entries come only between groups."""
+        if not isinstance(self._raft.role, Leader) or self._stage.group:
+            return False
+        return self._executes_calls() and self._ranges.poll()
+
+    def _begin_ranges(self, stage: Ready) -> bool:
+        if not self._ranges.can_begin():
+            return False
+        basis, _ = stage.origin
+        is_outdated = self._ranges.begin(stage.recorder.state, basis)
+        if is_outdated:
+            self._drop_state()
+        return True
+
+    # -- proposals that leave without an execution
+
+    def _append_bypassing(self) -> None:
+        """Append the proposals that `Bypass` allows, and that have only waited for large effects or for their client's calls."""
+        allows = partial(self._bypass.allows, now=self._context.clock.now_ns())
+        works = self._order.take_early(allows, self._stage.group)
+        for work in works:  # Before any is appended, so that the marks follow from the same log as `allows`.
+            self._bypass.mark(work)
+        for work in works:
+            self._leave_to_core(work)
+
+    def _leave_to_core(self, work: Work) -> None:
+        """Let the core append or refuse a proposal that has left the queue."""
+        self._engine.append(ProposedTogether([work.rest]))
+        if retries := self._waiting.forget(work.rest):
+            self.add(list(retries))
 
     def _take_all(self) -> list[Proposed]:
-        self._start_over()
-        if parts := self._appender.cancel():
-            self._parts = []
-        return self._waiting.take_all(parts)
+        self._drop_state()
+        # If the core has just got the parts, there is nothing to cancel, and they get their responses from the core.
+        cancelled = self._appender.cancel()
+        return self._waiting.take_all(with_parts=bool(cancelled))
 
     def _refuse_all(self, reason: RefusalReason) -> None:
         for proposal in self._take_all():

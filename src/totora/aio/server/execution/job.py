@@ -13,7 +13,7 @@ from ....ports import Clock
 from ...api.execution import Execution
 from ...host.attempts import Attempts, Call
 from .deadlines import Deadlines
-from .waiting import Work
+from .work import Work
 
 SLICE_NS: Final = 2_500_000
 """A job begins no call after this time. So the calls before it are appended, and the next ones get a new time."""
@@ -27,6 +27,7 @@ class Job:
 
     So the event loop can abandon it at any time, even if it never ends.
 
+    began_ns: the present time.
     warnings: to be logged on the event loop.
     name, timer: of the command that it executes. timer: 0 if no timer has called it.
     call: the identity of that command; None: it has begun none.
@@ -43,76 +44,101 @@ class Job:
         attempts: Attempts,
         deadlines: Deadlines,
         *,
+        began_ns: int,
         is_short: bool,
     ) -> None:
         self.is_short: Final = is_short
-        self._recorder, self._attempts = recorder, attempts
-        self.name, self.timer = "a command", 0
-        self.call: Call | None = None
-        self._place = works[0], 0
-        self._works: Final = [(work, work.items) for work in works]
-        self._moment, self._clock = moment, clock
+        self._recorder: Final = recorder
+        self._moment: Final = moment
+        self._clock: Final = clock
+        self._attempts: Final = attempts
         self._deadlines: Final = deadlines
-        self._now_ns = clock.now_ns()
-        """When the current call begins."""
+        # The event loop may change the group, and replace `Work.items`, while the job runs in its thread.
+        self._works: Final[list[tuple[Work, list[bytes]]]] = []
+        for work in works:
+            self._works.append((work, work.items))
         self.warnings: Final[list[Callable[[Callable[..., None]], None]]] = []
         self.error: Exception | None = None
 
+        # The current call:
+        self._work = works[0]
+        self._position = 0
+        self._began_ns = began_ns
+        self.name = "a command"
+        self.timer = 0
+        self.call: Call | None = None
+
     def __call__(self) -> None:
         with Execution(self._warn) as execution:
-            execution.rules, execution.moment = self._moment.batch.rules, self._moment
+            execution.rules = self._moment.batch.rules
+            execution.moment = self._moment
             execution.group = self._recorder.state.program.group
             try:
                 self._execute(execution.call)
+                # The note may be that of a later job if this one is abandoned.
                 if not (self.is_short or execution.call.is_expired):
                     self._attempts.end()
             except Exception as error:
                 self.error = error
 
     def _execute(self, current: CurrentCall) -> None:
-        recorder, awake_ns = self._recorder, self._clock.awake_ns
+        recorder = self._recorder
         recorder.enter(self._moment, self._begin, self._may_fire, self._is_late, gets_signals=self.is_short)
-        until_ns = (now_ns := awake_ns()) + SLICE_NS
-        offset_ns = self._now_ns - now_ns
+        awake_ns = self._clock.awake_ns()
+        until_ns = awake_ns + SLICE_NS
+        # Deadlines are times of `now_ns`. With this offset, one reading of a clock is enough for each call.
+        offset_ns = self._began_ns - awake_ns
         for work, items in self._works:
             if not items:
                 if recorder.state.is_uncertain:
-                    return
-                recorder.state.room_bytes, work.began_ns = EFFECTS_BYTES_MAX, now_ns
-            elif work.failures:  # An earlier recorder may have counted those that are appended.
-                recorder.interrupted = max(recorder.interrupted, sum(at < len(items) for at in work.failures))
+                    return  # The next proposal needs a new state.
+                recorder.state.room_bytes = EFFECTS_BYTES_MAX
+                work.began_ns = awake_ns
+            elif work.failures:
+                # The failures among its appended calls count too, although an earlier recorder may have had them.
+                earlier_failures = sum(position < len(items) for position in work.failures)
+                recorder.interrupted = max(recorder.interrupted, earlier_failures)
+            self._work = work
             for position in range(len(items), len(work.calls)):
-                self._place, self._now_ns = (work, position), now_ns + offset_ns
+                self._position = position
+                self._began_ns = awake_ns + offset_ns
                 item = recorder.record(work.calls[position], work.proposal.matches)
                 if current.is_expired:
-                    return
-                self._attempts.executed(len(item), is_in_group=not self.is_short)
+                    return  # The job is abandoned, and its state is dropped.
+                if self._attempts.running is not None:
+                    self._attempts.executed(len(item), is_in_group=not self.is_short)
                 items.append(item)
                 if recorder.interrupted and len(items) == len(work.calls):
                     # The next command may end the process too, so it waits until this outcome is committed.
                     recorder.state.is_uncertain = True
-                if (now_ns := awake_ns()) >= until_ns:
+                awake_ns = self._clock.awake_ns()
+                if awake_ns >= until_ns:
                     return
 
     def _is_late(self, name: str) -> bool:
         """A call that was interrupted keeps that error."""
-        work, position = self._place
-        if self._now_ns < work.safe_ns or position in work.failures:
+        work = self._work
+        if self._began_ns < work.safe_ns or self._position in work.failures:
             return False
-        return self._deadlines.is_late(work.proposal, position, name, self._now_ns)
+        return self._deadlines.is_late(work.proposal, self._position, name, self._began_ns)
 
     def _may_fire(self) -> bool:
         """The first timer always runs. A round with a failure must reach it, or its timer would use up the time limit again."""
-        work, position = self._place
-        return not position or bool(work.failures) or self._clock.awake_ns() - work.began_ns < ROUND_NS
+        work = self._work
+        if self._position == 0 or work.failures:
+            return True
+        return self._clock.awake_ns() - work.began_ns < ROUND_NS
 
     def _begin(self, name: str, timer: int) -> None:
         """Code of the user is about to run. Raises the error of a call that must not be executed again."""
-        (work, position), self.name, self.timer = self._place, name, timer
-        if work.failures and (failure := work.failures.get(position)) is not None and failure.timer == timer:
+        self.name = name
+        self.timer = timer
+        failure = self._work.failures.get(self._position)
+        # On a new state, the same call may fire another timer, which is not at fault.
+        if failure is not None and failure.timer == timer:
             raise failure.error
-        proposal = work.proposal
-        self.call = (0, timer) if timer else (proposal.session, proposal.sequence + position)
+        proposal = self._work.proposal
+        self.call = (0, timer) if timer else (proposal.session, proposal.sequence + self._position)
         self._attempts.begin(self.call, name, is_short=self.is_short)
 
     def blocked(self) -> None:

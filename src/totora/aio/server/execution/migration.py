@@ -51,14 +51,18 @@ class LeaderMigration:
         succeeded: Callable[[], None],
         do_members_agree: Callable[[], bool | None],
     ) -> None:
-        self._context, self._clock, self._batch = context, context.clock, batch
-        self._is_wanted, self._failed, self._succeeded = is_wanted, failed, succeeded
-        now_ns, local, progress = context.clock.now_ns(), context.local, context.progress
+        self._context: Final = context
+        self._clock: Final = context.clock
+        self._batch: Final = batch
+        self._is_wanted: Final = is_wanted
+        self._failed: Final = failed
+        self._succeeded: Final = succeeded
+        now_ns = context.clock.now_ns()
         self._recorder: Final = MigrationRecorder(
-            objects.program, batch.rules, local.time.version, batch.machine_version, do_members_agree
+            objects.program, batch.rules, context.local.time.version, batch.machine_version, do_members_agree
         )
         self._moment: Final = Moment(batch, context.engine.log_age_ns(now_ns) or 0, MIGRATION_DRAWS)
-        self._restore_count: Final = progress.restore_count
+        self._restore_count: Final = context.progress.restore_count
         self._piece_bytes: Final = piece_bytes_for(context.settings)
         self._attempts: Final = context.supervisor.attempts
         self._call: SupervisedCall | None = None
@@ -106,9 +110,10 @@ class LeaderMigration:
         self.review()
 
     def _timed_out(self, place: str) -> None:
-        if self._goes_on():
-            limit_s, version = self._context.settings.migration_timeout_s, self._batch.machine_version
-            self._fail(timed_out(self._recorder.name, version, limit_s, place))
+        self._give_up_if_outdated()
+        if not self.is_over:
+            limit_s = self._context.settings.migration_timeout_s
+            self._fail(timed_out(self._recorder.name, self._batch.machine_version, limit_s, place))
 
     def _give_up(self) -> None:
         self.is_over = True
@@ -116,12 +121,11 @@ class LeaderMigration:
         if self._call is not None:
             self._call.abandon()
 
-    def _goes_on(self) -> bool:
+    def _give_up_if_outdated(self) -> None:
         """If the state was replaced meanwhile, the migrations may have read a wrong one."""
         is_replaced = self._context.progress.restore_count != self._restore_count
         if not self.is_over and (is_replaced or not self._is_wanted()):
             self._give_up()
-        return not self.is_over
 
     def _fail(self, error: MigrationFailed) -> None:
         self._give_up()
@@ -135,13 +139,17 @@ class LeaderMigration:
             or awaits_first_version(self._context.raft.state)
         ):
             return
-        if (leader.has_read or self._clock.now_ns() >= self._reads_ns) and self._goes_on():
+        if not leader.has_read and self._clock.now_ns() < self._reads_ns:
+            return
+        self._give_up_if_outdated()
+        if not self.is_over:
             self._context.engine.upgrade(UpgradeBegun(allows_reads=True))
 
     def review(self) -> None:
         """Take the next step, if the thread has ended."""
         self._allow_reads()
-        if not self._goes_on() or self._call is not None or self._is_soon:
+        self._give_up_if_outdated()
+        if self.is_over or self._call is not None or self._is_soon:
             return
         if self._error is None:
             self._append()
@@ -154,7 +162,9 @@ class LeaderMigration:
         outgoing, log = self._outgoing, self._context.raft.log
         if outgoing.must_wait:
             return
-        pieces, before, self._is_soon = outgoing.take(), log.summary.machine_version, True
+        pieces = outgoing.take()
+        before = log.summary.machine_version
+        self._is_soon = True  # The core's effects may lead back to `review`.
         self._context.engine.upgrade(MigrationProposed(outgoing.after, pieces, is_last_piece(pieces[-1])))
         outgoing.after = log.last_index
         if program_of(log.summary.machine_version) > program_of(before):

@@ -8,7 +8,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from functools import partial
-from typing import Final
+from typing import Final, TypeAlias
+
+from msgspec import Struct
 
 from ....core.rules import Rule
 from ....core.version_numbers import library_of, program_of
@@ -31,6 +33,29 @@ from .appender import Appender, Basis
 ASK_NS: Final = 250_000_000
 """While the leader waits for a confirmation, it asks at this interval."""
 
+_Epoch: TypeAlias = tuple[int, int, int, int]
+
+
+class _Copy(Struct):
+    """A copy of the rows that this node has begun. is_asking: it has begun to ask the members for their confirmation."""
+
+    epoch: _Epoch
+    is_asking: bool = False
+
+
+class _Findings(Struct):
+    """Whether this release would change the catalog. It is worked out again only when one of the first three fields changes.
+
+    if_all_agree: changes would be due if all members had this release.
+    by_members: whether changes are due, by the result of `RangeWriter._shared`.
+    """
+
+    agreed: object
+    version: int
+    too_narrow: object
+    if_all_agree: bool
+    by_members: dict[tuple[bool, bool, bool], bool] = {}
+
 
 class RangeWriter:
     """Ranges replace the rows of all members. So a majority must first confirm the leader's state, unless it is the initial one.
@@ -51,47 +76,48 @@ class RangeWriter:
         on_confirmed: Callable[[], None],
         peers: Peers,
     ) -> None:
-        self._types = DueTypes(objects.program, peers.have_same_types)
-        self._peers, self._database = peers, objects.database
+        self._context: Final = context
+        self._raft: Final = context.raft
+        self._local: Final = context.local
+        self._progress: Final = context.progress
+        self._objects: Final = objects
+        self._database: Final = objects.database
+        self._appender: Final = appender
+        self._confirmation: Final = confirmation
+        self._on_confirmed: Final = on_confirmed
+        self._peers: Final = peers
         self._runs_once: Final = context.local.runs_once(context.settings)
-        self._copy: tuple[int, ...] | None = None
-        """The `_epoch` in which this node has begun a copy."""
-        self._skipped_in: tuple[int, ...] | None = None
-        self._agreed: object = None
-        self._narrow: object = None
-        self._version = 0
-        self._due: dict[tuple[bool, ...], bool] = {}
-        """For those types and that version: whether changes are due, by what all members have."""
-        self._context, self._raft = context, context.raft
-        self._local, self._progress = context.local, context.progress
-        self._objects, self._appender = objects, appender
-        self._confirmation, self._on_confirmed = confirmation, on_confirmed
-        self._is_asking = False
+        self._types = DueTypes(objects.program, peers.have_same_types)
+        self._copy: _Copy | None = None
+        self._findings: _Findings | None = None
+        self._skipped_in: _Epoch | None = None
+        """The epoch in which this node has skipped the numbers that a restore may have lost, or has found none to skip."""
         self._timer: Timer | None = None
 
-    def is_due(self) -> bool:
-        """Whether this node should append ranges or types now. It begins to ask for a confirmation if that is missing."""
-        if self._progress.is_restoring or self._raft.role_name != "leader":
+    def poll(self) -> bool:
+        """At the leader: take the steps that need no entry, and return whether ranges or types should be appended now.
+
+        Those steps are to ask for a confirmation that is missing, and to give up a copy that cannot go on.
+        """
+        if self._progress.is_restoring or self._context.gate.refusal is not None:
             return False
-        # The applied state may lack changes that are in the log.
-        log, has_catalog = self._raft.log, self._database.catalog is not None
+        log = self._raft.state.log
         if self._progress.applied_index < min(self._appender.ranges_index, log.last_index):
-            return False
-        if self._context.gate.refusal is not None or not (has_catalog or self._runs_once):
-            return False
-        is_due = self._are_changes_due() if has_catalog else self._are_rows_due()
+            return False  # The applied state may lack changes that are in the log.
+        if self._database.catalog is not None:
+            is_due = self._poll_catalog()
+        elif self._runs_once:
+            is_due = self._poll_copy()
+        else:
+            return False  # Every node executes the commands, which needs neither.
         return is_due or self._types.are_due(log.summary.machine_version)
 
     @property
-    def _epoch(self) -> tuple[int, ...]:
+    def _epoch(self) -> _Epoch:
         """A copy and its confirmation hold while this stays. `end_count` rises if the nodes execute something themselves."""
-        raft, equal = self._raft, self._database.equal_rows
-        return (
-            raft.current_term,
-            raft.log.summary.machine_version,
-            self._progress.restore_count,
-            equal.end_count,
-        )
+        raft = self._raft.state
+        end_count = self._database.equal_rows.end_count
+        return raft.current_term, raft.log.summary.machine_version, self._progress.restore_count, end_count
 
     def _changes(self) -> CatalogChanges:
         return CatalogChanges(
@@ -106,21 +132,33 @@ class RangeWriter:
 
     # -- with a catalog
 
-    def _are_changes_due(self) -> bool:
-        version, narrow = self._raft.log.summary.machine_version, self._objects.program.too_narrow
-        if self._agreed is not self._database.agreed or self._version != version or self._narrow != narrow:
-            self._agreed, self._version, self._narrow, self._due = self._database.agreed, version, narrow, {}
-        if self._has_changes((self._is_in_force,) * 2) and self._has_changes(self._shared()):
-            return True
-        return bool(self._objects.group.next_number) and self._must_skip()
-
-    def _has_changes(self, shared: tuple[bool, ...]) -> bool:
-        if shared not in self._due:
-            self._due[shared] = any(self._changes_if(*shared))
-        return self._due[shared]
+    def _poll_catalog(self) -> bool:
+        version = self._raft.state.log.summary.machine_version
+        too_narrow = self._objects.program.too_narrow
+        agreed = self._database.agreed
+        known = self._findings
+        if (
+            known is None
+            or known.agreed is not agreed
+            or (known.version, known.too_narrow) != (version, too_narrow)
+        ):
+            is_in_force = self._is_in_force
+            if_all_agree = any(self._changes_if(is_in_force, is_in_force))
+            known = self._findings = _Findings(agreed, version, too_narrow, if_all_agree)
+        # Usually this release changes nothing, and the releases of the members need not be compared.
+        if known.if_all_agree:
+            shared = self._shared()
+            if shared not in known.by_members:
+                known.by_members[shared] = any(self._changes_if(*shared))
+            if known.by_members[shared]:
+                return True
+        return bool(self._objects.group.next_number) and self._poll_numbers()
 
     def _shared(self) -> tuple[bool, bool, bool]:
-        is_in_force, peers, catalog = self._is_in_force, self._peers, self._database.catalog
+        """The arguments of `_changes_if` for the present members."""
+        is_in_force = self._is_in_force
+        peers = self._peers
+        catalog = self._database.catalog
         return (
             is_in_force and bool(peers.have_same_types()),
             is_in_force and bool(peers.have_same_storage()),
@@ -136,22 +174,26 @@ class RangeWriter:
         if not self._runs_once and (has_plain_class or (have_storage and changes.knows_all)):
             yield CatalogAgreed(b"")
 
-    def _must_skip(self) -> bool:
-        """A hook that needs another release is tried once in each epoch."""
-        if self._skipped_in == self._epoch or self._local.time.term < self._raft.current_term:
+    def _poll_numbers(self) -> bool:
+        """Whether numbers must be skipped after a restore. A hook that needs another release is tried once in each epoch."""
+        epoch = self._epoch
+        if self._skipped_in == epoch or self._local.time.term < self._raft.current_term:
             return False
-        if not unskipped(self._objects.program, self._objects.group.next_number):
-            self._skipped_in = self._epoch
-        return self._skipped_in != self._epoch
+        if unskipped(self._objects.program, self._objects.group.next_number):
+            return True
+        self._skipped_in = epoch
+        return False
 
     def _next_changes(self) -> list[Change]:
-        changes, summary = list(self._changes_if(*self._shared())), self._raft.log.summary
+        changes = list(self._changes_if(*self._shared()))
         if ValueStored in map(type, changes):  # A new object may have to learn of a restore.
             self._skipped_in = None
             return changes
-        if not self._must_skip():
+        if not self._poll_numbers():
             return changes
-        self._skipped_in, state = self._epoch, LeaderState(self._objects.program, summary.rules)
+        self._skipped_in = self._epoch
+        summary = self._raft.log.summary
+        state = LeaderState(self._objects.program, summary.rules)
         state.changes = [each for each in changes if each != CatalogAgreed(b"")]
         state.check_types(summary.machine_version, self._peers.have_same_types, state.changes)
         with CurrentCall(), marked(summary.rules):
@@ -175,17 +217,22 @@ class RangeWriter:
         is_same = self._peers.have_same_storage()
         return self._is_new if is_same is None else is_same
 
-    def _are_rows_due(self) -> bool:
-        """Outside of a copy, members may have checksums with different names, so a confirmation would prove nothing."""
-        if self._may_copy():
-            return self._copy != self._epoch or self._is_new or self._is_confirmed()
-        self._copy = None
-        return False
+    def _poll_copy(self) -> bool:
+        """Whether a copy should begin, or go on."""
+        if not self._may_copy():
+            self._copy = None
+            return False
+        # Outside of a copy, members may have checksums with different names, so a confirmation would prove nothing.
+        if self._copy is None or self._copy.epoch != self._epoch or self._is_new:
+            return True
+        self._request_confirmation(self._copy)
+        return self._confirmation.is_given
 
     def _next_ranges(self, state: LeaderState) -> Iterator[RangeItem]:
         extents = self._database.equal_rows.extents
-        if self._copy != self._epoch:
-            self._copy, self._is_asking, extents = self._epoch, False, {}
+        if self._copy is None or self._copy.epoch != self._epoch:
+            self._copy = _Copy(self._epoch)
+            extents = {}
             yield OwnChanges(list(self._changes().begin_copy()))
             if not self._is_new:
                 return
@@ -199,16 +246,15 @@ class RangeWriter:
             self._copy = None
             yield OwnChanges(list(self._changes().end_copy(self._objects.group.next_number)))
 
-    def _is_confirmed(self) -> bool:
+    def _request_confirmation(self, copy: _Copy) -> None:
         context = self._context
-        if not self._is_asking:
-            self._is_asking = True
+        if not copy.is_asking:
+            copy.is_asking = True
             self._confirmation.restart()
         if not self._confirmation.is_given and self._timer is None:
             self._timer = context.clock.call_at(
                 context.clock.now_ns() + ASK_NS, partial(context.guard, self._ask)
             )
-        return self._confirmation.is_given
 
     def _ask(self) -> None:
         self._timer = None
@@ -226,8 +272,9 @@ class RangeWriter:
         """Give what is due to the appender. Returns whether `state` is outdated afterwards."""
         items: list[RangeItem] = []
         if self._database.catalog is None:
-            items += self._next_ranges(state) if self._are_rows_due() else ()
-        elif self._are_changes_due():
+            if self._poll_copy():
+                items += self._next_ranges(state)
+        elif self._poll_catalog():
             items.append(OwnChanges(self._next_changes()))
         self._appender.begin_ranges(items or state.take_types(), basis)
         return OwnChanges in map(type, items)

@@ -4,15 +4,16 @@ from __future__ import annotations
 
 from typing import Final
 
-from ....machines.effects.recorder import Role
+from ....machines.effects.recorder import Role, roles_of
 from ....machines.objects import Objects
 from ...host.user_code.short_code import is_short
 
 
 class ShortCommands:
-    """The code decides, as for queries, and is read at the first call. roles: those of all commands, by name."""
+    """The code decides, as for queries, and is read at the first call."""
 
-    def __init__(self, objects: Objects, roles: dict[str, Role]) -> None:
+    def __init__(self, objects: Objects) -> None:
+        roles = roles_of(objects.program)
         self._unread: Final = {
             name: kind for kind in objects.command_types if roles[name := kind.message.__name__] is Role.USER
         }
