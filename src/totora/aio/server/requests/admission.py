@@ -40,11 +40,17 @@ _Route = Callable[[list[NodeId]], bool]
 
 
 class Admission:
-    """Calls from this node's own release pass without being read."""
+    """Calls from this node's release are admitted without being read.
+
+    own: the interface of this node's release.
+    """
 
     def __init__(self, context: Context, program: Program, releases: Releases, peers: Peers) -> None:
-        self._context, self._raft, self._program = context, context.raft, program
-        self.releases, self.own = releases, releases.own
+        self._context: Final = context
+        self._raft: Final = context.raft.state
+        self._program: Final = program
+        self.releases: Final = releases
+        self.own: Final = releases.own
         self.puts: Final = Puts(context, program, releases, peers)
         self._decoded = lru_cache(INTERFACES_MAX)(Interface.decode)
         self._assumed = lru_cache(INTERFACES_MAX)(self.own.assumed_at)
@@ -55,34 +61,45 @@ class Admission:
         """That of a client; None: it has this release, perhaps without some objects. Raises ProtocolError."""
         if not hello.interface:
             return self._assumed(max(hello.commands.versions, default=1) if hello.commands else 1)
-        theirs, own = self._decoded(described) if described else self.own, self.own
+        own = self.own
+        theirs = self._decoded(described) if described else own
         self.releases.on_values(theirs.values)
         is_part = theirs.calls.items() <= own.calls.items() and theirs.values.items() <= own.values.items()
         return None if is_part else theirs
 
     # -- commands
 
-    def from_client(self, message: Propose, caller: Interface | None) -> Propose:
-        """The proposal for the leader. Raises Unavailable if the client should use another node."""
-        if caller is not None and not self._runs_once:
-            body, _ = self._converted(message, caller, bool)
+    def from_other_release(self, message: Propose, caller: Interface) -> Propose:
+        """Like `for_leader`, for a client of another release. Raises Unavailable if it should use another node."""
+        if not self._runs_once:  # This node computes the result, so it must understand the calls.
+            body, _ = self._converted(message, caller, _leave_to_client)
             message = replace(message, body=body)
         return self.for_leader(message, caller)
 
     def for_leader(self, message: Propose, caller: Interface | None = None) -> Propose:
-        """Add the types of the calls, if the leader checks them and has other ones."""
-        own, leader = self.own, self._raft.leader_id
-        if leader is None or self.releases.digests.get(leader, own.digest) in (0, (caller or own).digest):
+        """Add the types of the calls, if the leader checks them and has other ones. caller: None: it has this release."""
+        caller = caller or self.own
+        leader_id = self._raft.role.leader_id
+        if leader_id is None:
+            return message
+        leader_digest = self.releases.digests.get(leader_id, self.own.digest)
+        leader_checks_calls = leader_digest != 0
+        if leader_digest == caller.digest or not leader_checks_calls:
             return message
         names = frozenset(_name_of(inner_call(call)) for call in _calls_in(message))
         if not self._runs_once:  # Only the leader knows the latest value of a `Dict`.
             names = frozenset(each for each in names if each.rpartition(".")[0] in self.puts.met)
-        return replace(message, caller=self._only(caller or own, names).encoded) if names else message
+        return replace(message, caller=self._only(caller, names).encoded) if names else message
 
     def admit(self, message: Propose, proposal: Proposed) -> bool:
         """Prepare a proposal at the leader. False: its sender must try again, because another node is about to lead."""
-        if not (self.puts.review(message.body) or message.caller) or is_appended(self._raft.state, proposal):
+        if not (message.caller or self.own.values):
+            return True  # The caller has this release, which has no `Dict`, `Set` or `Queue`.
+        self.puts.begin_proposal()
+        if not (message.caller or self.puts.must_check(message.body)):
             return True
+        if is_appended(self._raft, proposal):
+            return True  # A retry gets the outcome of its original, even if the calls would be refused now.
         caller = self._decoded(message.caller) if message.caller else self.own
         self.puts.add_types(caller.values)
         try:
@@ -101,9 +118,12 @@ class Admission:
     ) -> tuple[bytes, dict[str, CallMatch]]:
         """The body with each call in the form of this release, or replaced by its refusal. Raises Unavailable."""
         room_bytes = max(0, self._context.settings.batch_limit_bytes - HEADER_BYTES - len(message.body))
-        calls, matches = _calls_in(message), dict[str, CallMatch]()
+        calls = _calls_in(message)
+        matches: dict[str, CallMatch] = {}
         for position, whole in enumerate(calls):
-            if (name := _name_of(call := inner_call(whole))) not in caller.calls:
+            call = inner_call(whole)  # without its idempotency key
+            name = _name_of(call)
+            if name not in caller.calls:
                 continue  # Its execution reports that.
             try:
                 converted, matches[name] = self._understood(name, call, caller, route, message.remaining_ns)
@@ -111,8 +131,10 @@ class Admission:
                 converted = with_inner_call(whole, converted)
             except InvalidRequest as error:
                 converted = refused_call(str(error))
-            calls[position] = converted if len(converted) <= len(whole) + room_bytes else refused_call("")
-            room_bytes += len(whole) - len(calls[position])
+            if len(converted) > len(whole) + room_bytes:  # The proposal must still fit into one batch.
+                converted = refused_call("")
+            calls[position] = converted
+            room_bytes -= len(converted) - len(whole)
         return join_payloads(calls), matches
 
     # -- queries
@@ -123,8 +145,9 @@ class Admission:
         """The query in the form of this release, and the callback for its answer. Raises Unavailable, InvalidRequest."""
         if not (name := _name_of(query)):
             return query, respond
-        understood = partial(self._understood, name, query, caller, bool, remaining_ns)
-        agreed, (query, match) = self._program.database.agreed, understood()
+        understood = partial(self._understood, name, query, caller, _leave_to_client, remaining_ns)
+        agreed = self._program.database.agreed
+        query, match = understood()
         if (convert := match.result) is None:
             return query, respond
 
@@ -145,22 +168,25 @@ class Admission:
         self, name: str, call: bytes, caller: Interface, route: _Route, remaining_ns: int
     ) -> tuple[bytes, CallMatch]:
         """Raises Unavailable if another node will serve the call, and InvalidRequest if none can."""
-        own = self._read_by(self.own, name, call, caller)
-        if not isinstance(own, Mismatch):
-            return own
-        found = {id: self._read_by(each, name, call, caller) for id, each in self.releases.others.items()}
-        peers = [id for id, each in found.items() if not isinstance(each, Mismatch)]
-        text = f"node {self._raft.id} has another release than the caller of {name[:200]}"
-        usable = [id for id in peers if id not in self._raft.state.unusable]
+        here = self._read_by(self.own, name, call, caller)
+        if not isinstance(here, Mismatch):
+            return here
+        peers = [
+            id
+            for id, interface in self.releases.others.items()
+            if not isinstance(self._read_by(interface, name, call, caller), Mismatch)
+        ]
+        usable = [id for id in peers if id not in self._raft.unusable]
+        text = f"node {self._context.raft.id} has another release than the caller of {name[:200]}: {here}"
         if route(usable) or self.releases.awaits_member(remaining_ns):
-            raise Unavailable(f"{text}: {own}")
+            raise Unavailable(text)
         if usable:
             rest = f"node {min(usable)} may not lead now"
         elif peers:
             rest = f"node {min(peers)} understands the call, but cannot use the stored data"
         else:
             rest = "no connected member understands the call"
-        raise InvalidRequest(f"{text}: {own}; {rest}, so it had no effect")
+        raise InvalidRequest(f"{text}; {rest}, so it had no effect")
 
     def _read_by(
         self, node: Interface, name: str, call: bytes, caller: Interface
@@ -188,6 +214,11 @@ class Admission:
         return {
             each.label for types in objects for kind in types.attributes.values() for each in kind.records
         }
+
+
+def _leave_to_client(peers: list[NodeId]) -> bool:
+    """The `_Route` of a call that this node computes: after Unavailable, the client tries the other nodes by itself."""
+    return bool(peers)
 
 
 def _answer(name: str, convert: Matching, respond: Callable[[object], None], answer: object) -> None:

@@ -50,7 +50,9 @@ class ClientAccess:
     """
 
     def __init__(self, requests: Requests, context: Context | None, clock: Clock) -> None:
-        self._requests, self._context, self._clock = requests, context, clock
+        self._requests: Final = requests
+        self._context: Final = context
+        self._clock: Final = clock
         objects = () if context is None else context.local.replicas.values()
         self._stores = [each for each in objects if isinstance(each, HasUsers)]
         self._has_caught_up = False
@@ -64,13 +66,13 @@ class ClientAccess:
 
     def _may_be_user(self, client: Client) -> bool:
         """The certificate of a node is never restricted, because it also gives access as a peer."""
-        if not self._stores or not client.peer_common_name:
+        if not client.peer_common_name:
             return False
         return not any(map(_NODE_NAME.fullmatch, client.peer_names or ()))
 
     def receive(self, client: Client, message: WireMessage) -> None:
         """Handle a message of a client. Raises ProtocolError for a message that no client sends."""
-        if not self._may_be_user(client):
+        if not self._stores or not self._may_be_user(client):
             serve(self._requests, client, message)
         elif self._has_caught_up or self._needs_no_read(message):
             self._serve(client, message)
@@ -84,9 +86,8 @@ class ClientAccess:
             self._catch_up(timeout_s, _level_of(message), partial(self._resume, client, message))
 
     def _needs_no_read(self, message: WireMessage) -> bool:
-        if isinstance(
-            message, RepairState | Acknowledge
-        ):  # A quarantined node refuses reads until it is repaired.
+        if isinstance(message, RepairState | Acknowledge):
+            # A quarantined node refuses reads until it is repaired.
             return self._context is not None and self._context.gate.refusal is not None
         return isinstance(message, RequestStatus | SubscribeResults)
 

@@ -72,12 +72,37 @@ _NOT_LOGGED: Final = "the log does not have the type of this value yet"
 _NOT_APPLIED: Final = "it has not applied the latest entries yet"
 
 
+class _CatalogTypes(Struct):
+    """What the catalog in the log says about the values of each `Dict`, `Set` and `Queue`, by the name of that object.
+
+    source: the `Database.agreed` that this was worked out for.
+    logged: all types of each object's values, the latest last. Empty: there is no catalog.
+    agreed: the type that a new value must have, for the objects of this release.
+    differs: this release has a type that is not the agreed one, or that is not logged.
+    will_declare: a leader with this release will add its types to the catalog.
+    """
+
+    source: object = None
+    logged: dict[str, list[Schema]] = {}
+    agreed: dict[str, Schema] = {}
+    differs: bool = False
+    will_declare: bool = False
+
+
 class Puts:
-    """met: for each `Dict` of records, the types of all releases that this node has met. They count only without a catalog."""
+    """In this class, the owner of a value is the name of its object, and `known` is the type that the caller has for it.
+
+    met: for each `Dict` of records, the types of all releases that this node has met. They count only without a catalog.
+    """
 
     def __init__(self, context: Context, program: Program, releases: Releases, peers: Peers) -> None:
-        self._context, self._raft, self._program = context, context.raft, program
-        self._releases, self._own, self._peers = releases, releases.own.values, peers
+        self._context: Final = context
+        self._raft: Final = context.raft
+        self._program: Final = program
+        self._releases: Final = releases
+        self._peers: Final = peers
+        self._own: Final = releases.own.values
+        """The types that this node's release has for the values."""
         self._matching = lru_cache(COMPARISONS_MAX)(Matching)
         self._fitting = lru_cache(COMPARISONS_MAX)(PutFitting)
         self._lacked = lru_cache(COMPARISONS_MAX)(lacked_fields)
@@ -98,10 +123,11 @@ class Puts:
         """By owner and key, the writes of the current proposal that `_predicted` does not include yet."""
         self._predicted: Final[dict[tuple[str, str], tuple[bytes | None, int | None]]] = {}
         """The value and the revision after the earlier writes. No caller knows the revision of a pending one."""
-        self._compared: object = None
-        self._logged: dict[str, list[Schema]] = {}
-        self._agreed: dict[str, Schema] = {}
-        self._lacks_fields = self._differs = self._will_declare = False
+        self._prefixes: Final = [f"{name}.".encode() for name in self._own]
+        """The name of each call of these objects begins with one of them."""
+        self._catalog = _CatalogTypes()
+        self._lacks_fields = False
+        """Whether a type in `met` has a field that this release lacks."""
 
     def add_types(self, values: Mapping[str, Schema]) -> None:
         """Values may have been stored with these types."""
@@ -124,36 +150,42 @@ class Puts:
                     self.add_types({name: each})
                     break
 
-    def review(self, body: bytes) -> bool:
-        """Call it before `checked`. Returns whether these calls need that even if they are of this node's release."""
-        database, own = self._program.database, self._own
+    def begin_proposal(self) -> None:
+        """Call it at the leader before `must_check` and `checked`."""
         self._admitted.clear()
         self._predicted.clear()
-        if database.agreed is not self._compared:
-            self._compared, catalog = database.agreed, database.catalog
-            objects = catalog.objects if catalog else {}
-            self._logged = {name: [each.schema for each in one.values] for name, one in objects.items()}
-            self._agreed = {
-                name: each.schema for name in own if catalog and (each := database.agreed.get((name, VALUES)))
-            }
-            self.add_types(self._agreed)
-            is_new = any(each not in self._logged.get(name, [each]) for name, each in own.items())
-            self._will_declare = bool(
-                is_new and catalog and CatalogChanges(self._program, catalog.version).adds_names
-            )
-            self._differs = is_new or any(
-                each.digest != own[name].digest for name, each in self._agreed.items()
-            )
-        differs = self._differs if self._logged else self._lacks_fields
-        if not (differs or (own and self._is_behind)):
-            return any(name in body for name in self._swaps)
-        return any(f"{name}.".encode() in body for name in own)
+        if self._program.database.agreed is not self._catalog.source:
+            self._catalog = self._read_catalog()
+            self.add_types(self._catalog.agreed)
+
+    def _read_catalog(self) -> _CatalogTypes:
+        database = self._program.database
+        catalog = database.catalog
+        if not catalog:
+            return _CatalogTypes(database.agreed)
+        logged = {name: [each.schema for each in types.values] for name, types in catalog.objects.items()}
+        agreed = {name: each.schema for name in self._own if (each := database.agreed.get((name, VALUES)))}
+        has_new_type = any(name in logged and own not in logged[name] for name, own in self._own.items())
+        has_other_type = any(each.digest != self._own[name].digest for name, each in agreed.items())
+        return _CatalogTypes(
+            database.agreed,
+            logged,
+            agreed,
+            differs=has_new_type or has_other_type,
+            will_declare=has_new_type and bool(CatalogChanges(self._program, catalog.version).adds_names),
+        )
+
+    def must_check(self, body: bytes) -> bool:
+        """Whether calls of this node's release may need `checked`. It only searches for names, so it may say so too often."""
+        differs = self._catalog.differs if self._catalog.logged else self._lacks_fields
+        names = self._prefixes if differs or self._is_behind else self._swaps
+        return any(map(body.__contains__, names))
 
     @property
     def _is_behind(self) -> bool:
         """Whether the entries of earlier leaders may have other agreed types."""
         context = self._context
-        is_behind = context.progress.is_restoring or context.local.time.term < self._raft.current_term
+        is_behind = context.progress.is_restoring or context.local.time.term < self._raft.state.current_term
         return is_behind and context.engine.executor is not None and context.engine.executor.is_active
 
     @property
@@ -162,9 +194,11 @@ class Puts:
 
     def checked(self, name: str, call: bytes, caller: Interface, left_ns: int) -> bytes:
         """A call as it is to be appended. Raises Unavailable, InvalidRequest."""
-        owner, method = owner_of(name), name.rpartition(".")[2]
-        if (known := caller.values.get(owner)) is None or method not in _CALLS:
-            return call
+        owner = owner_of(name)
+        method = name.rpartition(".")[2]
+        known = caller.values.get(owner)
+        if known is None or method not in _CALLS:
+            return call  # It stores no value.
         if owner in self._own and self._is_behind:
             raise Unavailable(_NOT_APPLIED)
         self._await_additions(owner, known, left_ns)
@@ -173,16 +207,8 @@ class Puts:
         try:
             has_keys = isinstance(self._program.objects[owner], Dictionary)
             put = msgpack.decode(call, type=_CALLS[method if has_keys else "add"])
-            if owner in self.met and not isinstance(put, _Add):
-                self._require_kept(owner, put.key, known)
-            # A new object has no agreed type directly after its version has come into force.
-            agreed = self._agreed.get(owner, self._own[owner]) if self._logged else known
-            if put.value is not None and known != agreed:
-                put.value = self._fitted(owner, known, agreed, put.value, left_ns)
-            if not isinstance(put, _Add) and self._raft.role_name == "leader":
-                if isinstance(put, _Swap) and put.old:
-                    put.old = self._expected(owner, put.key, put.old, known, agreed)
-                self._admitted.setdefault((owner, put.key), []).append(put)
+            self._adapt(owner, put, known, left_ns)
+            # The caller may have sent fewer arguments than `put` has fields, or more.
             given = msgpack.decode(call)
             first = astuple(put)[: len(given)]
             return msgpack.encode((*first, *given[len(first) :]))
@@ -191,23 +217,44 @@ class Puts:
         except _INVALID as error:
             raise InvalidRequest(f"{name} does not match its description: {error!r:.200}") from None
 
+    def _adapt(self, owner: str, put: _Add | _Put | _Swap, known: Schema, left_ns: int) -> None:
+        """Change the values in `put` to the form in which they are stored. Raises Unavailable, InvalidRequest."""
+        if owner in self.met and not isinstance(put, _Add):
+            self._require_kept(owner, put.key, known)
+        # A new object has no agreed type directly after its version has come into force.
+        agreed = self._catalog.agreed.get(owner, self._own[owner]) if self._catalog.logged else known
+        if put.value is not None and known != agreed:
+            put.value = self._fitted(owner, known, agreed, put.value, left_ns)
+        # Only the leader knows the latest value of a key.
+        if isinstance(put, _Add) or self._raft.role_name != "leader":
+            return
+        if isinstance(put, _Swap) and put.old:
+            put.old = self._expected(owner, put.key, put.old, known, agreed)
+        self._admitted.setdefault((owner, put.key), []).append(put)
+
     # -- the agreed type
 
     def _await_additions(self, owner: str, known: Schema, left_ns: int) -> None:
         """A member with further fields must lead and record them first. Raises Unavailable."""
-        logged, catalog = self._logged.get(owner), self._program.database.catalog
+        logged = self._catalog.logged.get(owner)
+        catalog = self._program.database.catalog
         if not (logged and catalog) or known in logged:
             return
-        own, releases = self._own.get(owner), self._releases
-        peers = [id for id, each in releases.others.items() if each.values.get(owner) == known]
+        own = self._own.get(owner)
+        peers = [id for id, each in self._releases.others.items() if each.values.get(owner) == known]
         if known != own and not peers:
-            if releases.awaits_member(left_ns):
+            if self._releases.awaits_member(left_ns):
                 raise Unavailable("a member with the type of this value may be starting")
-        elif self._matching(known, logged[-1], Purpose.STORED).extra:
-            is_due = self._will_declare and catalog.version == self._version
-            is_due = is_due and not self._peers.is_outnumbered(catalog.leaders)
-            if is_due if known == own else own in logged and releases.hand_over(peers):
-                raise Unavailable(_NOT_LOGGED)
+            return
+        if not self._matching(known, logged[-1], Purpose.STORED).extra:
+            return  # The caller's type has no further field.
+        if known == own:
+            is_due = self._catalog.will_declare and catalog.version == self._version
+            will_be_logged = is_due and not self._peers.is_outnumbered(catalog.leaders)
+        else:
+            will_be_logged = own in logged and self._releases.hand_over(peers)
+        if will_be_logged:
+            raise Unavailable(_NOT_LOGGED)
 
     def _fit(self, owner: str, known: Schema, agreed: Schema, value: bytes) -> bytes:
         return self._fitting(known, agreed, isinstance(self._program.objects[owner], Members))(value)
@@ -220,12 +267,13 @@ class Puts:
         has_same_defaults = not SchemaComparison(known, agreed, Use.STATE).defaults
         if has_same_defaults and agreed.digest == self._own[owner].digest and self._reads(owner, value):
             return value
-        program, place = self._program, (owner, VALUES)
-        if (wider := CatalogChanges(program, self._version).widened(place)) is not None:
+        program = self._program
+        name = owner, VALUES
+        if (wider := CatalogChanges(program, self._version).widened(name)) is not None:
             with suppress(Unfit):
                 self._fit(owner, known, wider.schema, value)
                 if have_types := self._peers.have_same_types():
-                    program.too_narrow |= {place}
+                    program.too_narrow |= {name}  # The executor then logs the wider type.
                 if have_types or self._releases.awaits_member(left_ns):
                     raise Unavailable(_NOT_LOGGED)
         raise InvalidRequest(
@@ -249,11 +297,12 @@ class Puts:
 
     def _require_kept(self, owner: str, key: str, known: Schema) -> None:
         """Raises InvalidRequest if a call would replace a value of which its caller knows only a part."""
-        agreed = self._agreed.get(owner)
+        agreed = self._catalog.agreed.get(owner)
         for stored in self.met[owner] if agreed is None else (agreed,):
             lacked = self._lacked(known, stored, self._version)
-            pending = (each.value for each in self._pending(owner, key))
-            for value in (self._stored(owner, key)[0], *pending) if lacked else ():
+            if not lacked:
+                continue
+            for value in (self._stored(owner, key)[0], *(each.value for each in self._pending(owner, key))):
                 used: list[str] = []
                 with suppress(*_INVALID):  # The value may have any type.
                     parts = Parts(stored, stored, lacked).of(value) if value else ()
@@ -272,14 +321,18 @@ class Puts:
         if old == stored and not is_mixed:
             return old
         found = stored if _is_expected(known, old, stored) else None
-        if (found or is_mixed) and (latest := self._predict(owner, key)) != stored:
-            found = latest if _is_expected(known, old, latest) else found
+        if found or is_mixed:
+            latest = self._predict(owner, key)
+            if latest != stored and _is_expected(known, old, latest):
+                found = latest
         if found is None:
             with suppress(Unfit):
                 return old if known == agreed else self._fit(owner, known, agreed, old)
         if found is None or found == old:
             return old
-        types = map(msgpack.encode, (known, agreed, *self._logged.get(owner, self.met.get(owner, ()))))
+        types = map(
+            msgpack.encode, (known, agreed, *self._catalog.logged.get(owner, self.met.get(owner, ())))
+        )
         if not any(reads(each, each, found) for each in types):
             raise InvalidRequest(
                 f"{owner}[{key[:100]!r}] has a field that the caller lacks, so the swap had no effect: use a release that has "
@@ -289,13 +342,20 @@ class Puts:
 
     def _predict(self, owner: str, key: str) -> bytes | None:
         """The value after the admitted writes. If it is wrong, as after a repeated idempotency key, a swap only fails."""
-        place = owner, key
-        value, revision = self._predicted.get(place) or self._stored(owner, key)
-        pending = () if place in self._predicted else self._pending(owner, key)
-        for each in (*pending, *self._admitted.pop(place, ())):
-            if each.old == value if isinstance(each, _Swap) else each.revision in (None, revision):
-                value, revision = each.value, 0 if each.value is None else None
-        self._predicted[place] = value, revision
+        item = owner, key
+        writes: list[_Put | _Swap] = []
+        if item in self._predicted:
+            value, revision = self._predicted[item]
+        else:
+            value, revision = self._stored(owner, key)
+            writes += self._pending(owner, key)
+        writes += self._admitted.pop(item, ())
+        for write in writes:
+            succeeds = write.old == value if isinstance(write, _Swap) else write.revision in (None, revision)
+            if succeeds:
+                value = write.value
+                revision = 0 if value is None else None
+        self._predicted[item] = value, revision
         return value
 
     def _stored(self, owner: str, key: str) -> tuple[bytes | None, int | None]:
@@ -306,7 +366,8 @@ class Puts:
 
     def _pending(self, owner: str, key: str) -> Iterator[_Put | _Swap]:
         """The writes to this key that are admitted, but not applied, in their order. Raises Unavailable."""
-        log, applied = self._raft.log, self._context.progress.applied_index
+        log = self._raft.log
+        applied = self._context.progress.applied_index
         batches = (applied < log.last_index and log.batches_from(applied + 1, UNCOMMITTED_BYTES_MAX)) or []
         if (batches[-1].last_index if batches else applied) < log.last_index:
             raise Unavailable(_NOT_APPLIED)
@@ -314,7 +375,9 @@ class Puts:
         bodies += ((each.body, each.count) for each in self._context.engine.unappended())
         put, swap = (msgpack.encode((f"{owner}.{method}", key))[1:] for method in ("put", "swap"))
         for body, count in bodies:
-            for entry in split_payloads(memoryview(body), count) if put in body or swap in body else ():
+            if put not in body and swap not in body:
+                continue
+            for entry in split_payloads(memoryview(body), count):
                 with suppress(*_INVALID):
                     if (call := inner_call(bytes(entry))).startswith(put, 1):
                         yield msgpack.decode(call, type=_Put)

@@ -213,7 +213,8 @@ class Requests:
         level: Level,
         caller: Caller | None = None,
     ) -> None:
-        machine, deadline_ns = self._gate or self._machine(), self.deadline_ns(timeout_s)
+        machine = self._gate or self._machine()
+        deadline_ns = self.deadline_ns(timeout_s)
 
         def confirmed(outcome: LogIndex | RaftError) -> None:
             if isinstance(outcome, RaftError):
@@ -236,7 +237,8 @@ class Requests:
         latest_ns = (self.clock.now_ns() + deadline_ns) // 2
 
         def confirmed(outcome: LogIndex | RaftError) -> None:
-            raft, now = self._engine.raft, self.clock.now_ns()
+            raft = self._engine.raft
+            now = self.clock.now_ns()
             if not is_comparison_due(raft.state):
                 self._version_wait_ns = 0
             elif not isinstance(outcome, RaftError):
@@ -508,18 +510,20 @@ class Requests:
     def answer_query(
         self, client: Client, message: AskMachine, respond: Callable[[object], None], level: Level
     ) -> None:
-        query, timeout_s = message.query, message.remaining_ns / 1e9
-        self.admit()
-        if not query:
+        """Raises what is known at once, and passes any other outcome to `respond`."""
+        query = message.query
+        timeout_s = message.remaining_ns / 1e9
+        gate = self._gate or self._machine()
+        gate.admit()
+        if not query:  # That is how a client asks for the version in force.
             self.ask_version(timeout_s, respond)
             return
         size_bytes = len(query) if len(query) > SMALL_QUERY_BYTES else 0
         if self._queries_bytes + size_bytes > QUERIES_BYTES_MAX:
             raise Overloaded(QUERIES_BYTES_MAX, "bytes of queries")
 
-        gate = self._machine()
         if client.interface is not None and self._admission is not None:
-            left_ns = message.timeout_ns or message.remaining_ns
+            left_ns = message.timeout_ns or message.remaining_ns  # Earlier releases send only the second.
             query, respond = self._admission.query(query, client.interface, left_ns, respond)
         decoded = gate.queries.decode(query)
         caller = self.running_queries.caller(client, message, decoded, gate.queries)
@@ -547,14 +551,17 @@ class Requests:
         def done(outcomes: Sequence[object] | RaftError) -> None:
             if not isinstance(outcomes, RaftError):
                 self.send_results(client, message, outcomes)
-            # The command is committed, but its result is unknown here. If this node is stopping, the client asks another one.
-            elif machine.refusal is not None:
+                return
+            # The command is committed, but its result is unknown here.
+            if machine.refusal is not None:
                 self._redirect(client, message.request_id, is_appended=True)
-            elif not self._lifecycle.is_open or client.closed:
-                pass
-            elif deadline_ns <= self.clock.now_ns() < client.waits_until_ns and not is_renewal:
+                return
+            if not self._lifecycle.is_open or client.closed:
+                return  # If this node is stopping, the client asks another one.
+            client_still_waits = deadline_ns <= self.clock.now_ns() < client.waits_until_ns
+            if client_still_waits and not is_renewal:
                 self.accepted_for(client, message)
-            else:
+            else:  # It learns of the commit without the result. For a renewal, that is enough to keep its lease.
                 self._links.send_client(client, message)
 
         machine.await_results(message.first_index, 0, deadline_ns, done)
@@ -566,6 +573,7 @@ class Requests:
         self._links.send_client(client, answer)
 
     def propose_for(self, client: Client, message: Propose) -> None:
+        """Give a proposal of a client to the engine, unless another node must serve that client."""
         # The clocks of the client and of this node may have different rates.
         until_ns = self.clock.now_ns() + message.remaining_ns + message.remaining_ns // 4
         client.waits_until_ns = max(client.waits_until_ns, until_ns)
@@ -576,7 +584,10 @@ class Requests:
             return
         if self._admission is not None:
             try:
-                message = self._admission.from_client(message, client.interface)
+                if client.interface is None:
+                    message = self._admission.for_leader(message)
+                else:
+                    message = self._admission.from_other_release(message, client.interface)
             except Unavailable as error:
                 self._redirect(client, message.request_id, is_appended=False)
                 self.reply(client, failure(message.request_id, error))  # It then leaves this node at once.

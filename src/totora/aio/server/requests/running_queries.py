@@ -99,8 +99,11 @@ class ClientQuery:
         query: object,
         scheduler: QueryScheduler,
     ) -> None:
-        self.client, self.ends_ns = client, queries.clock.now_ns() + message.timeout_ns
-        self._all, self._id, self._scheduler = queries, message.request_id, scheduler
+        self.client = client
+        self.ends_ns = queries.clock.now_ns() + message.timeout_ns
+        self._all = queries
+        self._id = message.request_id
+        self._scheduler = scheduler
         self._is_safe, is_short = scheduler.judge(query)
         # Even short code may ask for more memory than there is.
         self._needs_report = not self._is_safe and (message.is_repeated or not is_short)
@@ -114,7 +117,8 @@ class ClientQuery:
     def started(self, *, in_group: bool = False) -> None:
         if self in self._all.running:
             return
-        self._all.running[self], self._in_group = None, in_group
+        self._all.running[self] = None
+        self._in_group = in_group
         if self._needs_report or in_group:
             self._report("running", blocks_node=not in_group)
             if not in_group:
@@ -145,7 +149,8 @@ class ClientQuery:
     def _report(self, state: _State, *, blocks_node: bool = False) -> None:
         if state != self._reported:
             self._reported = state
-            is_running, is_queued = state == "running", state == "queued"
+            is_running = state == "running"
+            is_queued = state == "queued"
             self.client.send(
                 QueryState(self._id, is_running, self._is_safe, is_queued, blocks_node=blocks_node)
             )
@@ -155,9 +160,8 @@ class ClientQuery:
         if self in self._all.running:
             del self._all.running[self]
             if isinstance(answer, Unavailable):
-                self._report(
-                    "running"
-                )  # Otherwise the client would conclude that this node cannot begin queries.
+                # Otherwise the client would conclude that this node cannot begin queries.
+                self._report("running")
         respond(answer)
         # Until the answer is sent, a loss of this node would count against the query.
         if self._reported == "running" and not self._in_group:
