@@ -22,10 +22,7 @@ from .work import Work
 
 
 class Bypass:
-    """executes_calls: see `Executor._executes_calls`.
-
-    commands: the names of the commands that may bypass the queue.
-    """
+    """executes_calls: see `Executor._executes_calls`."""
 
     def __init__(
         self, context: Context, program: Program, appender: Appender, executes_calls: Callable[[], bool]
@@ -35,11 +32,11 @@ class Bypass:
         self._program: Final = program
         self._appender: Final = appender
         self._executes_calls: Final = executes_calls
-        self.commands: Final = {name for name, role in roles_of(program).items() if role is Role.OTHER}
+        self._commands: Final = {name for name, role in roles_of(program).items() if role is Role.OTHER}
 
     def allows(self, work: Work, now: int) -> bool:
         """Whether the proposal may be appended now, if no earlier one of its client waits. Then call `mark`."""
-        if not work.names <= self.commands or self._may_use_new_object(work):
+        if not work.names <= self._commands or self._may_use_new_object(work):
             return False
         # Any entry but a marked renewal would void the pieces of effects that the appender has begun to append.
         if all(map(is_renewal, work.calls)):

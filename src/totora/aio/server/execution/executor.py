@@ -161,10 +161,13 @@ class Executor:
                 # A retry of calls in the log. The core responds with their index, and that need not wait for other calls.
                 # If none waits, `_take_group` finds it.
                 for_core.append(proposal)
-            elif waiting.calls and waiting.has_original(proposal):
+                continue
+            if waiting.calls and waiting.has_original(proposal):
                 # A retry of calls that are queued or running. It comes here again when they are appended.
                 waiting.add_retry(proposal)
-            elif self._bypass.allows(work := Work(proposal), now) and not waiting.has_client(work):
+                continue
+            work = Work(proposal)
+            if self._bypass.allows(work, now) and not waiting.has_client(work):
                 self._bypass.mark(work)
                 for_core.append(proposal)
             elif waiting.add(work):
@@ -244,17 +247,17 @@ class Executor:
         finally:
             self._is_advancing = False
 
+        running = self._runner.running
         if self._appender.appending is not None:
-            can_go_on = self._appender.can_step
-        elif (running := self._runner.running) is not None:
+            self._advance_again(at_once=self._appender.can_step)
+        elif running is not None:
             # The calls that have ended before the slow one must not wait for it. The interval grows with the age of the job.
             self._wakeups.within(max(POLL_NS, min(running.age_ns, REPORT_NS)))
-            return
         elif self._waiting.calls:
-            can_go_on = has_begun
-        else:
-            return
-        if can_go_on:
+            self._advance_again(at_once=has_begun)
+
+    def _advance_again(self, *, at_once: bool) -> None:
+        if at_once:
             self._wakeups.soon()
         else:
             self._wakeups.within(POLL_NS)
