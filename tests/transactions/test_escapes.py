@@ -28,6 +28,7 @@ from totora.machines.store.steps import finish
 from totora.machines.transactions import draft
 from totora.machines.transactions.held import UNCHECKED_MAX, Held, Scanned
 from totora.machines.transactions.kept import Watched
+from totora.machines.transactions.local import LocalTransaction
 from totora.machines.transactions.running import HERE, CurrentCall
 from totora.machines.transactions.transaction import Transaction
 from totora.ports import CallInterrupted
@@ -296,8 +297,10 @@ def test_refused_commit_leaves_kept_records_unchanged(shop, rows):
     assert shop.left.wait() == 3
 
 
-class AtLeader(Transaction):
-    is_recorded = True
+class AtLeader(LocalTransaction):
+    """It protects kept records as the leader does, and commits to the objects themselves."""
+
+    protected = Transaction.protected
 
 
 def test_abandoned_command_does_not_undo_the_changes_of_later_ones():

@@ -19,8 +19,8 @@ from totora.core.rules import Rule
 from totora.machines.classes.state_version import StateVersion
 from totora.machines.store.containers import rows
 from totora.machines.transactions import draft
+from totora.machines.transactions.local import LocalTransaction
 from totora.machines.transactions.running import CurrentCall
-from totora.machines.transactions.transaction import Transaction
 from totora.ports import CallInterrupted
 
 EARLIER = Rule.OWN_VIEWS - 1
@@ -39,7 +39,7 @@ class Price:
 def test_command_can_be_abandoned_at_any_line_before_its_commit(monkeypatch):
     """Nothing cleans up: `drop` is disabled."""
     monkeypatch.setattr(rows, "CHUNK_MAX", 4)
-    monkeypatch.setattr(Transaction, "drop", lambda self: None)
+    monkeypatch.setattr(LocalTransaction, "drop", lambda self: None)
     bank, machine = started()
     machine.call(bank.run, [("timer", "", 0), *(("put", f"{key:02}", key) for key in range(6))], -1)
     steps = [(step, "04", 1) for step in ("cancel", *dict.fromkeys(STEPS))]
@@ -48,7 +48,7 @@ def test_command_can_be_abandoned_at_any_line_before_its_commit(monkeypatch):
     def abandon_after(lines):
         def trace(frame, event, _):
             nonlocal lines
-            if frame.f_code is Transaction.commit.__code__:
+            if frame.f_code is LocalTransaction.commit.__code__:
                 sys.settrace(None)
             elif "/totora/machines/" in frame.f_code.co_filename:
                 if event == "line" and (lines := lines - 1) < 0:
@@ -57,7 +57,7 @@ def test_command_can_be_abandoned_at_any_line_before_its_commit(monkeypatch):
             return None
 
         with machine.entry():
-            transaction = Transaction(bank.__totora__)
+            transaction = LocalTransaction(bank.__totora__)
             sys.settrace(trace)
             try:
                 copy_context().run(transaction.run, type(bank).run.function, (bank, steps, -1))
@@ -94,7 +94,7 @@ def test_query_on_a_version_runs_beside_commands(monkeypatch):
     def ask():
         with CurrentCall() as call:
             version.show_to(call)
-            return Transaction(replica.__totora__, writes=False).run(scan)
+            return LocalTransaction(replica.__totora__, writes=False).run(scan)
 
     def change(self):
         self.total += 1

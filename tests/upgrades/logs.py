@@ -47,7 +47,7 @@ class Log:
         self.apply(leader, self.changes(leader).due(**shared))
         assert not list(self.changes(leader).due(**shared)), "one entry declares everything"
         agreement = self.agreement(leader, is_everywhere=is_everywhere)
-        agreement.note_common_types()
+        agreement.note_due_types()
         self.apply(leader, agreement.pending)
 
     def conflicts(self, program):

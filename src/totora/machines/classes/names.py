@@ -23,52 +23,52 @@ def object_here(replica: T) -> T:
     On a node, that is the node's object with the same name and class. In a unit test, an object of a service is replaced with
     a copy that belongs to the tested object, so that the test leaves nothing in the service.
     """
-    transaction, found = current(), cast(Any, replica)
-    own: Metadata = found.__totora__
+    transaction = current()
+    found = cast(Any, replica)
+    metadata: Metadata = found.__totora__
     if transaction is None:  # A command of a plain class may call a transactional one.
         running = running_here()
         if running is None or running.rules < Rule.OWN_VIEWS or not found.__totora_transactional__:
             return replica
         return _in_group(running.group, replica)
-    if transaction.own is None or transaction.rules < Rule.OWN_VIEWS:
+    if not transaction.resolves_names:
         return replica
     if transaction.group is not None:
         return _in_group(transaction.group, replica)
-    tested = cast(Metadata, transaction.own)
-    if tested.is_adopted or not own.is_adopted:
+    tested = cast(Metadata, transaction.owner)
+    if tested.is_adopted or not metadata.is_adopted:
         return replica
     copies = tested.test_copies
-    if own.name not in copies:
-        copies[own.name] = found.__totora_test_copy__()
-    return cast(T, copies[own.name])
+    if metadata.name not in copies:
+        copies[metadata.name] = found.__totora_test_copy__()
+    return cast(T, copies[metadata.name])
 
 
 def _in_group(group: Group | None, replica: T) -> T:
-    own: Metadata = cast(Any, replica).__totora__
-    if group is None or own.group is group or own.is_scratch:
+    metadata: Metadata = cast(Any, replica).__totora__
+    if group is None or metadata.group is group or metadata.is_scratch:
         return replica
-    here = group.objects.get(own.name)
+    here = group.objects.get(metadata.name)
     return here if isinstance(here, type(replica)) else replica
 
 
 def object_to_change(replica: T, what: str) -> T:
     """Like `object_here`. Raises ConfigurationError if the node does not have the object, so that the change would be lost."""
-    here, transaction = object_here(replica), current()
-    own: Metadata = cast(Any, here).__totora__
-    if (
-        transaction is not None
-        and transaction.rules >= Rule.OWN_VIEWS
-        and transaction.group not in (None, own.group)
-    ):
+    here = object_here(replica)
+    transaction = current()
+    metadata: Metadata = cast(Any, here).__totora__
+    if transaction is None or not transaction.resolves_names:
+        return here
+    if transaction.group not in (None, metadata.group):
         raise ConfigurationError(
-            f"{what} uses {own.name}, an object that this node does not have: add that object to objects="
+            f"{what} uses {metadata.name}, an object that this node does not have: add that object to objects="
         )
     return here
 
 
 def job_id_in_test(transaction: Transaction, queue: Any) -> int | None:
     """A new ID if a unit test puts a job into the queue of a service, which must not keep it. None: it is a real job."""
-    tested = cast("Metadata | None", transaction.own)
+    tested = cast("Metadata | None", transaction.owner)
     if tested is None or tested.is_adopted or not queue.__totora__.is_adopted:
         return None
     return next(tested.test_jobs)

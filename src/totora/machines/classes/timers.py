@@ -199,7 +199,9 @@ class Timers(Replicated):
         was_pending = changes.is_pending.get(id)
         if was_pending is None:
             transaction = current()
-            was_pending = id in self.calls if transaction is None else transaction.has_timer(id, self.calls)
+            was_pending = (
+                id in self.calls if transaction is None else transaction.state.has_timer(id, self.calls)
+            )
         if was_pending:
             changes.is_pending[id] = False
             at_commit(TimerCancelled(_as_int(id)), self._remove, id)

@@ -7,25 +7,27 @@ from collections import deque
 from collections.abc import Callable, Mapping, MutableMapping
 from copy import copy
 from functools import cached_property, partial, wraps
-from typing import TYPE_CHECKING, Any, ClassVar, Final, Self, TypeVar, cast
+from typing import TYPE_CHECKING, Any, ClassVar, Final, Self, TypeVar
 
-from ...core.rules import RULES, Rule
+from ...core.rules import Rule
 from ...errors import ConfigurationError
 from ...schema.evolution import require_version
 from ..store.database import ONLY_KEY
 from ..transactions.indexes.index import Index
-from ..transactions.running import HERE, follows, running_here
-from ..transactions.transaction import Transaction, current, refuse_helper
+from ..transactions.local import ConstructorTransaction
+from ..transactions.running import follows, running_here
+from ..transactions.transaction import current, refuse_helper
 from ..values.attributes import Attribute, state_of
 from ..values.written.check import Checks
 from .columns import Column, InstanceDict, dict_of
-from .conversion import follow_conversion, transaction_for
+from .conversion import follow_conversion
 from .migrations import migrations_of, table_of
 from .parameters import own_annotations
 from .replicated import Call, Replicated
 from .tables.attribute import RowAttribute, require_valid_indexes, row_attributes
 from .tables.store import STORES, stores_of
 from .tables.table import Table
+from .transaction_calls import atomic_transaction, local_transaction
 
 R = TypeVar("R")
 
@@ -108,19 +110,12 @@ class Transactional(Replicated):
 
     def forget(self) -> None:
         """Reset the state to its initial value."""
-        kind, members = type(self), dict_of(self)
-        attributes = state_of(kind).attributes
-        if STORES not in members:
+        members = dict_of(self)
+        attributes = state_of(type(self)).attributes
+        if STORES in members:
+            _drop_drafts(self)
+        else:
             _add_stores(self, row_attributes(attributes))
-        elif (
-            (transaction := current()) is not None and transaction.own is not None and follows(Rule.OWN_VIEWS)
-        ):
-            raise ConfigurationError(
-                f"{kind.__name__}.forget() cannot be a part of a transaction: clear the tables and assign the other attributes"
-            )
-        elif transaction is not None:
-            for store in stores_of(self).values():
-                transaction.drafts.pop(store, None)
         for name, attribute in attributes.items():
             if isinstance(attribute, RowAttribute):
                 attribute.reset(stores_of(self)[name])
@@ -167,18 +162,22 @@ class Transactional(Replicated):
         return other
 
     def __totora_direct__(self, name: str, changes: bool, method: Callable[[], R]) -> R:
-        outer, running = current(), running_here()
-        if changes and (not outer.writes if outer else running is not None and running.moment is None):
+        outer = current()
+        running = running_here()
+        # A method of a plain class has no transaction. It is a query if it has no moment.
+        is_in_plain_query = outer is None and running is not None and running.moment is None
+        is_in_query = is_in_plain_query or (outer is not None and not outer.writes)
+        if changes and is_in_query:
             raise ConfigurationError(f"a query cannot change the state, so it cannot call the command {name}")
-        if outer is None:
-            refuse_helper(self.__totora__, f"{name}.direct")
-            if changes and running is None and self.__totora__.binding.is_in_use:
-                raise ConfigurationError(
-                    f"{name}.direct would change only the state in this process: call {name} without .direct"
-                )
-            # Within a plain command, this one succeeds or fails by itself.
-            return transaction_for(self, changes).run(method)
-        return outer.call(name, self, method) if changes else outer.ask(name, method)
+        if outer is not None:
+            return outer.call(name, self, method) if changes else outer.ask(name, method)
+        refuse_helper(self.__totora__, f"{name}.direct")
+        if changes and running is None and self.__totora__.binding.is_in_use:
+            raise ConfigurationError(
+                f"{name}.direct would change only the state in this process: call {name} without .direct"
+            )
+        # Within a plain command, this one succeeds or fails by itself.
+        return local_transaction(self, changes).run(method)
 
     if not TYPE_CHECKING:  # Type checkers would accept any name.
 
@@ -216,12 +215,19 @@ class Transactional(Replicated):
             super().__delattr__(name)
 
 
-def atomic_transaction(replica: Replicated) -> Transaction:
-    """A new transaction for a migration or a hook of this object. No member runs it as a plain class does."""
-    if (new := HERE.call.new_command) is not None:
-        return cast(Transaction, new(replica.__totora__))
-    running = running_here()
-    return Transaction(replica.__totora__, True, RULES if running is None else running.rules)
+def _drop_drafts(replica: Transactional) -> None:
+    """Before `forget` replaces the rows. Raises ConfigurationError within a command, because that could not be undone."""
+    transaction = current()
+    if transaction is None:
+        return
+    is_constructor = transaction.owner is None
+    if not is_constructor and follows(Rule.OWN_VIEWS):
+        raise ConfigurationError(
+            f"{type(replica).__name__}.forget() cannot be a part of a transaction: clear the tables and assign the other "
+            "attributes"
+        )
+    for store in stores_of(replica).values():
+        transaction.drafts.pop(store, None)
 
 
 def _assign_member(replica: Transactional, name: str, value: object) -> None:
@@ -239,7 +245,8 @@ def _value_of(replica: Transactional, name: str) -> object:
 
 
 def _add_stores(replica: Transactional, attributes: list[RowAttribute]) -> None:
-    kind, members = type(replica), dict_of(replica)
+    kind = type(replica)
+    members = dict_of(replica)
     stores = {each.name: each.new_store(replica) for each in attributes}
     for base in kind.__mro__:
         for name, member in vars(base).items():
@@ -258,15 +265,16 @@ def _add_stores(replica: Transactional, attributes: list[RowAttribute]) -> None:
         if type(vars(kind).get(name)) is not Column:
             setattr(kind, name, Column(kind, name))
     for attribute in attributes:
-        for name, index in attribute.indexes.by_name.items() if attribute.indexes else ():
-            members[name] = Index(stores[attribute.name], index)
+        if attribute.indexes:
+            for name, index in attribute.indexes.by_name.items():
+                members[name] = Index(stores[attribute.name], index)
     members[STORES] = stores
 
 
 def _require_outside_of_calls(replica: Transactional, name: str) -> None:
     """Raises ConfigurationError if a command or a query changes an attribute that is not stored."""
     transaction = current()
-    if transaction is None or transaction.own is None:
+    if transaction is None or transaction.owner is None:
         return
     if not _is_property(type(replica), name):
         raise ConfigurationError(
@@ -301,7 +309,7 @@ def _as_transaction(function: Callable[..., R], *, is_constructor: bool = False)
     def run(replica: Transactional, /, *args: Any, **kwargs: Any) -> R:
         if current() is not None:
             return function(replica, *args, **kwargs)
-        transaction = Transaction(None) if is_constructor else atomic_transaction(replica)
+        transaction = ConstructorTransaction() if is_constructor else atomic_transaction(replica)
         return transaction.run(partial(function, replica, *args, **kwargs))
 
     return run

@@ -9,12 +9,8 @@ from typing import Any, Final, cast, get_args
 import msgspec
 
 from ...core.rules import Rule
-from ...errors import ConfigurationError
-from ...schema.fitting import Fitting, Unfit, without_removed
-from ...schema.schema import Schema
 from ...wire.results import RecordedFailure, Results, TypedResult, listed
 from ..builtin.queues import Job, Queue
-from ..classes.events import event_log_at, event_schema
 from ..classes.metadata import waiters_of
 from ..classes.waiting import wake
 from ..program.program import Program
@@ -41,7 +37,7 @@ from ..store.changes import (
 from ..store.effects import Effects, RangeItem, RowRange, decode_items
 from ..store.steps import Steps, advance, drain, finish
 from ..transactions.local_failures import is_local
-from ..values.attributes import state_of
+from .before_catalog import ChangesBeforeCatalog, unreadable
 from .imports import apply_import
 
 _ENCODE: Final = msgspec.msgpack.Encoder().encode
@@ -56,7 +52,9 @@ class EffectsApplier:
     def __init__(self, program: Program) -> None:
         self._program: Final = program
         self._tables: Final = program.stores
-        self._readers: Final[dict[tuple[str, str], tuple[Schema, Fitting]]] = {}
+        self._database: Final = program.database
+        self._before_catalog: Final = ChangesBeforeCatalog(program)
+        """The changes of one entry can begin or end the catalog, so each change chooses anew."""
 
     def start(self, effects: Effects) -> object:
         """Apply the effects, and return the outcome of their call. Raises `steps.Unfinished` if there are many."""
@@ -97,13 +95,19 @@ class EffectsApplier:
     def apply_ranges(self, items: Iterable[RangeItem]) -> Steps[None]:
         """Apply what belongs to no call."""
         for item in items:
-            if not isinstance(item, RowRange):
-                yield from self._apply_all([item] if isinstance(item, TypeAgreed) else item.changes)
-                continue
-            if (store := self._tables.get((item.owner, item.attribute))) is not None:
-                store.end_set_up()
-            if self._program.database.replace(item) and store is not None:
-                waiters_of(store.replica).wake()
+            if isinstance(item, RowRange):
+                self._replace(item)
+            elif isinstance(item, TypeAgreed):
+                yield from self._apply_all([item])
+            else:
+                yield from self._apply_all(item.changes)
+
+    def _replace(self, rows: RowRange) -> None:
+        store = self._tables.get((rows.owner, rows.attribute))
+        if store is not None:
+            store.end_set_up()
+        if self._database.replace(rows) and store is not None:
+            waiters_of(store.replica).wake()
 
     def _apply_all(self, changes: Iterable[Change]) -> Steps[None]:
         for change in changes:
@@ -114,7 +118,8 @@ class EffectsApplier:
 
     def _apply(self, change: Change) -> int:
         """Make one change. Returns the number of items for `steps`."""
-        replicas, timers = self._program.objects, self._program.timers
+        replicas = self._program.objects
+        timers = self._program.timers
         match change:
             case RowsWritten():
                 return self._write(change)
@@ -141,8 +146,7 @@ class EffectsApplier:
                 if change.owner in replicas:
                     waiters_of(replicas[change.owner]).wake(change.woken)
             case TableCleared():
-                self._require_kept(change.owner, change.attribute)
-                self._program.database.clear(change)
+                self._clear(change)
             case _:
                 raise AssertionError("it decides the outcome of a call, or may need several steps")
         return 1
@@ -162,51 +166,26 @@ class EffectsApplier:
                 raise
 
     def _write(self, change: RowsWritten) -> int:
-        if self._program.database.catalog is None:
-            self._require_kept(change.owner, change.attribute)
+        if self._database.catalog is None:
+            self._before_catalog.require_kept((change.owner, change.attribute))
         try:
-            return self._program.database.write(change)
+            return self._database.write(change)
         except ValueError as error:
-            raise _unreadable(f"a key of {change.owner}.{change.attribute}") from error
+            raise unreadable(f"a key of {change.owner}.{change.attribute}") from error
+
+    def _clear(self, change: TableCleared) -> None:
+        if self._database.catalog is None:
+            self._before_catalog.require_kept((change.owner, change.attribute))
+        self._database.clear(change)
 
     def _emit(self, change: EventEmitted) -> None:
-        if self._program.database.catalog is None:
-            self._emit_without_catalog(change)
+        if self._database.catalog is None:
+            self._before_catalog.emit(change)
             return
-        self._program.database.emit(change)
-        if (place := self._program.release.places.get((change.owner, change.stream))) is not None:
-            wake(place.replica, place.log)
-
-    def _emit_without_catalog(self, change: EventEmitted) -> None:
-        """Snapshots describe events with the type of this program. So all of one must fit that type, unlike of a row."""
-        replica, place = self._program.objects[change.owner], (change.owner, change.stream)
-        if (log := event_log_at(replica, change.stream)) is None:
-            self._require_kept(*place)
-            return
-        try:
-            if (agreed := self._program.database.agreed.get(place)) is not None:
-                if place not in self._readers or self._readers[place][0] is not agreed.schema:
-                    own = event_schema(state_of(type(replica)).stored[change.stream].schema)
-                    source = without_removed(event_schema(agreed.schema), own)
-                    self._readers[place] = agreed.schema, Fitting(source, own)
-                if not log.codec.types.is_plain:
-                    self._readers[place][1](change.event)
-        except (Unfit, ValueError) as error:
-            raise _unreadable(f"an event of {'.'.join(place)}") from error
-        log.add_recorded(replica, change.event, change.position)
-
-    def _require_kept(self, owner: str, attribute: str) -> None:
-        """Without a catalog, a node cannot keep an attribute that it lacks. Raises ConfigurationError unless it is removed."""
-        program, name = self._program, (owner, attribute)
-        if name not in self._tables and not (program.database.catalog or program.release.removal_of(name)):
-            raise _unreadable(f"a value of {owner}.{attribute}")
-
-
-def _unreadable(what: str) -> ConfigurationError:
-    return ConfigurationError(
-        f"the log holds {what} that this program would lose: start the release that has stored it, or declare what "
-        "this one lacks with removed="
-    )
+        self._database.emit(change)
+        declared = self._program.release.places.get((change.owner, change.stream))
+        if declared is not None:  # No query can wait for a stream that this release lacks.
+            wake(declared.replica, declared.log)
 
 
 def known_outcomes(items: list[bytes]) -> list[object] | None:

@@ -20,7 +20,7 @@ from ...schema.schema import Schema
 from ..classes.finished import call_hook
 from ..classes.metadata import lifetime_of
 from ..classes.tables.store import Store
-from ..classes.transactional import atomic_transaction
+from ..classes.transaction_calls import atomic_transaction
 from ..program.program import Program
 from ..program.release import can_use, lacked_names
 from ..store.changes import (

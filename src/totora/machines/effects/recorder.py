@@ -7,7 +7,6 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from ...core.batch import Batch
-from ...core.rules import Rule
 from ...core.version_numbers import program_of
 from ...errors import CommandInterrupted, InvalidRequest, Overloaded, VersionTooNew
 from ...ports import CallInterrupted
@@ -27,7 +26,7 @@ from ..classes.schedules import failure_of
 from ..classes.timers import POSTPONE_NS, REPEATING_IDS, TIMERS
 from ..program.program import Program
 from ..program.records.records import RECORDS
-from ..store.changes import Change, KeyUsed, TimerFired
+from ..store.changes import Change, KeyUsed, TimerFired, TimerSet
 from ..store.effects import EVERYWHERE, Effects, checked_item
 from ..transactions.running import HERE, Moment
 from .callers import CallerRefused, LeaderRefused, result_for
@@ -42,6 +41,10 @@ SUSPENDED_NS: Final = 300_000_000_000
 
 class TimerSuspected(CommandInterrupted):
     """A timer may harm its leader, but that is not certain. So it is postponed by `SUSPENDED_NS`, and not deleted."""
+
+
+_POSTPONING: Final = (VersionTooNew, TimerSuspected)
+"""After these errors of its command, a timer is set again."""
 
 
 class Role(enum.Enum):
@@ -124,12 +127,16 @@ class Recorder:
     def __init__(self, state: LeaderState, roles: dict[str, Role], read: Callable[[bytes], Any]) -> None:
         self.state: Final = state
         self._program: Final = state.program
-        self._roles, self._read = roles, read
+        self._roles: Final = roles
+        self._read: Final = read
         undeclared = state.program.kept.undeclared
         self._undeclared: Final = {name for name in roles if name.rpartition(".")[0] in undeclared}
+        """The commands of the queues that this release adds, and that the catalog does not have yet."""
         self._name = ""
+        """The command of the current call."""
         self._matches: dict[str, CallMatch] | None = None
         self._result_ids: Final[dict[str, bytes]] = {}
+        """The commands whose result type this leader has recorded, each with the ID of that type."""
         self.interrupted = 0
         self._gets_signals = False
         self._on_begin: Callable[[str, int], None]
@@ -157,16 +164,22 @@ class Recorder:
         gets_signals: this thread may run signal handlers. Their exceptions can come at any line. So `record` raises
             an error that follows the commit, or that is no `Exception`.
         """
-        self._gets_signals, self._is_late = gets_signals, is_late
-        self._moment, self._on_begin, self._may_fire, self._now_ns = moment, begin, may_fire, None
+        self._moment = moment
+        self._now_ns = None
+        self._on_begin = begin
+        self._may_fire = may_fire
+        self._is_late = is_late
+        self._gets_signals = gets_signals
         HERE.call.rows = self.state.rows
         HERE.call.new_command = self.state.new_transaction
 
     def record(self, call: bytes, matches: dict[str, CallMatch] | None = None) -> bytes:
         """Execute a call, and return its item for `pieces_of`. matches: see `Proposed`."""
-        state, self._matches = self.state, matches
+        state = self.state
+        self._matches = matches
         changes: list[Change] = []
-        state.changes, state.caller = changes, None
+        state.changes = changes
+        state.caller = None
         try:
             if len(call) > CALL_DEPTH_MAX and is_too_deep(call, CALL_DEPTH_MAX):
                 raise InvalidRequest(f"an argument {TOO_DEEP}")
@@ -178,7 +191,9 @@ class Recorder:
         except _Undecodable as error:
             effects = Effects(changes, None, escaped(Raised(0, "", str(error))))
         except BaseException as error:
-            if state.is_changing or (self._gets_signals and (changes or not isinstance(error, Exception))):
+            follows_commit = bool(changes)
+            may_be_of_signal = self._gets_signals and (follows_commit or not isinstance(error, Exception))
+            if state.is_changing or may_be_of_signal:
                 raise
             # No other node executes it, so even a lack of memory is only its result.
             effects = Effects(changes, None, escaped(self._raised(error)))
@@ -187,17 +202,13 @@ class Recorder:
         return item
 
     def _begin(self, name: str, timer: int) -> None:
-        self.state.command, self.state.is_timer = name, bool(timer)
-        if not timer and self._is_late(name):
+        """Call this before any code of the user. Its error is the outcome of the call. timer: 0: a client has made the call."""
+        self.state.command = name
+        self.state.is_timer = bool(timer)
+        if not timer and self._is_late(name):  # A timer has no caller, so it is never too late.
             raise _Late
         if name in self._undeclared:
-            is_in_force = self._program.release.catalog.version <= (
-                program_of(self._program.group.version) or 1
-            )
-            awaited = (
-                "more members run this release" if is_in_force else "the version of this release is in force"
-            )
-            raise VersionTooNew(0, f"{name} is new, and cannot be used until {awaited}")
+            raise self._too_new(name)
         if self.interrupted >= INTERRUPTED_MAX:
             raise CommandInterrupted(
                 f"{name} was not executed, because {INTERRUPTED_MAX} calls that were sent together with it were "
@@ -208,6 +219,14 @@ class Recorder:
         except CommandInterrupted:
             self.interrupted += 1
             raise
+
+    def _too_new(self, name: str) -> VersionTooNew:
+        in_force = program_of(self._program.group.version) or 1
+        if self._program.release.catalog.version <= in_force:
+            awaited = "more members run this release"
+        else:
+            awaited = "the version of this release is in force"
+        return VersionTooNew(0, f"{name} is new, and cannot be used until {awaited}")
 
     def _raised(self, error: BaseException) -> Raised:
         """Encoding an error runs code of the user, which may raise anything."""
@@ -221,7 +240,7 @@ class Recorder:
     def _as_exception(self, error: BaseException) -> Exception:
         if isinstance(error, CallerRefused):  # Clients of earlier releases lack both classes.
             remedy = "; a retry of this timer lacks it too, so call its command yourself"
-            return InvalidRequest(str(error) + remedy * self.state.is_timer)
+            return InvalidRequest(f"{error}{remedy}" if self.state.is_timer else str(error))
         if isinstance(error, LeaderRefused):
             return VersionTooNew(0, error.why).with_traceback(error.__traceback__)
         if isinstance(error, Exception):
@@ -235,7 +254,7 @@ class Recorder:
             raise InvalidRequest(
                 "this call follows an import in the same request, and had no effect: send it when the import has ended"
             )
-        if role is Role.USER or self._name in self._undeclared:
+        if role is Role.USER or self._name in self._undeclared:  # `_begin` refuses the latter.
             return self._execute(call)
         if role is Role.KEYED:
             return self._once(self._decoded(call))
@@ -271,11 +290,12 @@ class Recorder:
     def _execute(self, call: bytes) -> Effects:
         self._begin(self._name, 0)
         result = self._program.stored.start(self._decoded(call))
-        if (caller := self.state.caller) is not None and caller.result is not None:
+        caller = self.state.caller
+        if caller is not None and caller.result is not None:
             return Effects(self.state.changes, result_for(caller, result))
         effects = self._with_result(result)
         if result is not None and self._program.stored.commands[self._name].returns is Any:
-            effects.typed = encode_typed(result)
+            effects.typed = encode_typed(result)  # No annotation tells the caller its classes.
         return effects
 
     def _import(self, call: bytes) -> Effects | None:
@@ -299,18 +319,20 @@ class Recorder:
             self.state.counters[id(replica.queue if isinstance(replica, Delays) else replica)].last += 1
 
     def _once(self, once: Any) -> Effects | None:
-        fingerprint = full_fingerprint(
-            once.key, once.fingerprint, once.digest, once.third, self._moment.batch.rules
-        )
-        state, stored = self.state, self._program.stored
+        """A call with an idempotency key. None: every node executes it, and keeps its outcome."""
+        state = self.state
+        stored = self._program.stored
+        rules = self._moment.batch.rules
+        fingerprint = full_fingerprint(once.key, once.fingerprint, once.digest, once.third, rules)
         try:
             role = self._role(once.call)
         except _Undecodable as error:
             raise InvalidRequest(f"this is not a command of the objects: {error}") from None
-        is_new = once.key not in state.keys and once.key not in self._program.keys.keys
-        if not is_new:
+        is_retry = once.key in state.keys or once.key in self._program.keys.keys
+        if is_retry:  # Each node finds the first outcome when it applies this change.
             state.changes.append(KeyUsed(once.key, fingerprint, self._name, is_new=False))
             return Effects(state.changes)
+
         # A call that is refused or interrupted does not use its key.
         self._begin(self._name, 0)
         message = stored.decoded(once.call)
@@ -318,67 +340,88 @@ class Recorder:
         if role is not Role.USER:
             self._count_job(role)
             return None
-        id, schema = self._result_ids.get(self._name), b""
-        if id is None or (state.caller is not None and state.caller.result is not None):
-            id = id_of_type(schema := stored.result_type(self._name))
-        state.changes.append(used := KeyUsed(once.key, fingerprint, self._name, True, id, schema))
+
+        result_id = self._result_ids.get(self._name)
+        result_type = b""
+        has_other_result = state.caller is not None and state.caller.result is not None
+        if result_id is None or has_other_result:
+            result_type = stored.result_type(self._name)
+            result_id = id_of_type(result_type)
+        used = KeyUsed(once.key, fingerprint, self._name, True, result_id, result_type)
+        state.changes.append(used)  # It stays if the command fails, because that is an outcome too.
         try:
-            result = self._program.stored.start(message)
+            result = stored.start(message)
         except (VersionTooNew, CallerRefused):  # The same call will succeed later.
             state.keys.remove(once.key)
             state.changes.remove(used)
             raise
-        self._result_ids[self._name] = id
+        self._result_ids[self._name] = result_id
         return self._with_result(result)
 
     def _fire(self, id: int) -> Effects:
-        """Like `Timers.fire`."""
-        state, timers = self.state, self._program.timers
-        if self.interrupted or not self._may_fire() or (found := state.timer(id)) is None:
+        """Like `Timers.fire`. Without a `TimerFired` in the effects, the timer stays as it is."""
+        state = self.state
+        timers = state.timers
+        if self.interrupted or not self._may_fire():
             return Effects(state.changes)
-        if (now_ns := self._now_ns) is None:
-            reading = state.new_transaction(as_owner(timers))
-            now_ns = self._now_ns = reading.run(timers.read_time, (self._moment,))
-        if found[0] > now_ns:
+        pending = timers.pending(id)
+        if pending is None:  # It has fired or was cancelled since this entry was made.
             return Effects(state.changes)
-        if (earliest := state.earliest_timer(id, found[0])) != id:
-            id, found = earliest, state.timer(earliest) or found
-        due_ns, call = found
+        due_ns, call = pending
+        now_ns = self._now_ns
+        if now_ns is None:
+            now_ns = self._now_ns = self._read_time()
+        if due_ns > now_ns:
+            return Effects(state.changes)
+        earliest = timers.earliest(id, due_ns)
+        if earliest != id:
+            id = earliest
+            due_ns, call = timers.pending(earliest) or pending
         try:
-            converted, state.caller = state.read_timer(id, call)
+            converted, state.caller = timers.read(id, call)
         except Mismatch:  # A former leader has sent this entry. `TimerRunner` sets the timer aside.
             return Effects(state.changes)
+
         self._name = name_of_call(call)
         # The command of a retried timer may be gone. It then fails again.
         role = self._roles.get(self._name, Role.USER)
-        is_user = role is Role.USER or self._name in self._undeclared
+        is_executed_here = role is Role.USER or self._name in self._undeclared
         self._count_job(role)
-        state.timers[id] = None
-        state.changes.append(TimerFired(id, is_executed=is_user))
-        state.repeat_timer(id, due_ns, call, now_ns)
-        if is_user:
+        timers.remove(id)
+        state.changes.append(TimerFired(id, is_executed=is_executed_here))
+        next_run = timers.next_run(id, due_ns, call, now_ns)
+        if next_run is not None:
+            state.keep([next_run], [], {})
+        if is_executed_here:
             try:
                 self._execute_timer(id, due_ns, call, converted)
-            except (VersionTooNew, TimerSuspected) as error:
-                delay_ns = SUSPENDED_NS if isinstance(error, TimerSuspected) else POSTPONE_NS
-                state.postpone_timer(id, now_ns + delay_ns, call)
-                if isinstance(error, LeaderRefused):
-                    self._program.refused_timers[id] = now_ns + delay_ns
+            except _POSTPONING as error:
+                self._postpone(id, call, now_ns, error)
                 raise
         return Effects(state.changes)
+
+    def _read_time(self) -> int:
+        """The time of commands. Reading it is a transaction, because no later command may get an earlier one."""
+        timers = self._program.timers
+        return self.state.new_transaction(as_owner(timers)).run(timers.read_time, (self._moment,))
+
+    def _postpone(self, id: int, call: bytes, now_ns: int, error: Exception) -> None:
+        """Set a timer again that the current call has removed."""
+        due_ns = now_ns + (SUSPENDED_NS if isinstance(error, TimerSuspected) else POSTPONE_NS)
+        self.state.commit([TimerSet(id, due_ns, call, 0)], [], {})
+        if isinstance(error, LeaderRefused):
+            self._program.refused_timers[id] = due_ns
 
     def _execute_timer(self, id: int, due_ns: int, call: bytes, converted: bytes) -> None:
         stored = self._program.stored
         try:
             # Crashes during one run of a repeating timer must not count against all later ones.
             self._begin(self._name, id + due_ns if id >= REPEATING_IDS else id)
-            self._program.stored.start(stored.decoded_timer(converted))
+            stored.start(stored.decoded_timer(converted))
         except CallInterrupted:
             raise
         except BaseException as error:
             stored.report_timer_error(call, self._as_exception(error))
-            if self._moment.batch.rules >= Rule.SCHEDULES and not isinstance(
-                error, VersionTooNew | TimerSuspected
-            ):
+            if not isinstance(error, _POSTPONING) and self.state.timers.records_failures:
                 self.state.changes.append(failure_of(id, call, self._raised(error).text))
             raise

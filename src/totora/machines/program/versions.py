@@ -16,7 +16,8 @@ from ..classes.migrations import MigrationFailed, table_of
 from ..classes.replicated import Replicated, prepare
 from ..classes.tables.migration import migrate_rows
 from ..classes.tables.store import stores_of
-from ..classes.transactional import Transactional, atomic_transaction
+from ..classes.transaction_calls import atomic_transaction
+from ..classes.transactional import Transactional
 from ..snapshots.contents import is_used, used_attributes
 from ..store.changes import Change
 from ..store.steps import Steps

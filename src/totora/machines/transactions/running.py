@@ -1,7 +1,8 @@
 """Describes the call that each thread executes, and tells the calls of state machines from those of users.
 
-A command can be executed more than once: by another leader, or by every replica and at each restart if the log holds its call.
-If it called `self.add(...)` as users do, each execution would send another request.
+The leader alone executes a command of a transactional class, and the log holds its effects. Its code may still run again,
+for example at the next leader. The commands of other classes run on every node, and again at each replay of the log.
+So a command must not call `self.add(...)` as users do: each execution would send another request.
 """
 
 from __future__ import annotations
@@ -29,8 +30,11 @@ class Moment:
     __slots__ = ("age_ns", "batch", "draws", "own_timers", "renewals")
 
     def __init__(self, batch: Batch, age_ns: int, draws: int = 0) -> None:
-        self.batch, self.age_ns, self.draws = batch, age_ns, draws
-        self.renewals = self.own_timers = 0
+        self.batch = batch
+        self.age_ns = age_ns
+        self.draws = draws
+        self.renewals = 0
+        self.own_timers = 0
 
     @property
     def is_unit_test(self) -> bool:
@@ -75,11 +79,13 @@ class CurrentCall:
         self.new_command: Callable[[Any], Any] | None = None
         self.migrating_to = 0
         self.may_keep = may_keep
-        self.is_expired = self.is_for_client = False
+        self.is_expired = False
+        self.is_for_client = False
         self._outer: CurrentCall
 
     def __enter__(self) -> CurrentCall:
-        self._outer, HERE.call = HERE.call, self
+        self._outer = HERE.call
+        HERE.call = self
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -119,6 +125,14 @@ class Running(Protocol):
 
     def is_here(self) -> bool:
         """Whether the current thread is that thread."""
+        ...
+
+    def new_transaction(self, replica: Any, writes: bool) -> Any:
+        """The `Transaction` for a call of this object that every node executes. The leader uses `CurrentCall.new_command`."""
+        ...
+
+    def new_atomic_transaction(self, replica: Any) -> Any:
+        """The same for a migration or a hook. No member runs those as a plain class does."""
         ...
 
     def query_time_ns(self) -> int | None:

@@ -1,4 +1,8 @@
-"""`Transaction`: one command, query, migration or constructor of transactional objects (docs/design/transactions.md)."""
+"""`Transaction`: one command, query or migration of transactional objects (docs/design/transactions.md).
+
+The leader executes commands with this class, and every node executes queries with it. Subclasses add the other cases:
+`local` has those without a log, and `every_node.transaction` those of entries that every node executes.
+"""
 
 from __future__ import annotations
 
@@ -8,13 +12,13 @@ from functools import partial
 from itertools import chain
 from operator import itemgetter
 from types import SimpleNamespace
-from typing import Any, ClassVar, Final, TypeVar, cast
+from typing import Any, ClassVar, Final, Protocol, TypeVar, cast
 
-from ...core.rules import RULES, Rule
 from ...errors import ConfigurationError
 from ...ports import CallInterrupted
 from ..store.changes import Change
-from ..values.written.check import Checks, checks_of
+from ..store.steps import Steps
+from ..values.written.check import Checks
 from .draft import Draft, Encoded, Lent, RowStore
 from .group import Owner
 from .indexes.unique import require_unique
@@ -26,71 +30,129 @@ R = TypeVar("R")
 T = TypeVar("T")
 
 
-class Transaction:
-    """Everything that one call has read and written so far. It changes the state only when it commits.
+class State(Protocol):
+    """What a transaction reads besides rows, and what it commits to: `effects.leader_state.LeaderState`, or `APPLIED`."""
 
-    The call works on a draft of each table that it uses. Any other change waits in `effects`. So a call that fails, or that is
+    def counters_of(self, owner: object) -> object:
+        """The object that has the counters of this one, such as the last ID of a queue."""
+        ...
+
+    def has_timer(self, id: int, applied: Mapping[int, bytes]) -> bool:
+        """Whether a timer is pending. applied: the timers of the applied state."""
+        ...
+
+    def add_transaction(
+        self, changes: list[Change], encoded: list[tuple[Draft, Encoded]], staged: dict[object, Any]
+    ) -> None:
+        """Take what a transaction has written. If this raises an error, nothing has changed."""
+        ...
+
+
+class _AppliedState:
+    """The state in the objects themselves, which a node has after the entries that it has applied."""
+
+    def counters_of(self, owner: object) -> object:
+        return owner
+
+    def has_timer(self, id: int, applied: Mapping[int, bytes]) -> bool:
+        return id in applied
+
+    def add_transaction(
+        self, changes: list[Change], encoded: list[tuple[Draft, Encoded]], staged: dict[object, Any]
+    ) -> None:
+        """Store the rows. `LocalTransaction` makes the other changes. Raises NotUnique, but only outside of a log."""
+        for draft, rows in encoded:
+            has_indexes = draft.rows.derived is not None
+            # Every node must decide alike about an entry, and other members may not have these indexes.
+            if has_indexes and running_here() is None:
+                require_unique(draft.store.table.rows, draft, rows)
+        for draft, rows in encoded:
+            draft.commit(rows)
+
+
+APPLIED: Final[State] = _AppliedState()
+
+
+class Transaction:
+    """Everything that one call has read and written so far. It changes its `state` only when it commits.
+
+    The call works on a draft of each table that it uses. Any other change waits in `changes`. So a call that fails, or that is
     abandoned at any line, needs no clean-up: it is enough not to commit it.
 
-    own: that of the object whose method was called; None: the object is being constructed.
+    owner: what totora knows of the object whose method was called; None: the object is being constructed.
     group: the state machine whose objects the call may use. None: they have none, as in a unit test.
+    state: the leader's state for a command, and `APPLIED` for a query. `CurrentCall.rows` must have its rows.
+    is_recorded: whether the leader alone executes the call, and records its effects for the log.
     writes: False in a query, also while a command calls one.
-    rules: those of the entry.
     is_running: whether the call is being executed.
-    effects: called in this order at the commit. None of them may fail.
+    changes: the events, jobs, timers and other changes besides rows, in their order.
+    staged: the copies of counters that the function `staged` has made, by the `id` of their owner.
     lent: what the command has given to the query that it is calling with `.direct`; None: it is calling none.
     """
 
     __slots__ = (
-        "_added",
         "_failure",
+        "changes",
         "drafts",
-        "effects",
         "group",
+        "is_recorded",
         "is_running",
         "lent",
-        "own",
-        "rules",
+        "owner",
         "staged",
+        "state",
         "writes",
     )
 
-    is_atomic: ClassVar[bool] = True
-    """False for a command that must act like one of a plain class (`conversion`)."""
+    # -- what subclasses change
 
-    is_recorded: ClassVar[bool] = False
-    """True if only the leader executes it (`effects`)."""
+    is_atomic: ClassVar[bool] = True
+    """Whether a command that fails has no effect."""
+
+    checks: Checks = Checks.AS_WRITTEN
+    """The check that each written value must pass."""
+
+    keeps_all_values: bool = True
+    """Whether the same key always gives the same object, also if the value cannot be changed or comes from a scan."""
+
+    resolves_names: bool = True
+    """Whether a global name of an object means this node's object with that name (`classes.names`)."""
+
+    refuses_shared_parts: bool = True
+    """Whether two rows must not share a record inside their values. They must never share the whole value."""
+
+    is_confined: bool = True
+    """Whether only its own thread can use it, and its iterators end with it."""
 
     new_draft: Callable[..., Draft] = Draft
 
-    def __init__(self, own: Owner | None, writes: bool = True, rules: int = RULES) -> None:
-        self.own, self.writes, self.rules = own, writes, rules
-        self.group = None if own is None else own.group
+    def __init__(self, owner: Owner | None, state: State, writes: bool = True) -> None:
+        self.owner = owner
+        self.group = None if owner is None else owner.group
+        self.state = state
+        self.is_recorded = state is not APPLIED
+        self.writes = writes
         self.is_running = False
         self.drafts: dict[RowStore, Draft] = {}
-        self.effects: list[Callable[[], object]] = []
+        self.changes: list[Change] = []
         self.staged: dict[object, Any] = {}
         self.lent: Lent | None = None
-        self._added: list[Change] = []
         self._failure: tuple[str, BaseException] | None = None
-        if writes and self.group is not None and not self.is_recorded:
-            self.group.database.equal_rows.end()  # Also if it fails here, because it may succeed on another node.
-
-    @property
-    def checks(self) -> Checks:
-        """While members have a class as a plain one, it gets no new refusals, because each of them would stop the node."""
-        if self.own is None:
-            return Checks.EITHER
-        return checks_of(self.rules) if self.is_atomic else Checks.FORMER
 
     @property
     def protected(self) -> KeptRecords | None:
-        """The records that it must not change. Only the leader may refuse that, because replicas keep different ones."""
-        return self.group.kept if self.is_recorded and HERE.call.may_keep and self.group is not None else None
+        """The records of earlier calls that the program still has, and that a command must not change; None: there are none."""
+        return self.group.kept if HERE.call.may_keep and self.group is not None else None
+
+    @property
+    def keeps_to_version(self) -> bool:
+        """Whether it must refuse the additions of this program, because their version is not in force."""
+        return self.group is not None and self.group.restrict is not None
 
     def run(self, function: Callable[..., R], values: tuple[Any, ...] = ()) -> R:
         """Call the function, and commit if it is a command and has succeeded."""
-        watched = () if (kept := self.protected) is None else kept.watch()
+        protected = self.protected
+        watched = () if protected is None else protected.watch()
         try:
             result = self.execute(function, values)
             for each in watched:
@@ -107,14 +169,19 @@ class Transaction:
         """Call the function as a part of this transaction."""
         call = HERE.call
         kept = self.group.kept if call.may_keep and self.group is not None else None
-        outer, token = call.transaction, _INHERITED.set(self)
-        call.transaction, self.is_running = self, True
+        outer = call.transaction
+        token = _INHERITED.set(self)
+        call.transaction = self
+        self.is_running = True
         try:
             result = function(*values)
-            if call.is_expired:
+            if (
+                call.is_expired
+            ):  # The function may have caught the interruption, or never have used the state.
                 raise CallInterrupted
         finally:
-            call.transaction, self.is_running = outer, False
+            call.transaction = outer
+            self.is_running = False
             _INHERITED.reset(token)
             if kept is not None:
                 kept.add(self.drafts.values())
@@ -130,31 +197,19 @@ class Transaction:
             ) from error
         checks = self.checks
         encoded = [(draft, draft.encoded(checks)) for draft in self.drafts.values()]
-        if len(encoded) > 1 or (encoded and len(encoded[0][1]) > 1):
-            # A constructor also runs before old entries are replayed, so it gets no new refusal.
-            require_unshared(encoded, looks_inside=self.rules >= Rule.OWN_VIEWS and self.own is not None)
-        if self.keeps_to_version and not self.is_recorded and self.group and self.group.restrict:
-            self.group.restrict(encoded, self._added)
+        may_have_several_rows = len(encoded) > 1 or (len(encoded) == 1 and len(encoded[0][1]) > 1)
+        if may_have_several_rows:
+            require_unshared(encoded, looks_inside=self.refuses_shared_parts)
         return encoded
 
-    @property
-    def keeps_to_version(self) -> bool:
-        """Whether it must refuse the additions of this program, because their version is not in force."""
-        group = self.group
-        return bool(group and group.restrict) and self.is_atomic and self.rules >= Rule.MARKED_VALUES
-
     def commit(self, encoded: list[tuple[Draft, Encoded]]) -> None:
-        """Change the state. This runs no code of the user. It cannot fail, except with NotUnique outside of a log.
+        """Add everything that the call has written to the state, or nothing if the state refuses it."""
+        self.state.add_transaction(self.changes, encoded, self.staged)
 
-        In a log, only a leader that executes a command alone checks unique indexes. Other members may not have them.
-        """
-        for draft, rows in encoded:
-            if draft.rows.derived is not None and running_here() is None:
-                require_unique(draft.store.table.rows, draft, rows)
-        for draft, rows in encoded:
-            draft.commit(rows)
-        for effect in self.effects:
-            effect()
+    def commit_in_steps(self) -> Steps[None]:
+        """Encode and commit a migration. The leader's state takes any number of changes in one step."""
+        self.commit(self.encoded())
+        yield from ()
 
     def drop(self) -> None:
         """End without a commit."""
@@ -163,19 +218,10 @@ class Transaction:
 
     def add(self, change: Change, effect: Callable[..., object], values: tuple[Any, ...]) -> None:
         """See `at_commit`."""
-        self._added.append(change)
-        self.effects.append(partial(effect, *values))
+        self.changes.append(change)
 
     def sends(self, value: object) -> None:
         """The next event, job or timer that is added has this value."""
-
-    def counters_of(self, owner: object) -> object:
-        """The object that has the counters of this one, as they were before this transaction."""
-        return owner
-
-    def has_timer(self, id: int, applied: Mapping[int, bytes]) -> bool:
-        """Whether a timer was pending before this transaction. applied: those of the state."""
-        return id in applied
 
     def refused(self, error: Exception) -> None:
         """Rows refuse something that a plain class accepts. The command may catch the error."""
@@ -201,7 +247,8 @@ class Transaction:
         """
         if not self.writes:
             return function()
-        self._lend(lent := Lent())
+        lent = Lent()
+        self._lend(lent)
         try:
             return function()
         finally:
@@ -209,7 +256,8 @@ class Transaction:
             self._required(name, partial(lent.require_unchanged, name))
 
     def _lend(self, lent: Lent | None) -> None:
-        self.lent, self.writes = lent, lent is None
+        self.lent = lent
+        self.writes = lent is None
         for draft in self.drafts.values():
             draft.lent = lent
 
@@ -224,15 +272,20 @@ def current() -> Transaction | None:
     if call.is_expired:
         raise CallInterrupted
     transaction: Transaction | None = call.transaction
-    if transaction is None and (other := _INHERITED.get()) is not None:
-        return other if other.is_running and other.rules < Rule.OWN_THREAD and not other.is_recorded else None
-    return transaction
+    if transaction is not None:
+        return transaction
+    inherited = _INHERITED.get()
+    if inherited is None or inherited.is_confined:
+        return None
+    return inherited if inherited.is_running else None
 
 
-def refuse_helper(own: Owner, what: str) -> None:
+def refuse_helper(owner: Owner, what: str) -> None:
     """Call this before the state is used without a transaction. Raises ConfigurationError if this thread may work for one."""
-    other = _INHERITED.get()
-    if (other is None or not other.is_running) and (own.helpers is None or not own.helpers.is_here()):
+    inherited = _INHERITED.get()
+    has_context_of_call = inherited is not None and inherited.is_running
+    may_be_helper = has_context_of_call or (owner.helpers is not None and owner.helpers.is_here())
+    if not may_be_helper:
         return
     if not any(each.is_here() or each.allows_helpers for each in tuple(RUNNING)):
         raise ConfigurationError(
@@ -243,12 +296,13 @@ def refuse_helper(own: Owner, what: str) -> None:
 
 def within_call(items: Iterator[T]) -> Iterator[T]:
     """The same iterator over rows, which raises an error once the current call of a node has ended or expired."""
-    call, transaction = HERE.call, current()
+    call = HERE.call
+    transaction = current()
     if transaction is None or running_here() is None:
         return items
 
     def check() -> bool:
-        if not transaction.is_running and (transaction.is_recorded or transaction.rules >= Rule.OWN_THREAD):
+        if transaction.is_confined and not transaction.is_running:
             raise ConfigurationError(
                 "this iterator over a table belongs to a command or query that has ended: keep the last key instead, "
                 "and continue with page() or range()"
@@ -259,7 +313,10 @@ def within_call(items: Iterator[T]) -> Iterator[T]:
 
     def while_running() -> Iterator[T]:
         """This is faster than a call of `check` for each item."""
-        for item in items if transaction.is_running and not call.is_expired else ():
+        has_ended = call.is_expired or not transaction.is_running
+        if has_ended:
+            return
+        for item in items:
             yield item
             if call.is_expired or not transaction.is_running:
                 return
@@ -284,11 +341,11 @@ def staged(owner: T, names: tuple[str, ...]) -> T:
     """
     if (transaction := current()) is None:
         return owner
-    if (found := transaction.staged.get(id(owner))) is None:
-        before = transaction.counters_of(owner)
-        found = transaction.staged[id(owner)] = SimpleNamespace(
-            **{name: getattr(before, name) for name in names}
-        )
+    found = transaction.staged.get(id(owner))
+    if found is None:
+        before = transaction.state.counters_of(owner)
+        found = SimpleNamespace(**{name: getattr(before, name) for name in names})
+        transaction.staged[id(owner)] = found
     return cast(T, found)
 
 

@@ -21,7 +21,7 @@ from ...machines.classes.replicated import Replicated, command, query
 from ...machines.classes.tables.table import Table
 from ...machines.classes.transactional import Transactional
 from ...machines.objects import Objects
-from ...machines.transactions.transaction import Transaction
+from ...machines.transactions.local import LocalTransaction
 from ...objects.events import Events
 from ...objects.queues import Queue
 from ...types import Entry, NodeId
@@ -250,7 +250,7 @@ class _Machine(Objects):
         assert len(calls) - len(timers) == len(queue.jobs) - len(queue.ready), (
             "each delayed job has one timer"
         )
-        reading = Transaction(as_owner(self.bank), writes=False)
+        reading = LocalTransaction(as_owner(self.bank), writes=False)
         return _State(
             reading.run(lambda: dict(self.bank.accounts.items())),
             reading.run(lambda: self.bank.reserve),

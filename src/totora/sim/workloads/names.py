@@ -20,7 +20,7 @@ from ...machines.classes.tables.table import Table
 from ...machines.classes.transactional import Transactional
 from ...machines.objects import Objects
 from ...machines.transactions.indexes.index import Index
-from ...machines.transactions.transaction import Transaction
+from ...machines.transactions.local import LocalTransaction
 from ...session.requests import Stale
 from ...types import Entry, NodeId
 from ..env.clock import MS, S
@@ -185,5 +185,5 @@ class NamesWorkload(CallersWorkload[Objects]):
     def check(self, log: Sequence[Entry[Any]], hosts: Sequence[Host]) -> None:
         for host in hosts:
             registry = cast(Registry, cast(Objects, host.machine).objects[NAME])
-            Transaction(as_owner(registry), writes=False).run(registry.verified_count)
+            LocalTransaction(as_owner(registry), writes=False).run(registry.verified_count)
         check_equal_replicas(hosts)

@@ -27,8 +27,8 @@ from ...machines.classes.transactional import Transactional
 from ...machines.objects import Objects
 from ...machines.store.effects import Effects
 from ...machines.store.steps import STEP_ITEMS, Steps, Unfinished, advance
+from ...machines.transactions.local import LocalTransaction
 from ...machines.transactions.running import require_moment
-from ...machines.transactions.transaction import Transaction
 from ...objects.events import Events
 from ...objects.queues import Queue
 from ...session.requests import Stale
@@ -174,7 +174,7 @@ class _Machine(Objects):
         self._check(self)
 
     def read(self, function: Callable[[], Any]) -> Any:
-        return Transaction(as_owner(self.till), writes=False).run(function)
+        return LocalTransaction(as_owner(self.till), writes=False).run(function)
 
     def job(self, id: int) -> str | None:
         job = self.mails.machine.jobs.get(id)

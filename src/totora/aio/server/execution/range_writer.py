@@ -12,7 +12,7 @@ from typing import Final
 
 from ....core.rules import Rule
 from ....core.version_numbers import library_of, program_of
-from ....machines.effects.agreement import DueTypes
+from ....machines.effects.agreement_choice import DueTypes
 from ....machines.effects.catalog_changes import CatalogChanges, skip_numbers, unskipped
 from ....machines.effects.leader_state import LeaderState
 from ....machines.effects.row_ranges import next_ranges

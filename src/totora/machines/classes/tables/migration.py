@@ -39,7 +39,8 @@ def migrate_rows(
     watch = None if transaction.protected is None else MigrationWatch(transaction.protected)
     try:
         tables = HERE.call.rows
-        for keys, _ in (table.settled() if tables is None else tables[table.table]).copy().spans():
+        before = table.settled() if tables is None else tables[table.table]
+        for keys, _ in before.copy().spans():
             for key in keys:
                 transaction.execute(migrate_row, (key,))
                 if watch:
@@ -53,9 +54,4 @@ def migrate_rows(
         transaction.drop()
         undo(watch.watched if watch else ())
         raise
-    # Each row may have added a job or a timer. Even freeing so many functions would take too long for one step.
-    effects, transaction.effects = transaction.effects[::-1], []
-    transaction.commit(transaction.encoded())
-    while effects:
-        effects.pop()()
-        yield 1
+    yield from transaction.commit_in_steps()

@@ -6,7 +6,6 @@ import reprlib
 from collections.abc import Callable, Collection, Iterator, Mapping
 from typing import Any, Final, NamedTuple
 
-from ....core.rules import Rule
 from ....errors import ConfigurationError, InvalidRequest
 from ...store.changes import Name
 from ...store.containers.rows import Rows
@@ -52,7 +51,7 @@ class Store:
 
     __slots__ = (
         "_attached",
-        "_own",
+        "_metadata",
         "_summed",
         "before_use",
         "codec",
@@ -78,9 +77,13 @@ class Store:
         records_in: Callable[[Any], list[Any]] | None,
         rows: Rows,
     ) -> None:
-        self.replica, self.name, self.label = replica, name, label
-        self._own: Final[Metadata] = replica.__totora__
-        self.codec, self.keys, self.records_in = codec, keys, records_in
+        self.replica = replica
+        self.name = name
+        self.label = label
+        self._metadata: Final[Metadata] = replica.__totora__
+        self.codec = codec
+        self.keys = keys
+        self.records_in = records_in
         self.plain: Final = int if keys is None else keys.plain
         self.table: Final = StoredTable(rows, None if keys is None else keys.hint)
         self.first_rows: Rows | None = None
@@ -102,13 +105,16 @@ class Store:
         try:
             row = self.codec.encode(value, checks)
         except Unstorable as refused:
+            # A row of earlier rules may hold a value that this check refuses. A command may still read it.
             stored = self.rows.get(key) if checks is Checks.AS_WRITTEN else None
             if stored and self.codec.is_same(value, stored):
                 return stored
             path, why = refused.difference
             raise InvalidRequest(f"{self.name_of(key)}{path} cannot be stored: {why}") from refused.__cause__
-        if self.keys is None and len(row) > LARGE_ATTRIBUTE_BYTES and (running := running_here()) is not None:
-            running.large_attribute(self.label)
+        if self.keys is None and len(row) > LARGE_ATTRIBUTE_BYTES:
+            running = running_here()
+            if running is not None:
+                running.large_attribute(self.label)
         return row
 
     def checked(self, key: Any) -> Any:
@@ -117,7 +123,8 @@ class Store:
 
     def reset(self, rows: Rows) -> None:
         """Begin again with these rows, and free the former ones."""
-        self.table.rows, self.new_draft = rows, Draft
+        self.table.rows = rows
+        self.new_draft = Draft
         self.forget_checksums()
         self._attached = None
 
@@ -146,7 +153,7 @@ class Store:
         return self.rows
 
     def _changed_in_place(self, name: str) -> None:
-        self._own.saved.set_up_in_place = name
+        self._metadata.saved.set_up_in_place = name
 
     def end_set_up(self) -> None:
         """The object is in use from now on."""
@@ -161,8 +168,10 @@ class Store:
         """This attribute as the current call sees it. Raises ConfigurationError where a change of a value would be lost."""
         call = HERE.call
         transaction: Transaction | None = call.transaction
-        if (transaction is None or call.is_expired) and (transaction := current()) is None:
-            return self._outside()
+        if transaction is None or call.is_expired:  # The usual case needs no call of `current`.
+            transaction = current()
+            if transaction is None:
+                return self._outside()
         return transaction.drafts.get(self) or self._first_draft(transaction)
 
     def within_call(self, items: Iterator[Any]) -> Iterator[Any]:
@@ -175,9 +184,12 @@ class Store:
         return self.draft()
 
     def _first_draft(self, transaction: Transaction) -> Draft:
-        is_foreign = transaction.group is not self._own.group
+        """The draft for a transaction that has not used this attribute yet."""
+        is_foreign = transaction.group is not self._metadata.group
         if is_foreign or transaction.group is None:
-            if (here := object_here(self.replica)) is not self.replica:
+            # The call has used a global name, which may stand for another object here (`names`).
+            here = object_here(self.replica)
+            if here is not self.replica:
                 return stores_of(here)[self.name].draft()
             if is_foreign:
                 raise ConfigurationError(
@@ -187,33 +199,41 @@ class Store:
             self.before_use()
         if self.first_rows is None:
             self.settled()
-            if running_here() is not None:
+            if running_here() is not None:  # A constructor or a unit test may still be a part of the set-up.
                 self.end_set_up()
-        version, rows = HERE.call.rows, self.table.rows
-        rows = rows if version is None else version.get(self.table, rows)  # A copy is in none.
-        # At the leader, a migration has converted rows before the stored ones are.
-        new = transaction.new_draft if type(rows) is Rows else self.new_draft
-        keeps_all = transaction.rules >= Rule.OWN_VIEWS
-        draft = transaction.drafts[self] = new(self, rows, keeps_all, transaction.lent)
+        rows = self.table.rows
+        version = HERE.call.rows
+        if version is not None:
+            rows = version.get(self.table, rows)  # No version has the tables of a copy of an object.
+        # The rows decide, because a migration at the leader converts its rows before the stored ones are.
+        is_converted = type(rows) is Rows
+        new_draft = transaction.new_draft if is_converted else self.new_draft
+        draft = new_draft(self, rows, transaction.keeps_all_values, transaction.lent)
+        transaction.drafts[self] = draft
         return draft
 
     def _outside(self) -> Draft:
+        """The draft for one use without a transaction: by a query of a plain class, in the set-up, or on the local replica."""
         if IS_CONVERTING.get():  # The transaction has ended, so the table would lack its changes.
             raise TypeError("a table cannot be inside a value: store its copy()")
-        refuse_helper(self._own, self.label)
+        refuse_helper(self._metadata, self.label)
         if self.before_use is not None:
             self.before_use()
         attached = None
-        if RUNNING and (running := running_here()) is not None:
+        running = running_here() if RUNNING else None
+        if running is not None:
             if running.moment is not None:
                 raise ConfigurationError(
                     f"{self.label} belongs to a transactional object, and is used by a command of a plain one: "
                     "call a method of that object with .direct(...)"
                 )
-            if (here := object_here(self.replica)) is not self.replica:
+            here = object_here(self.replica)
+            if here is not self.replica:
                 return stores_of(here)[self.name].draft()
-        elif self.first_rows is None and self.codec.may_change and not self._own.binding.is_in_use:
-            attached = self._attached = self._attached or Attached(self, self._changed_in_place)
+        elif self.first_rows is None and self.codec.may_change and not self._metadata.binding.is_in_use:
+            # During the set-up, a record may be changed in place, and no commit would store it.
+            self._attached = self._attached or Attached(self, self._changed_in_place)
+            attached = self._attached
         if self.new_draft is Draft:
             return OutsideDraft(self, self.rows, attached)
         return self.new_draft(self, self.rows, False, None)
@@ -233,9 +253,9 @@ class Store:
         transaction = current()
         if transaction is not None and transaction.writes:
             return transaction.drafts.get(self) or self._first_draft(transaction)
-        writing(f"an assignment to {self.label}")
+        writing(f"an assignment to {self.label}")  # It raises an error in a query.
         draft = self._outside()
-        if running_here() is not None or self._own.binding.is_in_use:
+        if running_here() is not None or self._metadata.binding.is_in_use:
             raise ConfigurationError(f"only a command can change {self.label}: call a method with @command")
         return draft
 
@@ -243,7 +263,8 @@ class Store:
         """Outside of a call, each change is stored at once."""
         if current() is None:
             try:
-                require_unique(draft.store.table.rows, draft, encoded := draft.encoded(Checks.EITHER))
+                encoded = draft.encoded(Checks.EITHER)
+                require_unique(draft.store.table.rows, draft, encoded)
                 draft.commit(encoded)
             finally:
                 draft.drop()
@@ -263,14 +284,16 @@ class Store:
     def remove(self, key: Any) -> None:
         """Delete a row. Raises KeyError, and TypeError for a key of another type."""
         draft = self._for_change()
-        if not draft.has(key := draft.checked(key)):
+        key = draft.checked(key)
+        if not draft.has(key):
             raise KeyError(key)
         draft.remove(key)
         self._changed(draft)
 
     def clear(self) -> None:
         """Delete all rows, without reading them."""
-        (draft := self._for_change()).clear()
+        draft = self._for_change()
+        draft.clear()
         self._changed(draft)
 
 

@@ -33,7 +33,8 @@ from ...transactions.running import HERE, running_here
 from ...values.attributes import state_of
 from ...values.hints import in_order
 from ...values.unset_fields import completed
-from ...values.written.check import Checks, checks_of
+from ...values.written.before_rules_7 import checks_of
+from ...values.written.check import Checks
 
 Record: TypeAlias = tuple[bytes, bytes, int]
 """The key, the value, and the nanoseconds until it expires; 0: never."""

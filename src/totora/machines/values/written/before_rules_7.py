@@ -14,6 +14,7 @@ from typing import Any, Final, NamedTuple
 
 from msgspec import UNSET
 
+from ....core.rules import Rule
 from ....errors import InvalidRequest
 from ....schema.depth import DEPTH_MAX, is_too_deep
 from ....schema.lossless import check_zone
@@ -22,10 +23,15 @@ from ....wire.entries import EntryCodec
 from ..hints import in_order
 from ..layout import Access, Branch, Layout, Variant
 from ..unset_fields import completed
-from .check import Check
+from .check import Check, Checks
 from .comparison import Difference, changed
 
 _UNTYPED: Final = Layout()
+
+
+def checks_of(rules: int) -> Checks:
+    """The checks for an entry that every node executes."""
+    return Checks.AS_WRITTEN if rules >= Rule.STORED_AS_WRITTEN else Checks.FORMER
 
 
 def encode_in_order(codec: EntryCodec[Any], value: Any, depth_max: int = DEPTH_MAX) -> bytes:

@@ -12,7 +12,6 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from ....core.rules import Rule
 from ....errors import LocalFailure
 from ....schema.decoding import decoder_of
 from ....schema.depth import DEPTH_MAX, is_too_deep
@@ -48,10 +47,6 @@ class Checks(Enum):
     """That of `before_rules_7`."""
     EITHER = auto()
     """For the rows with which an object begins. They are needed under all rules, so either check may accept them."""
-
-
-def checks_of(rules: int) -> Checks:
-    return Checks.AS_WRITTEN if rules >= Rule.STORED_AS_WRITTEN else Checks.FORMER
 
 
 class Unstorable(Exception):
