@@ -107,7 +107,7 @@ BUGS: Final = (
     _bug(
         "snapshot_sees_later_rows",
         "A snapshot has the rows of the moment at which it began.",
-        (Rows.__init__, "original._token = True, object()", "original._token = True, original._token"),
+        (Rows.__init__, "original._token = object()", "pass"),
         (*_has("accounts"), *WRONG_SUMS),
         "test_snapshot_keeps_the_state_of_its_start_in_one_step",
     ),

@@ -25,12 +25,14 @@ class Column:
     """
 
     def __init__(self, kind: type, name: str) -> None:
-        self._kind, self._name = kind, name
+        self._kind = kind
+        self._name = name
         self.declared: Final = vars(kind).get(name, _NO_DEFAULT)
 
     def __get__(self, replica: object, kind: type) -> Any:
         if replica is not None:
-            members, name = dict_of(replica), self._name
+            members = dict_of(replica)
+            name = self._name
             store = members[STORES].get(name) if STORES in members else None
             if name in members and (store is None or not follows(Rule.OWN_VIEWS)):
                 return members[name]
@@ -60,7 +62,8 @@ class InstanceDict(MutableMapping[str, Any]):
         self._members: Final = dict_of(replica)
         stores = stores_of(replica).items() if current() is not None else ()
         self._columns: Final = {name: each for name, each in stores if each.keys is None}
-        self._assign, self._delete = assign, delete
+        self._assign = assign
+        self._delete = delete
 
     def __getitem__(self, name: str) -> Any:
         return self._columns[name].get(ONLY_KEY) if name in self._columns else self._members[name]

@@ -79,11 +79,10 @@ class Keys(Replicated):
 
         digest: release 0.3.0 neither sends nor reads it. third: the same for 0.5.0. See `values.fingerprints`.
         """
-        moment, outer = require_moment("an idempotency key"), sys.exception()
-        given, fingerprint = (
-            fingerprint,
-            full_fingerprint(key, fingerprint, digest, third, moment.batch.rules),
-        )
+        moment = require_moment("an idempotency key")
+        outer = sys.exception()
+        given = fingerprint
+        fingerprint = full_fingerprint(key, fingerprint, digest, third, moment.batch.rules)
         if fingerprint != given:
             group_of(self).depend_on(
                 Rule.UNORDERED_RETRIES if fingerprint == given + digest else Rule.RETRIES_AFTER_ADDITIONS
@@ -153,12 +152,16 @@ class Keys(Replicated):
             raise KeyReused(
                 f"the idempotency key {key!r} was used with another command or other arguments: use a new key"
             )
-        why, former, original = "its outcome is no longer kept", b"", b""
+        why = "its outcome is no longer kept"
+        former = b""
+        original = b""
         if key in self.outcomes:
-            kept, now = self.outcomes[key], group_of(self).stored.result_type(command())
+            kept = self.outcomes[key]
+            now = group_of(self).stored.result_type(command())
             types = {id_of_type(now): now, **self.result_types}
             if kept[:ID_BYTES] in types:
-                former, results = types[kept[:ID_BYTES]], _DECODE(kept[ID_BYTES:])
+                former = types[kept[:ID_BYTES]]
+                results = _DECODE(kept[ID_BYTES:])
                 original = results.values
                 try:
                     values = read_result(original, former, now)

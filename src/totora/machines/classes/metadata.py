@@ -103,9 +103,14 @@ class Metadata:
     """
 
     def __init__(self, name: str, version: int) -> None:
-        self.name, self.version, self.log_age_ns = name, version, 0
-        self.binding, self.lifetime, self.saved = Binding(), Lifetime(), Saved()
-        self.values, self.waiters = ValueTypes(), Waiters(name)
+        self.name = name
+        self.version = version
+        self.log_age_ns = 0
+        self.binding = Binding()
+        self.lifetime = Lifetime()
+        self.saved = Saved()
+        self.values = ValueTypes()
+        self.waiters = Waiters(name)
         self.group: Group | None = None
         self.test_timers: object = None
         self.test_copies: dict[str, Any] = {}
@@ -126,7 +131,9 @@ class Metadata:
 
 def _copy(name: str, version: int, log_age_ns: int, since: int) -> Metadata:
     own = Metadata(name, version)
-    own.log_age_ns, own.lifetime.since, own.is_scratch = log_age_ns, since, True
+    own.log_age_ns = log_age_ns
+    own.lifetime.since = since
+    own.is_scratch = True
     return own
 
 

@@ -323,28 +323,39 @@ class Call(Wrapper[P, Awaitable[R]], Generic[P, R]):
     _owner: Replicated
 
     def __call__(self, *args: P.args, **kwargs: P.kwargs) -> Awaitable[R]:
-        if RUNNING and (running := self._running_here()) is not None:
+        running = self._running_here() if RUNNING else None
+        if running is not None:
             return self._made_by(running, *args, **kwargs)
-        replica, method, options = self._owner, self._method, self._options
-        own: Metadata = _unguarded(replica, "__totora__")
-        own_io = None if own.binding.portal is None else own_io_of(own.binding.caller)
+        replica = self._owner
+        method = self._method
+        options = self._options
+        metadata: Metadata = _unguarded(replica, "__totora__")
+        binding = metadata.binding
+
+        # The caller of a `Service` sends the request itself if nothing else is pending (docs/design/own-io.md).
+        own_io = None if binding.portal is None else own_io_of(binding.caller)
         if own_io is not None:
             try:
-                message = own.binding.kinds[method.name](*args, **kwargs)
+                message = binding.kinds[method.name](*args, **kwargs)
             except TypeError:
                 pass  # It is explained below.
             else:
-                if BLOCKING.get() is not replica:
-                    if (sent := own_io.submit(message, method.changes, options)) is not None:
+                if BLOCKING.get() is replica:
+                    result = own_io.wait(message, method.changes, options)
+                    if result is not NOT_SENT:
+                        return _Returned(result)
+                else:
+                    sent = own_io.submit(message, method.changes, options)
+                    if sent is not None:
                         return sent
-                elif (result := own_io.wait(message, method.changes, options)) is not NOT_SENT:
-                    return _Returned(result)
-        relay = None if own.binding.portal is None else own.binding.relay()
-        caller = own.binding.caller or replica.caller
+
+        # Otherwise the event loop of the node or client does. A relay takes the request there from any other thread.
+        relay = None if binding.portal is None else binding.relay()
+        caller = binding.caller or replica.caller
         try:
-            message = own.binding.kinds[method.name](*args, **kwargs)
+            message = binding.kinds[method.name](*args, **kwargs)
         except TypeError:
-            require_arguments(f"{own.name}.{method.name}", method.function, replica, *args, **kwargs)
+            require_arguments(f"{metadata.name}.{method.name}", method.function, replica, *args, **kwargs)
             raise
         request: Callable[..., Awaitable[R]] = caller.apply if method.changes else caller.query
         if relay is None:
@@ -355,11 +366,13 @@ class Call(Wrapper[P, Awaitable[R]], Generic[P, R]):
 
     def wait(self, *args: P.args, **kwargs: P.kwargs) -> R:
         """Call the method from a thread and return the result. Not for the thread of the event loop."""
-        own: Metadata = _unguarded(self._owner, "__totora__")
-        method, own_io = self._method, own_io_of(own.binding.caller)
-        if not (RUNNING and self._running_here()) and own_io is not None:
+        metadata: Metadata = _unguarded(self._owner, "__totora__")
+        method = self._method
+        own_io = own_io_of(metadata.binding.caller)
+        running = self._running_here() if RUNNING else None
+        if running is None and own_io is not None:
             try:
-                message = own.binding.kinds[method.name](*args, **kwargs)
+                message = metadata.binding.kinds[method.name](*args, **kwargs)
             except TypeError:
                 pass  # The call below explains it.
             else:

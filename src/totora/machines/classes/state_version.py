@@ -50,4 +50,5 @@ class StateVersion:
 
     def show_to(self, call: CurrentCall) -> None:
         """The queries of transactional objects within this call read this version."""
-        call.rows, call.positions = self.rows, self.positions
+        call.rows = self.rows
+        call.positions = self.positions

@@ -68,7 +68,9 @@ class MigrationRecorder:
         now: int,
         do_members_agree: Callable[[], bool | None],
     ) -> None:
-        self._program, self._before, self._now = program, before, now
+        self._program = program
+        self._before = before
+        self._now = now
         self._state: Final = _MigratedState(program, rules)
         self._state.rows.update((table, rows.unshared()) for table, rows in list(self._state.rows.items()))
         self._written: Final = LeaderState(program, rules)
@@ -159,7 +161,8 @@ class MigrationRecorder:
 
     def _drafts(self) -> Iterator[tuple[Draft, Encoded]]:
         """The changed rows in portions. Each must be committed before the next one is taken."""
-        state, written = self._state, self._written.rows
+        state = self._state
+        written = self._written.rows
         for store in self._program.stores.values():
             if store not in state.used or 0 < lifetime_of(store.replica).removed <= program_of(self._now):
                 continue

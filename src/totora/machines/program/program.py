@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import reduce
 from operator import or_
 from typing import Any, Final
@@ -10,7 +10,7 @@ from typing import Any, Final
 from ...core.rules import Rule
 from ...core.version_numbers import joined, library_version, program_of
 from ...errors import ConfigurationError
-from ...schema.catalog import Catalog, Command
+from ...schema.catalog import Catalog, Command, ObjectTypes
 from ...schema.interface import Interface
 from ...schema.type_info import classes_in
 from ...schema.value_forms import Form
@@ -58,67 +58,77 @@ class Program:
 
     def __init__(self, objects: Iterable[Replicated | Handle], *, needs_marks: bool) -> None:
         self._needs_marks: Final = needs_marks
-        listed = objects if isinstance(objects, Replicated | Handle) else list(objects)
-        replicas = replicas_of(listed)
-        if holders := [replica for replica in replicas if isinstance(replica, LeaseHolder)]:
+        given = objects if isinstance(objects, Replicated | Handle) else list(objects)
+        replicas = replicas_of(given)
+        holders = [replica for replica in replicas if isinstance(replica, LeaseHolder)]
+        if holders:
             replicas.append(_leases_of(holders))
-        self.timers, self.keys, self.records = Timers(), Keys(), Records()
-        common = Since(library_version(Rule.TIMERS), self.timers, self.keys, EventReader()).replicated
-        common += Since(library_version(Rule.IMPORTS), self.records).replicated
+
+        # The objects, and their data.
+        self.timers: Final = Timers()
+        self.keys: Final = Keys()
+        self.records: Final = Records()
         self.schedules: Final = Schedules()
-        common += Since(library_version(Rule.SCHEDULES), self.schedules).replicated
+        self.timer_types: Final = TimerTypes()
         self.refused_timers: Final[dict[int, int]] = {}
         """The new times of the timers that this release has postponed because it lacks a field. They are set aside then."""
-        self.timer_types: Final = TimerTypes()
-        common += Since(library_version(Rule.SET_ASIDE), self.timer_types).replicated
-        self.objects, self.listed = _by_name([*replicas, *common]), _by_name(replicas)
+        self.objects: Final = _by_name([*replicas, *self._common_objects()])
+        self.listed: Final = _by_name(replicas)
         self.stores: Final = tables_of(self.objects)
         self.database: Final = Database({name: store.table for name, store in self.stores.items()})
         self.group: Final = Group(self.objects, self.database)
         self.adopt()
+
+        # Their calls.
         kinds = [
             CallType(each, method) for each in self.objects.values() for method in methods_of(type(each))
         ]
         self.commands: Final = {kind.message: kind for kind in kinds if kind.method.changes}
         self.queries: Final = {kind.message: kind for kind in kinds if not kind.method.changes}
         self.run: Final = {kind.message: kind.run for kind in kinds}
-        own = [kind for kind in self.commands.values() if object_name(kind.replica) in self.listed]
-        if not own:
+        listed_commands = [
+            kind for kind in self.commands.values() if object_name(kind.replica) in self.listed
+        ]
+        if not listed_commands:
             raise ConfigurationError(
                 "there is nothing to replicate: mark a method of an object with @command"
             )
+
+        # Who can execute them.
         self.has_transactions: Final = any(isinstance(each, Transactional) for each in replicas)
-        self.plain = plain = list(filter(is_plain, self.listed.values()))
+        self.plain: Final = list(filter(is_plain, self.listed.values()))
         self.plain_classes: Final = sorted(
-            {type(each).__name__ for each in plain if not lifetime_of(each).removed}
+            {type(each).__name__ for each in self.plain if not lifetime_of(each).removed}
         )
-        self._converted: Final = max(
-            (
-                *(each.__totora_converted__ for each in replicas),
-                *(lifetime_of(each).removed for each in plain),
-            )
-        )
-        self.unique_indexes: Final = [
-            f"{type(each).__name__}.{name}"
-            for each in replicas
-            for name, index in declarations_in(type(each)).items()
-            if index.is_unique
-        ]
-        baseline = max((each.version for each in listed if isinstance(each, Baseline)), default=1)
+        self._converted: Final = _first_without_plain_classes(replicas, self.plain)
+        self.unique_indexes: Final = _unique_indexes(replicas)
+
+        # How this release describes itself, and compares itself with the log.
+        baseline = max((each.version for each in given if isinstance(each, Baseline)), default=1)
         self._withdrawn: Final = {
-            name: each.version for each in listed if isinstance(each, Removed) for name in each.names
+            name: each.version for each in given if isinstance(each, Removed) for name in each.names
         }
-        self.signature: Final = self._signature(own, baseline)
+        self.signature: Final = self._signature(listed_commands, baseline)
         for owner, types in self.signature.objects.items():
             self.database.own_types.update(((owner, name), each) for name, each in types.attributes.items())
-        self.stored: Final = StoredCalls(self.group, own, self.run)
-        self.group.stored, self.group.version = self.stored, self.signature.version
+        self.stored: Final = StoredCalls(self.group, listed_commands, self.run)
+        self.group.stored = self.stored
+        self.group.version = self.signature.version
         self.release: Final = Release(self.objects, self.catalog())
         self.kept: Final = KeptQueues(self.release, self.group, self.listed, self.run, self.stored)
         self.too_narrow = frozenset[tuple[str, str]]()
         """The dictionaries, sets and queues for which a put has needed the wider type of this release."""
         self.usability: Final = Usability(self.release, self.database)
         self.records.lacked = lambda: lacked_data(self.database, self.usability.lacked)
+
+    def _common_objects(self) -> list[Replicated]:
+        """Those that every program has. Each exists from the rules on that have introduced it."""
+        return [
+            *Since(library_version(Rule.TIMERS), self.timers, self.keys, EventReader()).replicated,
+            *Since(library_version(Rule.IMPORTS), self.records).replicated,
+            *Since(library_version(Rule.SCHEDULES), self.schedules).replicated,
+            *Since(library_version(Rule.SET_ASIDE), self.timer_types).replicated,
+        ]
 
     @property
     def interface(self) -> Interface:
@@ -133,27 +143,22 @@ class Program:
                 for holder in replica.holders:
                     holder.leases = replica
 
-    def _signature(self, own: Sequence[CallType], baseline: int) -> Signature:
+    def _signature(self, listed_commands: Sequence[CallType], baseline: int) -> Signature:
         commands = self.commands.values()
-        declared = (version for each in self.objects.values() for version in _versions_of(each))
         saves_since = max(removals(self.objects), default=1)
+        # The version of a program is the highest one that it names anywhere.
         version = joined(
-            baseline, saves_since, *(kind.version for kind in own), *declared, *self._withdrawn.values()
+            baseline,
+            saves_since,
+            *(kind.version for kind in listed_commands),
+            *self._declared_versions(),
+            *self._withdrawn.values(),
         )
         classes = self._classes()
-        sent_since = library_version(Rule.TRANSACTIONS)
-        if self.unique_indexes:  # Only a leader that executes commands alone checks them.
-            sent_since = joined(library_version(Rule.EFFECTS), self._converted)
         objects = {
             name: types_of(each, version, gets_jobs=self.has_transactions and isinstance(each, Queue))
             for name, each in self.objects.items()
         }
-        stored = (
-            schema
-            for each in objects.values()
-            if each.is_transactional
-            for schema in each.attributes.values()
-        )
         return Signature(
             reduce(or_, self.commands),
             reduce(or_, self.queries) if self.queries else None,
@@ -165,19 +170,9 @@ class Program:
             since={message: kind.since for message, kind in self.commands.items() if kind.since > 1},
             removed={kind.message: kind.removed for kind in commands if kind.removed},
             builtin=frozenset(kind.message.__name__ for kind in commands if kind.schema is None),
-            sent_since={
-                kind.message: sent_since for kind in commands if isinstance(kind.replica, Transactional)
-            },
+            sent_since=self._sent_since(),
             objects=objects,
-            interface=Interface(
-                dict(
-                    sorted(
-                        (each.message.__name__, each.types) for each in (*commands, *self.queries.values())
-                    )
-                ),
-                {name: each.values[-1].schema for name, each in objects.items() if each.values},
-                sum(len(record.fields) for schema in stored for record in schema.records),
-            ),
+            interface=self._interface(objects),
             baseline=baseline,
             needs_marks=self._needs_marks,
             saves_since=saves_since,
@@ -191,6 +186,30 @@ class Program:
                 if isinstance(form := getattr(each, "value_form", None), Form)
             },
         )
+
+    def _declared_versions(self) -> Iterator[int]:
+        for replica in self.objects.values():
+            yield from _versions_of(replica)
+
+    def _sent_since(self) -> dict[type, int]:
+        """The version that must be in force before a caller sends a command of a transactional class."""
+        version = library_version(Rule.TRANSACTIONS)
+        if self.unique_indexes:  # Only a leader that executes commands alone checks them.
+            version = joined(library_version(Rule.EFFECTS), self._converted)
+        return {
+            message: version
+            for message, kind in self.commands.items()
+            if isinstance(kind.replica, Transactional)
+        }
+
+    def _interface(self, objects: Mapping[str, ObjectTypes]) -> Interface:
+        kinds = *self.commands.values(), *self.queries.values()
+        calls = dict(sorted((kind.message.__name__, kind.types) for kind in kinds))
+        values = {name: each.values[-1].schema for name, each in objects.items() if each.values}
+        transactional = (each for each in objects.values() if each.is_transactional)
+        schemas = (schema for each in transactional for schema in each.attributes.values())
+        stored_fields = sum(len(record.fields) for schema in schemas for record in schema.records)
+        return Interface(calls, values, stored_fields)
 
     def _with_key(self, key: str, command: Any, call: bytes) -> Any:
         once = Keys.once.messages[f"{KEYS}.once"]
@@ -246,7 +265,7 @@ class Program:
 
     def migrations_between(self, before: int, now: int) -> Iterator[tuple[int, list[tuple[Replicated, str]]]]:
         """Each declared version after `before` up to `now`, with the objects and the names of its migrations, in their order."""
-        declared = {version for each in self.objects.values() for version in _versions_of(each)}
+        declared = set(self._declared_versions())
         migrations = [
             (due, replica, name)
             for replica in self.objects.values()
@@ -264,6 +283,22 @@ def _by_name(replicas: Iterable[Replicated]) -> dict[str, Replicated]:
             raise ConfigurationError(f"two objects are called {name!r}: give one another name=")
         found[name] = replica
     return found
+
+
+def _first_without_plain_classes(replicas: Sequence[Replicated], plain: Sequence[Replicated]) -> int:
+    """The version of the program that converts or removes the last plain class; 0: it declares none."""
+    conversions = [each.__totora_converted__ for each in replicas]
+    removed = [lifetime_of(each).removed for each in plain]
+    return max(conversions + removed)
+
+
+def _unique_indexes(replicas: Sequence[Replicated]) -> list[str]:
+    return [
+        f"{type(each).__name__}.{name}"
+        for each in replicas
+        for name, index in declarations_in(type(each)).items()
+        if index.is_unique
+    ]
 
 
 def _leases_of(holders: Sequence[LeaseHolder]) -> Leases:

@@ -38,14 +38,14 @@ def read_catalog(database: Database, parts: Iterator[bytes]) -> Iterator[bytes]:
     """Reset a database, and give it the catalog and the types in a snapshot, if those are from the log. Returns all parts."""
     first = list(islice(parts, _TYPE_PARTS))
     database.reset()
-    if (
-        len(first) > 1
-        and (text := read_part(first[1])[1]).startswith(_PREFIX)
-        and (described := catalog_of(first[0]))
-    ):
-        list((headers := Headers()).read(first, {}))
-        database.catalog, database.agreed = described[0], headers.agreed
-        database.skipped = msgspec.json.decode(text[1:], type=dict[str, int])
+    marker = read_part(first[1])[1] if len(first) > 1 else ""
+    described = catalog_of(first[0]) if marker.startswith(_PREFIX) else None
+    if described is not None:
+        headers = Headers()
+        list(headers.read(first, {}))
+        database.catalog = described[0]
+        database.agreed = headers.agreed
+        database.skipped = msgspec.json.decode(marker.removeprefix(_PREFIX), type=dict[str, int])
         database.tables.clear()
         database.equal_rows.replace({})
     return chain(first, parts)
@@ -53,12 +53,14 @@ def read_catalog(database: Database, parts: Iterator[bytes]) -> Iterator[bytes]:
 
 def usability_in(release: Release, parts: Iterator[bytes], batches: Iterable[Batch]) -> Usability:
     """For the types at the end of a log, without restoring the values of its snapshot."""
-    parts = read_catalog(database := Database({}), parts)
+    database = Database({})
+    parts = read_catalog(database, parts)
     for name in database.agreed:
         database.create(name)
     if database.catalog is None:
         # The first catalog uses the types from the beginning of its copy, which may precede the snapshot.
-        list((headers := Headers()).read(islice(parts, _TYPE_PARTS), {}))
+        headers = Headers()
+        list(headers.read(islice(parts, _TYPE_PARTS), {}))
         if any(each.required for each in headers.agreed.values()):
             database.agreed = headers.agreed
             finish(database.change(CopyBegun()))
@@ -68,16 +70,7 @@ def usability_in(release: Release, parts: Iterator[bytes], batches: Iterable[Bat
 def restore_values(program: Program, parts: Iterable[bytes]) -> Iterator[bytes]:
     """Put the rows and events into the database, after `read_catalog`. Yields the parts of the ready-made objects."""
     database = program.database
-    own = {name: each for name, each in program.objects.items() if each.__totora_transactional__}
-    for store in program.stores.values():
-        store.end_set_up()
-    for replica in own.values():
-        replica.forget()
-        follow_conversion(replica, replica.__totora_converted__)
-    for store in program.stores.values():
-        store.rows.derived = None  # Building an index at once is faster.
-    for name in database.agreed:
-        database.create(name)
+    _empty(program)
     for part in parts:
         owner, stored, value = read_part(part)
         if (owner, stored) in database.agreed:
@@ -87,7 +80,7 @@ def restore_values(program: Program, parts: Iterable[bytes]) -> Iterator[bytes]:
                 raise ConfigurationError(
                     f"{owner}.{stored} cannot be read from the snapshot: {error}"
                 ) from error
-        elif stored.isidentifier() or (owner in program.objects and owner not in own):
+        elif stored.isidentifier() or _is_live(program, owner):  # Other names belong to headers.
             yield part
     for name in database.agreed:
         database.changed(name)
@@ -95,3 +88,24 @@ def restore_values(program: Program, parts: Iterable[bytes]) -> Iterator[bytes]:
     for _, attribute, view, _ in program.release.places.values():
         if isinstance(attribute, RowAttribute) and view is not None:
             finish(attribute.end_restore(view))
+
+
+def _empty(program: Program) -> None:
+    """Reset the transactional objects, and make each agreed name empty."""
+    for store in program.stores.values():
+        store.end_set_up()
+    for replica in program.objects.values():
+        if replica.__totora_transactional__:
+            replica.forget()
+            follow_conversion(
+                replica, replica.__totora_converted__
+            )  # With a catalog, all classes are converted.
+    for store in program.stores.values():
+        store.rows.derived = None  # Building an index at once is faster.
+    for name in program.database.agreed:
+        program.database.create(name)
+
+
+def _is_live(program: Program, owner: str) -> bool:
+    """Whether this program has the object, and keeps its state as live values instead of rows."""
+    return owner in program.objects and not program.objects[owner].__totora_transactional__

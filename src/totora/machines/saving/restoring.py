@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from itertools import chain, pairwise
 from typing import Any
 
@@ -40,6 +40,23 @@ def restore(objects: Mapping[str, Replicated], parts: Iterator[bytes], newest: i
     """
     for replica in objects.values():
         call_hook(replica, "forget")
+    restored = _read_parts(objects, parts, program_of(newest), edits)
+    for (name, stored), agreed in edits.headers.agreed.items():
+        if name in objects:
+            finish(read_as(objects[name], stored, agreed))
+    for name, attribute in edits.extended:
+        if attribute not in stores_of(objects[name]):  # Rows get their added fields when they are decoded.
+            set_added_fields(getattr(objects[name], attribute))
+    for name, replica in objects.items():
+        _end_rows(name, replica, restored, edits)
+    for name, replica in objects.items():
+        _prepare(name, replica, restored, edits)
+
+
+def _read_parts(
+    objects: Mapping[str, Replicated], parts: Iterator[bytes], newest: int, edits: Edits
+) -> Collection[Path]:
+    """Give each part to its attribute. Returns the attributes that had one. newest: the version of this program."""
     writer = 0
     corrections: list[Correction] = []
     first_parts: dict[Path, Any] = {}
@@ -61,6 +78,7 @@ def restore(objects: Mapping[str, Replicated], parts: Iterator[bytes], newest: i
         elif stored in state.stored:
             path = name, stored
             follow_conversion(objects[name], edits.version or 1)
+            # A marker precedes each part of a plain class that has cycles.
             tree = trees if previous == MARKER else None
             decoded = state.stored[stored].restore(
                 objects[name], value, tree, is_first=path not in first_parts
@@ -68,36 +86,37 @@ def restore(objects: Mapping[str, Replicated], parts: Iterator[bytes], newest: i
             first_parts.setdefault(path, decoded)
         elif stored.startswith(PREFIX):
             corrections += decode_corrections(stored)
-        elif stored not in state.removed and writer <= program_of(newest) and has_data(value):
-            in_force = edits.version or program_of(newest)
-            raise attribute_gone(kind.__name__, stored, max(in_force + 1, program_of(newest)))
+        elif stored not in state.removed and writer <= newest and has_data(value):
+            # If a later release had written the snapshot, this would be an attribute that it has added.
+            in_force = edits.version or newest
+            raise attribute_gone(kind.__name__, stored, max(in_force + 1, newest))
     if corrections or trees.unfilled:
         correct(
             objects, [each for each in corrections if applies(objects, each)], first_parts, trees.unfilled
         )
-    for (name, stored), agreed in edits.headers.agreed.items():
-        if name in objects:
-            finish(read_as(objects[name], stored, agreed))
-    for name, attribute in edits.extended:
-        if attribute not in stores_of(objects[name]):
-            set_added_fields(getattr(objects[name], attribute))
-    for name, replica in objects.items():
-        for rows in row_attributes(state_of(type(replica)).attributes):
-            store = stores_of(replica)[rows.name]
-            if (name, rows.name) not in edits.unchanged:
-                rows.require_readable(replica)
-            elif (name, rows.stored) in first_parts:
-                edits.as_saved[store] = Rows(store.rows)
-            finish(rows.end_restore(store))
-    for name, replica in objects.items():
-        saved, uncompared = saved_of(replica), edits.headers.uncompared.get(name)
-        saved.uncompared, saved.changed_by_prepare = set(uncompared or ()), []
-        if is_plain(replica) and type(replica).prepare is not Replicated.prepare:
-            prepare_restored(
-                name, replica, {stored for owner, stored in first_parts if owner == name}, uncompared
-            )
-        else:
-            prepare(replica)
+    return first_parts.keys()
+
+
+def _end_rows(name: str, replica: Replicated, restored: Collection[Path], edits: Edits) -> None:
+    """Check the rows whose type has changed, and build the indexes."""
+    for attribute in row_attributes(state_of(type(replica)).attributes):
+        store = stores_of(replica)[attribute.name]
+        if (name, attribute.name) not in edits.unchanged:
+            attribute.require_readable(replica)
+        elif (name, attribute.stored) in restored:  # The checksums in the snapshot hold for these rows.
+            edits.as_saved[store] = Rows(store.rows)
+        finish(attribute.end_restore(store))
+
+
+def _prepare(name: str, replica: Replicated, restored: Collection[Path], edits: Edits) -> None:
+    uncompared = edits.headers.uncompared.get(name)
+    saved = saved_of(replica)
+    saved.uncompared = set(uncompared or ())
+    saved.changed_by_prepare = []
+    if is_plain(replica) and type(replica).prepare is not Replicated.prepare:
+        prepare_restored(name, replica, {stored for owner, stored in restored if owner == name}, uncompared)
+    else:
+        prepare(replica)
 
 
 def _restore_events(replica: Replicated, stored: str, value: msgspec.Raw) -> bool:

@@ -22,7 +22,8 @@ def begin(replica: Replicated) -> None:
     """Prepare an object for the start of a node or client. Resets it if it was used before, and raises ConfigurationError if that
     is not possible.
     """
-    own, name = saved_of(replica), object_name(replica)
+    own = saved_of(replica)
+    name = object_name(replica)
     if own.beginning is None:
         for store in stores_of(replica).values():
             store.end_set_up()
@@ -39,10 +40,12 @@ def begin(replica: Replicated) -> None:
             f"{name} was used before and cannot be reset: create a new object; the reason is an attribute that no snapshot "
             f"contains: {what}"
         )
-    own.uncompared, own.changed_by_prepare = set(), []
+    own.uncompared = set()
+    own.changed_by_prepare = []
     Replicated.pass_time(replica, 0)
     if own.beginning:
-        objects, edits = {name: replica}, Edits()
+        objects = {name: replica}
+        edits = Edits()
         restore(objects, edits.headers.read(own.beginning, objects), replica.program_version, edits)
     else:
         call_hook(replica, "forget")

@@ -38,7 +38,9 @@ class Saving:
     """
 
     def __init__(self, program: Program, versions: Versions) -> None:
-        self._program, self._versions, self._objects = program, versions, program.objects
+        self._program = program
+        self._versions = versions
+        self._objects = program.objects
         self._watched: Final = {object_name(each): Watched(each) for each in program.plain}
         self.assumed = Catalog()
         self.unmarked_conversions: Sequence[str] = ()
@@ -59,40 +61,57 @@ class Saving:
     def capture(self, version: int, equal: Extents, *, sort_sets: bool = False) -> Capture:
         """Begin a snapshot for members with this version. equal, sort_sets: see `Capture`. Raises SnapshotFailed."""
         self.watch()
-        versions, signature, in_force = self._versions, self._program.signature, program_of(version)
+        versions = self._versions
         present = {name: each for name, each in self._objects.items() if not versions.is_removed(each)}
         known = [name for name, each in present.items() if includes(version, lifetime_of(each).since)]
         objects = {name: each for name, each in present.items() if name in known or versions.is_used(each)}
-        if (catalog := self._program.database.catalog) is not None:
+        catalog = self._program.database.catalog
+        if catalog is not None:
             return self._capture_logged(objects, known[0], catalog, sort_sets=sort_sets)
-        if (gone_since := max(removals(objects), default=0)) > in_force:
+        return self._capture_objects(objects, known, program_of(version), equal, sort_sets=sort_sets)
+
+    def _capture_objects(
+        self,
+        objects: dict[str, Replicated],
+        known: list[str],
+        in_force: int,
+        equal: Extents,
+        *,
+        sort_sets: bool,
+    ) -> Capture:
+        """Without a catalog from the log, it has the types of this release. known: the objects of the version in force."""
+        program = self._program
+        gone_since = max(removals(objects), default=0)
+        if gone_since > in_force:
             raise SnapshotFailed(
                 f"version {gone_since} of the program has removed an attribute or a field, "
                 f"which members with version {in_force} may still need: "
                 "there are snapshots again once all members are upgraded"
             )
         taken = Capture(objects, PlainValues, sort_sets=sort_sets, equal=equal)
-        taken.watch = partial(versions.previous.watch, version=in_force or 1)
+        taken.watch = partial(self._versions.previous.watch, version=in_force or 1)
         for name in sorted(objects.keys() & self._watched.keys()):
             require_saved(objects[name])
             taken.losses.extend(self._watched[name].losses())
         taken.prepend(*uncompared_parts(objects))
-        if (newest := program_of(signature.version)) > in_force:
+        newest = program_of(program.signature.version)
+        if newest > in_force:  # Members with the version in force then skip the attributes that they lack.
             taken.prepend(encode((next(iter(objects)), WRITER, newest)))
         if known:
-            agreed = dict(self._program.database.agreed)
-            headers = Headers(dict(equal), agreed, self._program.group.next_number, versions.failed_migration)
-            types = {name: described(name, signature.objects[name], agreed) for name in known}
-            catalog = replace(self._program.catalog(), objects=types)
+            agreed = dict(program.database.agreed)
+            headers = Headers(dict(equal), agreed, program.group.next_number, self._versions.failed_migration)
+            types = {name: described(name, program.signature.objects[name], agreed) for name in known}
+            catalog = replace(program.catalog(), objects=types)
             taken.prepend(*headers.parts(known[0], objects))
-            taken.prepend(schema_part(known[0], catalog, self._program.group.version))
+            taken.prepend(schema_part(known[0], catalog, program.group.version))
         return taken
 
     def _capture_logged(
         self, objects: dict[str, Replicated], owner: str, catalog: Catalog, *, sort_sets: bool
     ) -> Capture:
         """It has nothing that depends on this release, so every member can restore it."""
-        database, versions = self._program.database, self._versions
+        database = self._program.database
+        versions = self._versions
         if undeclared := self._program.kept.undeclared:
             undeclared = undeclared | ({LEASES} - catalog.objects.keys())
         objects = {
@@ -110,31 +129,40 @@ class Saving:
 
     def restore(self, parts: Iterator[bytes]) -> None:
         """See `Objects.restore`."""
-        program, versions, objects, edits = self._program, self._versions, self._objects, Edits()
+        program = self._program
+        edits = Edits()
         headers = edits.headers
-        parts = headers.read(read_catalog(program.database, iter(parts)), objects)
-        versions.previous.forget()
-        program.kept.show()
+        parts = headers.read(read_catalog(program.database, iter(parts)), self._objects)
+        self._versions.previous.forget()
+        program.kept.show()  # This may add objects for the queues of other releases.
         if program.database.catalog is None:
             self._restore_into_objects(parts, edits)
         else:
-            others = {name: each for name, each in objects.items() if not each.__totora_transactional__}
-            _, edits.version = catalog_of(next(parts)) or (None, None)
-            restore(
-                others,
-                restore_values(program, parts),
-                program.signature.version,
-                Edits(version=edits.version),
-            )
-        program.group.next_number, versions.failed_migration = headers.next_number, headers.failed_migration
+            self._restore_logged(parts, edits)
+        program.group.next_number = headers.next_number
+        self._versions.failed_migration = headers.failed_migration
         if headers.next_number:
-            _skip_again(objects.values(), headers.next_number, edits.version or 1)
+            _skip_again(self._objects.values(), headers.next_number, edits.version or 1)
         self.unmarked_conversions = edits.unmarked_conversions
-        logged, types = program.database.catalog, program.timer_types
+        self._require_commands_of_timers()
+
+    def _restore_logged(self, parts: Iterator[bytes], edits: Edits) -> None:
+        """The database takes the rows and events as bytes. Only the ready-made objects decode their parts."""
+        program = self._program
+        others = {name: each for name, each in self._objects.items() if not each.__totora_transactional__}
+        _, edits.version = catalog_of(next(parts)) or (None, None)
+        restore(
+            others, restore_values(program, parts), program.signature.version, Edits(version=edits.version)
+        )
+
+    def _require_commands_of_timers(self) -> None:
+        program = self._program
+        catalog = program.database.catalog
         for id, call in program.timers.calls.items():
-            if (name := name_of_call(call)) in program.stored.commands:
+            name = name_of_call(call)
+            if name in program.stored.commands:
                 continue
-            if logged is not None and (name in logged.commands or types.written(id, name)):
+            if catalog is not None and (name in catalog.commands or program.timer_types.written(id, name)):
                 continue  # It waits for a release that has the command.
             raise ConfigurationError(
                 f"the snapshot has a timer for {name}, and the program has no such command: keep the command until its "
@@ -143,7 +171,10 @@ class Saving:
 
     def _restore_into_objects(self, parts: Iterator[bytes], edits: Edits) -> None:
         """Without a catalog from the log, the values are checked against the classes, and adapted to them."""
-        program, objects, headers, last = self._program, self._objects, edits.headers, list[bytes]()
+        program = self._program
+        objects = self._objects
+        headers = edits.headers
+        last = list[bytes]()
         parts = checked(parts, objects, program.catalog(), self.assumed, edits)
         restore(objects, self._watched_parts(parts, edits, last), program.signature.version, edits)
         if edits.as_saved:

@@ -63,7 +63,9 @@ class StoredTable:
     __slots__ = ("decode_keys", "is_table", "key_class", "rows")
 
     def __init__(self, rows: Rows, key_class: Any) -> None:
-        self.rows, self.key_class, self.is_table = rows, key_class, key_class is not None
+        self.rows = rows
+        self.key_class = key_class
+        self.is_table = key_class is not None
         keys = GenericAlias(list, (key_class or int,))
         self.decode_keys: Callable[[Any], list[Any]] = msgspec.msgpack.Decoder(keys).decode
 
@@ -123,7 +125,8 @@ class Database:
     def copy(self) -> Database:
         """One without views, to which later entries can be applied. It has only the values that a catalog has or will get."""
         other = Database({})
-        other.agreed, other.catalog = self.agreed, self.catalog
+        other.agreed = self.agreed
+        other.catalog = self.catalog
         other.streams = {name: each.copy() for name, each in self.streams.items()}
         source, target = (self.tables, other.tables) if self.catalog else (self._copied(), other._copies)
         for name, table in source.items():
@@ -185,7 +188,8 @@ class Database:
         """Make an agreed name empty, for `load`."""
         if self.agreed[name].has_rows:
             table = self.views[name] if self._has_view(name) else StoredTable(Rows(), self._key_class(name))
-            self.tables[name], table.rows = table, table.rows.emptied()
+            table.rows = table.rows.emptied()
+            self.tables[name] = table
             self.equal_rows.extend(name, ALL)
         elif name[1] != VALUES:
             self.streams[name] = Stream()
@@ -201,7 +205,8 @@ class Database:
 
     def changed(self, name: Name, keys: Iterable[Any] | None = None) -> None:
         """Tell the observer, and fill a view that is a table where a dictionary is stored, or the reverse."""
-        view, table = self.views.get(name), self.tables.get(name)
+        view = self.views.get(name)
+        table = self.tables.get(name)
         if view is not None and table is not None and view.is_table != table.is_table:
             view.rows = view.rows.emptied()
             with suppress(ValueError):  # A release with another type does not use its views.
@@ -217,7 +222,8 @@ class Database:
             case TypeAgreed():
                 self.agree(change)
             case ValueStored():
-                self.create(name := (change.owner, change.attribute))
+                name = change.owner, change.attribute
+                self.create(name)
                 for part in change.parts:
                     self.load(name, part)
                     yield len(part)
@@ -230,14 +236,7 @@ class Database:
             case NumbersSkipped():
                 self.skipped[change.owner] = change.next_number
             case CopyBegun():
-                names = [name for name, each in self.agreed.items() if each.has_rows]
-                self._copies = {
-                    name: StoredTable(Rows(), self._key_class(name))
-                    for name in names
-                    if not self._has_view(name)
-                }
-                for name in names:
-                    self.equal_rows.forget(name)
+                self._begin_copy()
             case CatalogAgreed():
                 if self.catalog is None:
                     self._take_copies()
@@ -254,6 +253,14 @@ class Database:
             self.load(name, whole)
             self.changed(name)
 
+    def _begin_copy(self) -> None:
+        names = [name for name, each in self.agreed.items() if each.has_rows]
+        self._copies = {
+            name: StoredTable(Rows(), self._key_class(name)) for name in names if not self._has_view(name)
+        }
+        for name in names:
+            self.equal_rows.forget(name)
+
     def _copied(self) -> dict[Name, StoredTable]:
         """The tables that hold the rows of the leader since `CopyBegun`."""
         names = (name for name, each in self.agreed.items() if each.has_rows and each.required)
@@ -267,9 +274,11 @@ class Database:
     def _take_copies(self) -> None:
         """Raises ConfigurationError if another release lacks a table, and has restored a snapshot from after its first rows."""
         copies = self._copied()
-        for name in (name for name, each in self.agreed.items() if each.has_rows and name not in copies):
-            raise lost_in_conversion(".".join(name))
-        self._copies, self.tables = {}, {}
+        for name, agreed in self.agreed.items():
+            if agreed.has_rows and name not in copies:
+                raise lost_in_conversion(".".join(name))
+        self._copies = {}
+        self.tables = {}
         self.equal_rows.replace({name: ALL for name, each in self.agreed.items() if each.has_rows})
         for name in self.agreed:
             if name in copies:
@@ -297,25 +306,38 @@ class Database:
     def write(self, change: RowsWritten) -> int:
         """Returns the number of rows. Raises ValueError if the table cannot have one of the keys."""
         name = change.owner, change.attribute
-        table, agreed = self.tables.get(name), self.agreed.get(name)
-        if self.catalog is None and agreed is not None and not (agreed.is_table or agreed.is_split):
+        table = self.tables.get(name)
+        agreed = self.agreed.get(name)
+        if self.catalog is None:
+            return self._write_before_catalog(change, table, agreed)
+        if table is None:
+            return 1
+        keys = _write(table, change, agreed)
+        if self.observers or table is not self.views.get(name):  # Usually `changed` has nothing to do.
+            self.changed(name, keys)
+        return len(keys or change.rows)
+
+    def _write_before_catalog(
+        self, change: RowsWritten, table: StoredTable | None, agreed: Agreed | None
+    ) -> int:
+        """This also notes which rows are equal on all replicas, and keeps the copies for the first catalog up to date."""
+        name = change.owner, change.attribute
+        if agreed is not None and not (agreed.is_table or agreed.is_split):
             self._resume_copy(name)  # The leader sends no range after a write of the only row.
-        if self._copies and name in self._copies:
+        if name in self._copies:
             _write(self._copies[name], change, agreed)
         if table is None:
             return 1
         keys = _write(table, change, agreed)
-        if self.catalog is not None:
-            if self.observers or table is not self.views.get(name):
-                self.changed(name, keys)
-        elif keys is None:
+        if keys is None:  # This node has encoded the rows in its own form.
             self.equal_rows.forget(name)
         elif not table.is_table:  # All nodes now have the leader's bytes of its only row.
             self.equal_rows.extend(name, ALL)
         return len(keys or change.rows)
 
     def emit(self, change: EventEmitted) -> None:
-        stream = self.streams[name := (change.owner, change.stream)]
+        name = change.owner, change.stream
+        stream = self.streams[name]
         stream.history.add(
             stream.events, change.event, len(change.event), change.position, self.agreed[name].history
         )
@@ -333,7 +355,8 @@ class Database:
 
     def replace(self, change: RowRange) -> bool:
         """Take the rows of the leader between two keys. Returns whether this node had other ones."""
-        table = self.tables.get(name := (change.owner, change.attribute))
+        name = change.owner, change.attribute
+        table = self.tables.get(name)
         if not change.start:
             self._resume_copy(name)
         if (copy := self._copies.get(name)) is not None and copy.is_table == change.is_table:
@@ -387,7 +410,8 @@ def _write(table: StoredTable, change: RowsWritten, agreed: Agreed | None) -> li
     if agreed is not None and agreed.is_table is not table.is_table:
         _write_other_form(table, change)
         return None
-    rows, keys = table.rows, table.decode_keys(change.keys)
+    rows = table.rows
+    keys = table.decode_keys(change.keys)
     for key, row in zip(keys, _DECODE_ROWS(change.rows), strict=True):
         if row is not None:
             rows.put(key, row)

@@ -80,7 +80,8 @@ _IS_RECORDED: Final = partial(is_not, None)
 def checked_item(effects: Effects) -> bytes:
     """Encode effects. Raises InvalidRequest unless they decode, because such an entry would stop every node."""
     try:
-        _DECODE_ITEM(item := encode_effects(effects))
+        item = encode_effects(effects)
+        _DECODE_ITEM(item)
     except (msgspec.MsgspecError, TypeError, ValueError, OverflowError) as error:
         raise InvalidRequest(f"the log cannot hold a value that the command has used: {error}") from None
     return item
@@ -88,7 +89,8 @@ def checked_item(effects: Effects) -> bytes:
 
 def pieces_of(items: Sequence[bytes], piece_bytes: int, *, are_ranges: bool = False) -> Iterator[bytes]:
     """The entries of the `EFFECTS` batches for these encoded items. Each has at most `piece_bytes`."""
-    whole, step = memoryview(listed(items)), piece_bytes - 1
+    whole = memoryview(listed(items))
+    step = piece_bytes - 1
     for start in range(0, len(whole), step):
         flags = (0 if start else _FIRST) | (0 if start + step < len(whole) else _LAST)
         yield bytes((flags | (_RANGES if are_ranges else 0),)) + whole[start : start + step]
@@ -156,7 +158,9 @@ class EffectsReader:
 
         The leader has appended them in one step with the batch that was read last. So they have its time, version and rules.
         """
-        items, batches, count = self._items, list[Batch](), 0
+        items = self._items
+        batches = list[Batch]()
+        count = 0
         effects = cast("list[Effects]", list(takewhile(_IS_RECORDED, items)))
         while upcoming and (batch := upcoming[0]).kind == Kind.ENTRIES and batch.term == self._term:
             if count + batch.count > len(effects):
@@ -180,22 +184,26 @@ class EffectsReader:
             self.clear()
         if not piece:
             return
+        is_first = piece[0] & _FIRST != 0
+        is_last = piece[0] & _LAST != 0
         data: bytes | bytearray = piece[1:]
-        if piece[0] & ~_RANGES != _FIRST | _LAST:
-            if piece[0] & _FIRST:
+        if not (is_first and is_last):  # A single piece needs no buffer.
+            if is_first:
                 self._pieces = bytearray()
             if self._pieces is None:
                 raise ValueError("the first piece of these effects is missing")
             self._pieces += data
             data = self._pieces
-        if piece[0] & _LAST and piece[0] & _RANGES:
+        if is_last and piece[0] & _RANGES:  # They wait for no call.
             self.ranges = _DECODE_RANGES(data)
             self.clear()
             return
-        if piece[0] & _LAST:
-            self._items, self._pieces = deque(decode_items(data)), None
+        if is_last:
+            self._items = deque(decode_items(data))
+            self._pieces = None
         self.is_waiting = True
 
     def clear(self) -> None:
-        self._pieces, self.is_waiting = None, False
+        self._pieces = None
+        self.is_waiting = False
         self._items.clear()

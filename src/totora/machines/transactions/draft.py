@@ -128,7 +128,7 @@ class Draft:
         "_added",
         "_exists",
         "_former",
-        "_is_own",
+        "_has_copy",
         "_keeps",
         "_keeps_scans",
         "_scanned_bytes",
@@ -145,8 +145,12 @@ class Draft:
     )
 
     def __init__(self, store: RowStore, rows: Rows, keeps_all: bool, lent: Lent | None) -> None:
-        self.store, self.rows, self.count, self.lent = store, rows, rows.count, lent
-        self._keeps_scans, self._keeps = keeps_all, keeps_all or store.codec.may_change
+        self.store = store
+        self.rows = rows
+        self.count = rows.count
+        self.lent = lent
+        self._keeps_scans = keeps_all
+        self._keeps = keeps_all or store.codec.may_change
         self.values: dict[Any, Any] = {}
         self.written: dict[Any, Any] = self.values if store.codec.may_change else {}
         self._exists: dict[Any, bool] = {}
@@ -155,8 +159,10 @@ class Draft:
         """The row of each key that was read, and None for each that was added. This saves a second search."""
         self.scanned: Scanned | None = None
         self.removed: list[Any] = []
-        self._is_own = self.is_cleared = False
-        self._added = self._scanned_bytes = 0
+        self.is_cleared = False
+        self._has_copy = False
+        self._added = 0
+        self._scanned_bytes = 0
         self.observer: Observer | None = None
 
     # -- reading
@@ -178,11 +184,14 @@ class Draft:
         """The value of a row. Raises KeyError."""
         value = self.values.get(key, _MISSING)
         if value is _MISSING:
-            if key in self._exists or (row := self.rows.get(key)) is None:
+            # `values` has each added key, so this one was removed if `_exists` has it.
+            row = None if key in self._exists else self.rows.get(key)
+            if row is None:
                 raise KeyError(key)
             value = self.store.codec.decode(row)
             if self._keeps:
-                self.values[key], self._former[key] = value, row
+                self.values[key] = value
+                self._former[key] = row
                 if self.observer is not None:
                     self.observer.touched.append(key)
         if self.lent is not None:
@@ -216,7 +225,8 @@ class Draft:
 
         Raises RuntimeError if one is added meanwhile, as a dictionary does, because the loop might never end.
         """
-        added, removed = self._added, len(self.removed)
+        added = self._added
+        removed = len(self.removed)
         for keys, _ in self.in_order().spans(start, stop, reverse=reverse):
             if not self.count:
                 return
@@ -287,13 +297,16 @@ class Draft:
         """Delete all rows, without reading them."""
         for each in self.values, self.written, self._exists:
             each.clear()
-        self.rows, self._is_own, self.count = self.rows.emptied(), True, 0
+        self.rows = self.rows.emptied()
+        self._has_copy = True
+        self.count = 0
         self.is_cleared = True
         self.observer = None
 
     def _take_copy(self) -> None:
-        if not self._is_own:
-            self.rows, self._is_own = self.rows.copy(), True
+        if not self._has_copy:
+            self.rows = self.rows.copy()
+            self._has_copy = True
 
     # -- the end
 
@@ -302,16 +315,24 @@ class Draft:
         return [(key, self.store.encode(key, value, checks)) for key, value in self.written.items()]
 
     def changed(self, encoded: Encoded, before: Rows) -> Encoded:
-        """The rows without those that were only read. A key that was removed and added again must be written."""
+        """The rows whose bytes differ from the stored ones. So it omits those that were only read, or assigned equal values.
+
+        A key that was removed and added again counts as new, so it must be written.
+        """
         if self.is_cleared:
             return encoded
-        known, find = self._former if self.rows is before else dict.fromkeys(self.removed), before.get
+        # `_former` is cleared when the draft takes its copy of the rows.
+        known = self._former if self.rows is before else dict.fromkeys(self.removed)
+        find = before.get
         return [(key, row) for key, row in encoded if row != (known[key] if key in known else find(key))]
 
     def require_read_as_stored(self, changed: Encoded, before: Rows) -> None:
         """Raises InvalidRequest if one of these rows may differ because of its decoding, which can depend on any setting."""
-        for key, _ in () if self.is_cleared else changed:
-            if (row := before.get(key)) and self.store.codec.changes(row) and key not in self.removed:
+        if self.is_cleared:
+            return
+        for key, _ in changed:
+            row = before.get(key)
+            if row and self.store.codec.changes(row) and key not in self.removed:
                 raise InvalidRequest(
                     f"__post_init__ changes {self.store.name_of(key)} when it is read, so the command would lose the stored "
                     "value: run the former code with its former settings until a command has corrected that value"
@@ -333,8 +354,9 @@ class Draft:
 
     def applied_to(self, rows: Rows, encoded: Encoded) -> Rows:
         """Make the changes to the rows that the draft began with, or to the copy that it has taken. Returns those."""
-        self._write_to(rows := self.rows if self._is_own else rows, encoded)
-        return rows
+        target = self.rows if self._has_copy else rows
+        self._write_to(target, encoded)
+        return target
 
     def _write_to(self, rows: Rows, encoded: Encoded) -> None:
         self._former.clear()
@@ -348,7 +370,9 @@ class Draft:
 
     def resume(self) -> None:
         """Continue after a commit with the same values, and the rows that are stored now."""
-        self.rows, self._is_own, self.count = self.store.table.rows, False, self.store.table.rows.count
+        self.rows = self.store.table.rows
+        self.count = self.rows.count
+        self._has_copy = False
         self.observer = None
 
     def drop(self) -> None:

@@ -43,7 +43,9 @@ class Group:
     stored: Calls
 
     def __init__(self, objects: Mapping[str, Any], database: Database) -> None:
-        self.objects, self.database, self.kept = objects, database, KeptRecords()
+        self.objects = objects
+        self.database = database
+        self.kept = KeptRecords()
         self.version = self.used_rules = self.next_number = 0
         self.restrict: Callable[[list[tuple[Draft, Encoded]], list[Change]], None] | None = None
 

@@ -109,7 +109,9 @@ class MigrationWatch:
     """
 
     def __init__(self, kept: KeptRecords) -> None:
-        self._kept, self.watched, self._rows_left = kept, kept.watch(), 0
+        self._kept = kept
+        self.watched = kept.watch()
+        self._rows_left = 0
 
     def end_row(self, drafts: Iterable[Draft]) -> None:
         """Also watch the values that this call has kept, or has stored again. Raises like `compare`."""

@@ -22,7 +22,8 @@ class QueryView:
 
     def __init__(self, *, is_pinned: bool) -> None:
         self.numbers: Mapping[Hashable, int] | None = None
-        self.is_pinned, self.is_outdated = is_pinned, False
+        self.is_pinned = is_pinned
+        self.is_outdated = False
 
     @property
     def is_consistent(self) -> bool:

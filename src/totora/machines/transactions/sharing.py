@@ -22,26 +22,31 @@ def require_unshared(encoded: Sequence[tuple[Draft, Encoded]], *, looks_inside: 
     for draft, _ in encoded:
         if draft.store.records_in:
             break
-        ids += map(id, draft.written.values()) if draft.store.codec.mutable else ()
+        if draft.store.codec.mutable:
+            ids += map(id, draft.written.values())
     else:  # Usually no row has records inside, and all are different objects.
         if len(set(ids)) == len(ids):
             return
-    places: dict[int, tuple[Draft, Any]] = {}
+    first_rows: dict[int, tuple[Draft, Any]] = {}
     for draft, _ in encoded:
-        store = draft.store
-        mutable, records_in = store.codec.mutable, store.records_in if looks_inside else None
-        for key, value in draft.written.items() if mutable or records_in else ():
-            place = draft, key
-            if type(value) in mutable and (first := places.setdefault(id(value), place)) is not place:
-                raise _refusal(first, place)
-            for record in records_in(value) if records_in else ():
-                if (first := places.setdefault(id(record), place)) is not place:
-                    raise _refusal(first, place)
+        mutable = draft.store.codec.mutable
+        records_in = draft.store.records_in if looks_inside else None
+        if not (mutable or records_in):
+            continue
+        for key, value in draft.written.items():
+            row = draft, key
+            if type(value) in mutable and first_rows.setdefault(id(value), row) is not row:
+                raise _refusal(first_rows[id(value)], row)
+            if records_in is None:
+                continue
+            for record in records_in(value):
+                if first_rows.setdefault(id(record), row) is not row:
+                    raise _refusal(first_rows[id(record)], row)
 
 
-def _refusal(*places: tuple[Draft, Any]) -> InvalidRequest:
-    first, second = (draft.store.name_of(key) for draft, key in places)
-    one, other = (draft.written[key] for draft, key in places)
+def _refusal(*rows: tuple[Draft, Any]) -> InvalidRequest:
+    first, second = (draft.store.name_of(key) for draft, key in rows)
+    one, other = (draft.written[key] for draft, key in rows)
     return InvalidRequest(
         f"{second} cannot be stored: it {'is the same object as' if one is other else 'shares a record with'} {first}, "
         "and rows share no objects: store the key of that row, or a copy"

@@ -54,7 +54,8 @@ class RowCodec:
         self._layout: Final = comparison.layout
         schema = schema_of(hint, allows_custom=True)
         self._to_stored = to_stored = ToStored(schema)
-        from_stored, decode = FromStored(schema), reader_of(hint)
+        from_stored = FromStored(schema)
+        decode = reader_of(hint)
         self.from_stored: Final = from_stored
         finish = (lambda row, _: to_stored(row)) if to_stored.is_needed else None
         self._check: Final = Check(decoder_of(hint), comparison.difference, finish, is_exact=exact_test(hint))
@@ -78,7 +79,8 @@ class RowCodec:
 
     def with_reading(self, reading: Reading) -> RowCodec:
         """The codec for one replica, whose rows need this step."""
-        codec, decode = copy(self), self.decode
+        codec = copy(self)
+        decode = self.decode
         codec.reading, codec.decode = reading, lambda row: decode(reading(row))
         return codec
 

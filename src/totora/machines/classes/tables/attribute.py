@@ -55,7 +55,8 @@ class RowAttribute(Attribute):
                     f"{kind.__name__}.{name} is a table, which has no constraints: annotate its keys or values instead"
                 )
             hint = inner
-        label, origin = f"{kind.__name__}.{name}", get_origin(hint) or hint
+        label = f"{kind.__name__}.{name}"
+        origin = get_origin(hint) or hint
         self.keys: KeyType | None = None
         row = key = hint
         if origin is Buckets:

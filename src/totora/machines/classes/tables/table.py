@@ -49,7 +49,9 @@ class TableView(Mapping[K, V]):
     @classmethod
     def _of(cls, store: Store, start: Any = None, stop: Any = None) -> Self:
         view = object.__new__(cls)
-        view._store, view._start, view._stop = store, start, stop
+        view._store = store
+        view._start = start
+        view._stop = stop
         return view
 
     @property

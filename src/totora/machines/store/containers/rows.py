@@ -43,7 +43,9 @@ class _Chunk:
     __slots__ = ("keys", "owner", "rows")
 
     def __init__(self, keys: list[Any], rows: list[bytes], owner: object) -> None:
-        self.keys, self.rows, self.owner = keys, rows, owner
+        self.keys = keys
+        self.rows = rows
+        self.owner = owner
         if len(keys) >= _UNTRACKED_MIN:
             untrack(keys)
             untrack(rows)
@@ -81,10 +83,15 @@ class Rows:
         self._token = object()
         self._shares_lists = original is not None
         if original is None:
-            self._bounds, self._chunks, self.count = [], [_Chunk([], [], self._token)], 0
+            self._bounds = []
+            self._chunks = [_Chunk([], [], self._token)]
+            self.count = 0
         else:
-            self._bounds, self._chunks, self.count = original._bounds, original._chunks, original.count
-            original._shares_lists, original._token = True, object()
+            self._bounds = original._bounds
+            self._chunks = original._chunks
+            self.count = original.count
+            original._shares_lists = True
+            original._token = object()
 
     def copy(self) -> Rows:
         return Rows(self)
@@ -105,7 +112,8 @@ class Rows:
 
     def existing(self, keys: list[Any]) -> list[bytes]:
         """The rows of these keys, which must exist. This is faster than `get` for each."""
-        chunks, bounds = self._chunks, self._bounds
+        chunks = self._chunks
+        bounds = self._bounds
         return [
             (chunk := chunks[bisect_right(bounds, key)]).rows[bisect_left(chunk.keys, key)] for key in keys
         ]
@@ -217,9 +225,11 @@ class Rows:
                     (max(first, last - limit), last) if reverse else (first, min(last, first + limit))
                 )
                 limit -= last - first
-                keys, rows = chunk.keys[first:last], chunk.rows[first:last]
+                keys = chunk.keys[first:last]
+                rows = chunk.rows[first:last]
                 if chunk.owner is None:
-                    keys, rows = list(keys), list(rows)
+                    keys = list(keys)
+                    rows = list(rows)
                 yield (keys[::-1], rows[::-1]) if reverse else (keys, rows)
             if bound is None or not limit:
                 return

@@ -34,27 +34,38 @@ def require_unique(before: Rows, draft: Draft, encoded: Encoded, waiting: Collec
     before: the rows with which the draft began.
     waiting: the fields that cannot be stored yet. All rows have their default, so their indexes do not bind.
     """
-    if before.derived is None or not (definitions := entries_of(before).definitions).unique:
+    if before.derived is None:
+        return
+    definitions = entries_of(before).definitions
+    if not definitions.unique:
         return
     old: dict[Any, Any] = {}
     new: dict[Any, Any] = {}
     for key, row in encoded:
-        if (former := before.get(key)) != row:
-            old[key], new[key] = definitions.fields_in(former), definitions.fields_in(row)
-    for index in definitions.unique if new else ():
+        former = before.get(key)
+        if former != row:
+            old[key] = definitions.fields_in(former)
+            new[key] = definitions.fields_in(row)
+    if not new:
+        return
+    for index in definitions.unique:
         if waiting and any(each in waiting for each in index.fields):
             continue
         heads = {key: _head(index, fields) for key, fields in new.items()}
         claimed: dict[bytes, Any] = {}
         for key, head in heads.items():
-            if head is None or head == _head(index, old[key]):
+            if head is None or head == _head(
+                index, old[key]
+            ):  # An existing duplicate does not fail the command.
                 continue
             if head in claimed:
                 raise not_unique(index, claimed[head], key)
             claimed[head] = key
-            for _, owner in index_in(before, index).items(head, head + END):
-                if heads[owner] == head if owner in heads else draft.has(owner):
-                    raise not_unique(index, owner, key)
+            for _, other in index_in(before, index).items(head, head + END):
+                # The same transaction may have changed or deleted the row that had these values.
+                keeps_values = heads[other] == head if other in heads else draft.has(other)
+                if keeps_values:
+                    raise not_unique(index, other, key)
 
 
 def _head(index: Definition, fields: Any) -> bytes | None:

@@ -94,27 +94,26 @@ class Check(NamedTuple):
 
     def stored(self, value: Any) -> bytes:
         """The bytes to store. Raises Unstorable, and RecursionError if the caller has left too little of the stack."""
-        encoded, finish = None, self.finish
+        encoded = None
+        finish = self.finish
         try:
             encoded = self.encode(value)
-            if self.is_exact(value):
+            if self.is_exact(value):  # The usual case, which needs no decoding.
                 return encoded if finish is None else finish(encoded, value)
+            # Each level needs a byte, so a short value needs no search.
             if len(encoded) > self.depth_max and is_too_deep(encoded, self.depth_max):
                 found = self._without_encoding(value)
-            elif (differs := self.difference(value, read := self.decode(encoded))) is not None:
-                found = differs
             else:
-                return encoded if finish is None else finish(encoded, read)
+                read = self.decode(encoded)
+                differs = self.difference(value, read)
+                if differs is None:
+                    return encoded if finish is None else finish(encoded, read)
+                found = differs
         except BaseException as error:  # The code of a record may raise anything, even SystemExit.
             if is_no_refusal(error) or (isinstance(error, RecursionError) and self._lacks_stack(encoded)):
                 raise
-            if encoded is None:
-                raise Unstorable(self._without_encoding(value)) from error
-            # msgspec names the place of its own errors.
-            path = (
-                None if isinstance(error, msgspec.ValidationError) else self._rejecting(value, type(error), 0)
-            )
-            raise Unstorable(Difference(path or "", _described(error))) from error
+            found = self._without_encoding(value) if encoded is None else self._without_decoding(value, error)
+            raise Unstorable(found) from error
         raise Unstorable(found)
 
     def _lacks_stack(self, encoded: bytes | None) -> bool:
@@ -126,30 +125,44 @@ class Check(NamedTuple):
 
     def _without_encoding(self, value: Any) -> Difference:
         """The place in a value that cannot be encoded or is too deep, and the reason."""
-        path, why = "", self._problem(value, 0) or _TOO_DEEP
+        path = ""
+        why = self._problem(value, 0) or _TOO_DEEP
         for level in range(1, PATH_STEPS_MAX + 1):
             for step, inner in _steps(value):
                 if problem := self._problem(inner, level):
-                    path, why, value = path + step, problem, inner
+                    path += step
+                    why = problem
+                    value = inner
                     break
             else:
                 break
         return Difference(path, why)
 
+    def _without_decoding(self, value: Any, error: BaseException) -> Difference:
+        """The place in a value whose decoding has raised this error, and the reason."""
+        if isinstance(error, msgspec.ValidationError):  # Its text names the place.
+            return Difference("", _described(error))
+        path = self._rejecting(value, type(error), 0)
+        return Difference(path or "", _described(error))
+
     def _problem(self, value: Any, level: int) -> str | None:
         error = failure_of(lambda: _require_depth(self.encode(as_text(value)), self.depth_max - level))
-        return (
-            None if error is None else _TOO_DEEP if isinstance(error, RecursionError) else _described(error)
-        )
+        if error is None:
+            return None
+        return _TOO_DEEP if isinstance(error, RecursionError) else _described(error)
 
     def _rejecting(self, value: Any, kind: type, level: int) -> str | None:
         """The path of the innermost record whose decoding raises this kind of error; None: there is none."""
-        for step, inner in _steps(value) if level < PATH_STEPS_MAX else ():
-            if (path := self._rejecting(inner, kind, level + 1)) is not None:
-                return step + path
-        if not level or not fields_of(type(value)):
+        if level < PATH_STEPS_MAX:
+            for step, inner in _steps(value):
+                path = self._rejecting(inner, kind, level + 1)
+                if path is not None:
+                    return step + path
+        is_inner_record = level > 0 and bool(fields_of(type(value)))
+        if not is_inner_record:
             return None
-        return "" if type(failure_of(lambda: _decoder_of(type(value))(self.encode(value)))) is kind else None
+        error = failure_of(lambda: _decoder_of(type(value))(self.encode(value)))
+        return "" if type(error) is kind else None
 
 
 def is_no_refusal(error: BaseException) -> bool:
