@@ -27,6 +27,32 @@ def test_calls_for_a_single_command(single):
     assert 0 < calls(single.follower) < 185
 
 
+@pytest.mark.parametrize(
+    "place",
+    [
+        "aio/server/upgrader.py",
+        "aio/server/requirements.py",
+        "aio/server/timer_runner.py",
+        "aio/server/job_types.py",
+        "aio/server/peers.py",
+        "aio/server/replica/",
+        "aio/server/apply/migration.py",
+        "aio/server/apply/parked.py",
+        "aio/server/apply/call_gate.py",
+        "aio/server/apply/query_scheduler.py",
+        "aio/server/apply/query_runner.py",
+        "machines/program/versions.py",
+        "machines/program/usability.py",
+        "Timekeeper.",
+        "Application.applied",
+    ],
+)
+def test_plain_write_calls_no_part_without_work(single, place):
+    """The leader applies each write at once. A periodic check may fall into the count, but it comes far less often."""
+    assert calls(single.leader, "Observers.applied") >= 1
+    assert not [name for name, times in single.leader.calls.items() if place in name and times > 0.25]
+
+
 def test_calls_for_each_further_command(single, many):
     further = many.commands - single.commands
     assert further > 1.5

@@ -58,7 +58,7 @@ BUGS: Final = (
     _bug(
         "snapshot_between_effects_and_calls",
         "No snapshot begins between effects and their calls.",
-        [(Applier.is_between_batches.fget, " or self._effects.is_waiting", "")],
+        [(Applier.is_between_batches.fget, "not self._effects.is_waiting and ", "")],
         ("node N stopped by itself", NO_EFFECTS),
         "test_requested_snapshot_waits_for_the_calls_of_committed_effects",
     ),

@@ -6,9 +6,9 @@ from typing import Final
 
 from tests.mutants.bug import Bug
 from totora.aio.api.watching import LogCursor
-from totora.aio.server.apply.applier import Applier
 from totora.aio.server.apply.call_gate import CallGate
 from totora.aio.server.apply.calls import _Range
+from totora.aio.server.apply.committed import CommittedBatches
 from totora.aio.server.requests.requests import Requests
 from totora.core import heartbeat, reads
 from totora.session.reads import ReadIndexes
@@ -136,9 +136,9 @@ BUGS: Final = (
         "paper 5.3",
         [
             (
-                Applier._take,
-                "(batch for batch in batches if batch.last_index <= self._commit_index)",
-                "(batches)",
+                CommittedBatches._take,
+                "[batch for batch in batches if batch.last_index <= self.commit_index]",
+                "batches",
             )
         ],
         violates=["all machines are in the state that the log leads to", "the history is not linearizable"],
@@ -151,9 +151,9 @@ BUGS: Final = (
         "etcd#18424",
         [
             (
-                Applier._loaded,
-                "if self._take(batches) or",
-                "if (self._take(batches) and self._take(batches)) or",
+                CommittedBatches._loaded,
+                "self._take(batches)",
+                "self._take(batches); self._take(batches)",
             )
         ],
         tests=["test_long_replay_yields_to_event_loop"],

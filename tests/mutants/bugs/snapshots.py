@@ -6,6 +6,7 @@ from typing import Final
 
 from tests.mutants.bug import Bug
 from totora.aio.server.apply.applier import Applier
+from totora.aio.server.apply.progress import Progress
 from totora.aio.server.replica.snapshots import Snapshots
 from totora.core import snapshots
 from totora.core.log import RaftLog
@@ -78,9 +79,9 @@ BUGS: Final = (
         "paper 7",
         [
             (
-                Applier._call_due,
-                "due[0] <= self.progress.applied_index",
-                "due[0] < self.progress.applied_index",
+                Applier._first_due,
+                "due.last_index <= self.progress.applied_index",
+                "due.last_index < self.progress.applied_index",
             ),
             (Snapshots._begin, "self._machine.progress.applied_index != at.index", "False"),
         ],
@@ -100,7 +101,7 @@ BUGS: Final = (
         "applied_again_after_a_snapshot",
         "A snapshot contains the applied index together with the state.",
         "etcd 3.5",
-        [(Applier.restored, "progress.first_index, progress.outcomes = index + 1, []", "pass")],
+        [(Progress.restart, "self.first_index = index + 1", "pass")],
         violates=["not within N virtual seconds"],
         tests=["test_no_command_is_repeated_after_a_snapshot"],
         unlikely="It needs a rare sequence of faults.",
@@ -207,7 +208,13 @@ BUGS: Final = (
         "batch_continued_during_a_snapshot",
         "No command is executed while a snapshot is installed.",
         "totora 0.2.0",
-        [(Applier._slice, "if progress.suspended:", "if False:")],
+        [
+            (
+                Applier.suspend,
+                "= Restoring(count)",
+                "= before if isinstance(before, InBatch) else Restoring(count)",
+            )
+        ],
         violates=["node N stopped by itself"],
         tests=["test_snapshot_arrives_within_a_batch"],
         unlikely="It needs a rare sequence of faults.",

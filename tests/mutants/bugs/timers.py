@@ -73,7 +73,7 @@ BUGS: Final = (
         "Timers run while the leader is busy.",
         (
             Applier._slice,
-            "if progress.unfinished is None and not self._pauses",
+            "if isinstance(progress.stage, READABLE) and not self._pauses",
             "if is_idle and not self._pauses",
         ),
         ["timers run while commands do"],

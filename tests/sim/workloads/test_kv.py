@@ -15,8 +15,8 @@ import pytest
 
 from tests.levels import by_level
 from tests.seeds import starting_with
-from totora.aio.server.apply.applier import Applier
 from totora.aio.server.apply.calls import Calls
+from totora.aio.server.apply.committed import CommittedBatches
 from totora.aio.server.requests.requests import Requests
 from totora.core import proposals
 from totora.core.batch import Batch
@@ -142,12 +142,12 @@ def calls_get_the_result_of_the_entry_before(patch: pytest.MonkeyPatch) -> None:
 
 
 def replay_skips_a_batch(patch: pytest.MonkeyPatch) -> None:
-    loaded = Applier._loaded
+    loaded = CommittedBatches._loaded
 
-    def hasty(self: Applier, batches: list[Batch] | RaftError) -> None:
+    def hasty(self: CommittedBatches, batches: list[Batch] | RaftError) -> None:
         loaded(self, batches if isinstance(batches, RaftError) else batches[:5] + batches[6:])
 
-    patch.setattr(Applier, "_loaded", hasty)
+    patch.setattr(CommittedBatches, "_loaded", hasty)
 
 
 SHORT = Plan(seed=0, workload="kv", seconds=20)

@@ -5,13 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import replace
 from inspect import Parameter
-from typing import Any, Protocol
+from typing import Any
 
 from ...errors import ConfigurationError
 from ...machines.program.signature import Signature, index_parameter
 from ...schema.catalog import Catalog
 from ...schema.schema import Schema
-from ...types import LogIndex
 from ...wire.entries import EntryCodec
 from .apply.applier import Applier
 from .apply.local_machine import LocalMachine, LocalObjects
@@ -23,6 +22,7 @@ from .health.application import Application
 from .health.metrics import Metric
 from .job_types import JobTypes
 from .node_links import NodeLinks
+from .observers import Observer, Permanent
 from .replica.confirmation import Confirmation
 from .replica.context import Context
 from .replica.every_node.replay import replay
@@ -40,13 +40,6 @@ from .stored.local import LocalStored
 from .stored.saver import StoredSaver
 from .stored.state import StoredState
 from .timer_runner import TimerRunner
-
-
-class Observer(Protocol):
-    """A part that acts when more entries are executed."""
-
-    def applied(self, index: LogIndex, /) -> None: ...
-    def stop(self) -> None: ...
 
 
 class MachineRuntime:
@@ -151,7 +144,7 @@ class ObjectsRuntime(MachineRuntime):
             links.releases.on_values = self._add_types
             self.admission = Admission(context, objects.program, links.releases, links.peers)
             self.admission.puts.add_former_types(stored)
-        self._needed_version = objects.needed_version
+        self._objects = objects
         self._application = Application(objects, context.progress, context.clock)
 
     def _add_types(self, values: dict[str, Schema]) -> None:
@@ -179,10 +172,12 @@ class ObjectsRuntime(MachineRuntime):
         self.timers = TimerRunner(self.context, requests, self._program, self._releases)
         self.context.engine.clocks.start()
         # Before the others, because each of them appends nothing until the entry of another is committed.
-        yield Requirements(self.context.engine, self._needed_version, self.context.guard)
+        yield Requirements(self.context.engine, self._objects, self.context.guard)
         yield from super().new_observers(requests)
-        yield from filter(None, [self.executor])
-        yield from (self.timers, self._application)
+        if self.executor is not None:
+            yield Permanent(self.executor.applied, self.executor.stop)
+        yield self.timers
+        yield self._application
 
     def metrics(self) -> Iterable[Metric]:
         return self._application.metrics()

@@ -17,6 +17,8 @@ from ...machines.program.program import Program
 from ...ports import Timer
 from ...session.groups import LENGTH_BYTES, Appended
 from ...types import LogIndex
+from .apply.progress import ignore
+from .observers import Observer
 from .replica.context import Context
 from .requests.releases import Releases
 from .requests.requests import Requests
@@ -47,7 +49,7 @@ class _Round(NamedTuple):
     pending: int
 
 
-class TimerRunner:
+class TimerRunner(Observer):
     """The timers of one node."""
 
     def __init__(
@@ -72,6 +74,11 @@ class TimerRunner:
         self._is_sending = False
         self._sent_index: LogIndex = 0
         self._full_round: _Round | None = None
+        program.group.on_timer = self.register
+
+    @property
+    def has_work(self) -> bool:
+        return bool(self.timers.dues)
 
     def applied(self, _: LogIndex) -> None:
         """More entries are executed. A new leader gets here as soon as its first entry is."""
@@ -81,6 +88,7 @@ class TimerRunner:
     def stop(self) -> None:
         """The node stops."""
         self._is_stopped = True
+        self._program.group.on_timer = ignore  # The objects may outlive the node.
         self._stop_waiting()
 
     def _stop_waiting(self) -> None:

@@ -33,6 +33,7 @@ from ...wire.texts import escaped
 from .apply.checksum_entries import ChecksumEntry
 from .execution.executor import Executor
 from .execution.migration import LeaderMigration
+from .observers import Observer
 from .peers import Peers
 from .replica.context import Context
 from .replica.every_node.tentative_migration import TentativeMigration
@@ -79,7 +80,7 @@ class _Poll(NamedTuple):
     deadline_ns: int
 
 
-class Upgrader:
+class Upgrader(Observer):
     """The upgrades of one node. replica: None: it has no state machine. executor: None: it does not migrate alone."""
 
     def __init__(
@@ -164,7 +165,7 @@ class Upgrader:
 
     def _begin(self, resolve: Callable[[UpgradeStatus | RaftError], None], *, force: bool) -> None:
         self._resolve, self._is_forced = resolve, force
-        self._engine.upgrade(UpgradeBegun())
+        self._begin_upgrade()
         self.review()
 
     def _review_poll(self, replica: Replica, poll: _Poll) -> None:
@@ -282,7 +283,7 @@ class Upgrader:
         comparison, now = self._compare(replica), replica.context.clock.now_ns()
         if comparison.is_confirmed and self._has_valid_state:
             self._comparison = None
-            self._engine.upgrade(UpgradeBegun())
+            self._begin_upgrade()
             self.review()
         elif leader.is_comparing and (comparison.difference or now >= self._pause_ns):
             self._engine.upgrade(UpgradeEnded())
@@ -304,10 +305,24 @@ class Upgrader:
         is_replaced = auditor.is_wrong or auditor.repair.source is not None
         return not (is_replaced or auditor.refuses_calls or self._replica.context.progress.is_unusable)
 
+    def _begin_upgrade(self) -> None:
+        """Otherwise an upgrade begins only with a term, and each change of the role registers all observers."""
+        self.register()
+        self._engine.upgrade(UpgradeBegun())
+
+    @property
+    def has_work(self) -> bool:
+        return self._is_upgrading or self.is_trying
+
+    @property
+    def _is_upgrading(self) -> bool:
+        """Whether an operator waits for an answer, or this node leads an upgrade."""
+        leader = self._engine.raft.role
+        return self._resolve is not None or (isinstance(leader, Leader) and leader.upgrade is not None)
+
     def applied(self, _: LogIndex) -> None:
         """More entries are executed."""
-        leader = self._engine.raft.role
-        if self._resolve is not None or (isinstance(leader, Leader) and leader.upgrade is not None):
+        if self._is_upgrading:
             self.review()
 
     def review(self) -> None:
@@ -323,13 +338,9 @@ class Upgrader:
             self._migration = None
             if self._outcome is None:
                 self._engine.upgrade(UpgradeEnded())
-        leader = raft.role
-        if (
-            not self._wants_comparison
-            and self._replica
-            and self._replica.context.clock.now_ns() >= self._keep_ns
-        ):
+        if self._is_comparison_unwanted:
             self._comparison = None
+        leader = raft.role
         if isinstance(leader, Leader) and leader.upgrade is not None and not leader.is_comparing:
             self._prepare(leader.upgrade)
         elif self._resolve is not None:
@@ -340,12 +351,23 @@ class Upgrader:
             self._review_comparison(self._replica, leader)
         elif leader.is_comparing:
             self._engine.upgrade(UpgradeEnded())
-        elif (
-            is_upgrade_due(raft.state)
-            and not (is_comparison_due(raft.state) or self._is_forbidden)
-            and self._has_valid_state
-        ):
-            self._engine.upgrade(UpgradeBegun())
+        elif self._may_begin_at_once:
+            self._begin_upgrade()
+
+    @property
+    def _is_comparison_unwanted(self) -> bool:
+        """Whether no upgrade needs the comparison, and no operator has asked for it lately."""
+        if self._replica is None or self._wants_comparison:
+            return False
+        return self._replica.context.clock.now_ns() >= self._keep_ns
+
+    @property
+    def _may_begin_at_once(self) -> bool:
+        """Whether an upgrade is due that needs neither an operator nor a comparison."""
+        state = self._engine.raft.state
+        if not is_upgrade_due(state) or is_comparison_due(state):
+            return False
+        return not self._is_forbidden and self._has_valid_state
 
     def _is_wanted(self, batch: Batch) -> bool:
         raft = self._engine.raft

@@ -178,6 +178,8 @@ class Timers(Replicated):
         self.calls[id] = call
         self._size_bytes += len(call)
         self._deadlines.put(id, due_ns)
+        if (group := self.__totora__.group) is not None:  # An object in a unit test has no node.
+            group.on_timer()
         if lag_ns and self._chains.add(id, self.now_ns, lag_ns):
             self._chains.behind = name_of_call(call), lag_ns
 

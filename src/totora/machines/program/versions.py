@@ -187,6 +187,10 @@ class Versions:
             versions.append(library_version(Rule.SCHEDULES))
         return joined(*versions) if any(versions) else 0
 
+    def may_outgrow(self, version: int) -> bool:
+        """Whether a command can make `needed_version` exceed this version without a call of `Group.depend_on`."""
+        return bool(self._later or self._with_rules) or library_of(version) < Rule.SCHEDULES
+
 
 def run_migration(replica: Replicated, name: str, version: int, *, is_tentative: bool) -> Steps[None]:
     """Raises MigrationFailed. is_tentative: see `Versions.migrate`."""

@@ -36,6 +36,7 @@ class Group:
     stored: encodes and executes the calls inside timers and idempotency keys.
     version: the one in force (`core.version_numbers`).
     used_rules: the latest ones that were passed to `depend_on`.
+    on_rules, on_timer: tell the node that `used_rules` has risen, or that a timer was set. Any thread may call them.
     next_number: where numbers continue since the last restore from a backup; 0: there was none.
     restrict: refuses a write set with an addition whose version is not in force; None: there is no such version.
     """
@@ -46,10 +47,14 @@ class Group:
         self.objects, self.database, self.kept = objects, database, KeptRecords()
         self.version = self.used_rules = self.next_number = 0
         self.restrict: Callable[[list[tuple[Draft, Encoded]], list[Change]], None] | None = None
+        self.on_rules: Callable[[], None] = lambda: None
+        self.on_timer: Callable[[], None] = lambda: None
 
     def depend_on(self, rules: int) -> None:
         """The current entry has an effect that it would not have before these rules. So the log must require them."""
-        self.used_rules = max(self.used_rules, rules)
+        if rules > self.used_rules:
+            self.used_rules = rules
+            self.on_rules()
 
 
 class Helpers(Protocol):

@@ -1,4 +1,4 @@
-"""Checks that no waiting query has missed the change that answers it."""
+"""Checks that no waiting query has missed the change that answers it, and no part of a node its work."""
 
 from __future__ import annotations
 
@@ -10,6 +10,18 @@ from ...errors import NotYet
 from ...machines.classes.waiters import topic_of
 
 WOKEN = "a query that has an answer is woken"
+REGISTERED = "an observer that has work is registered"
+
+
+def check_observers(runtime: Runtime) -> None:
+    """Raises AssertionError if a part of an idle node would not be called after the next entry, although it has work."""
+    # All are registered when another thread has finished with the state.
+    if runtime.machine is None or not runtime.machine.applier.is_between_batches:
+        return
+    for observer in runtime.observers:
+        assert observer.is_registered or not observer.has_work, (
+            f"{REGISTERED}: {type(observer).__name__} is not"
+        )
 
 
 def check_parked(runtime: Runtime) -> None:

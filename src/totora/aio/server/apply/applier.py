@@ -9,17 +9,16 @@ meanwhile, apart from slow queries on an earlier version of its rows (`threaded_
 
 from __future__ import annotations
 
-from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from functools import partial
 from itertools import islice
-from typing import Any, Final, Protocol, cast
+from typing import Final, NamedTuple, Protocol
 
 from ....config import Settings
 from ....core.batch import Batch, Kind
 from ....core.rules import Rule
 from ....core.skipping import skips_to
-from ....errors import ConfigurationError, ProtocolError, RaftError
+from ....errors import ConfigurationError, ProtocolError
 from ....machines.saving.reuse import require_former_set_up
 from ....machines.store.steps import Steps
 from ....machines.transactions.running import marked_steps
@@ -30,11 +29,14 @@ from ...system.rate_limit import RateLimiter
 from .batches import ExecutedBatches, RecordedBatches, Target
 from .call_gate import CallGate
 from .calls import Calls
+from .committed import CommittedBatches
+from .failures import Failures
 from .local_machine import LocalMachine
 from .long_calls import LongCalls
 from .migration import Migrator
 from .progress import SLOW_NS, Progress, Surroundings, ignore
 from .query_scheduler import QueryScheduler
+from .stages import BETWEEN_BATCHES, READABLE, SUSPENDED, BetweenBatches, InBatch, InSteps, Lent, Restoring
 from .threaded_queries import Host
 
 SLICE_STEPS_MAX: Final = 1_024
@@ -76,6 +78,14 @@ class ApplyObserver(Protocol):
         ...
 
 
+class _Due(NamedTuple):
+    """The arguments of a call of `Applier.at`."""
+
+    last_index: LogIndex
+    begin: Callable[[], None]
+    on_later: Callable[[Batch], None]
+
+
 class Applier:
     """The state machine of one node. It starts empty or with a snapshot, and executes the log from there on.
 
@@ -88,49 +98,66 @@ class Applier:
     while another thread restores the state (`suspend`). Otherwise a caller could get, or a file could keep, a state
     that no prefix of the log has.
 
-    chunk: the batches that were loaded last. upcoming: those that it has not begun.
+    `progress.stage` says what it is doing (`stages`).
+
+    `StoredApplier` uses only the public attributes, and the methods of the section "beginning a batch". It also replaces
+    `_new_queries` and `_new_gate`.
+
+    chunk_bytes: see `CommittedBatches`.
     """
 
-    def __init__(self, local: LocalMachine, around: Surroundings, settings: Settings) -> None:
-        self.local, self._time, self._around, self._clock = local, local.time, around, around.clock
-        self._slice_steps, self._portion_count, self._chunk_bytes = map(
-            settings.threshold, (SLICE_STEPS_MAX, PORTION, CHUNK_BYTES)
-        )
-        self.progress = progress = Progress()
-        self._run = run = Execution(self.warn, around.latest_version)
-        run.group = local.group
+    def __init__(
+        self, local: LocalMachine, around: Surroundings, settings: Settings, chunk_bytes: int = CHUNK_BYTES
+    ) -> None:
+        self.local = local
+        self._time = local.time
+        self._around = around
+        self._clock = around.clock
+        self._slice_steps = settings.threshold(SLICE_STEPS_MAX)
+        self._portion_count = settings.threshold(PORTION)
+        self._logged = RateLimiter(WARN_EVERY_NS)
+        self._observer: ApplyObserver | None = None
+        self._is_replaying = True
+        """Whether all batches of commands so far were older than this start."""
+
+        # When it works.
         self._turn = partial(around.guard, self._slice)
+        self._scheduled = False
+        self._portion: Timer | None = None
+        """Wakes it for committed entries that no caller waits for."""
+        self._pauses = 0
+        self._due: list[_Due] = []
+
+        # The callers.
+        self.progress = progress = Progress()
         self.calls = calls = Calls(lambda name: self.warn("wake_missed", object=name))
         self.long_calls: Final = LongCalls(local, self._clock, lambda: progress.applied_index)
-        on_end, readable_index = self._report_if_slow, progress.readable_index
-        host = Host(self._clock, around.log, readable_index, self.wake, on_end, around.read_time)
+        host = Host(
+            self._clock,
+            around.log,
+            progress.readable_index,
+            self.wake,
+            self._report_if_slow,
+            around.read_time,
+        )
         self._threaded: Final = None if around.new_threaded is None else around.new_threaded(calls, host)
         self.queries: Final = self._new_queries(host)
         self.gate: Final = self._new_gate()
+
+        # The batches.
+        self._run = Execution(self.warn, around.latest_version)
+        self._run.group = local.group
+        self.source: Final = CommittedBatches(
+            around.reader, progress, settings.threshold(chunk_bytes), self.wake
+        )
         self.migrator: Final = Migrator(local, progress, around.log, self._report_replay)
-        target = Target(local, progress, calls, run, around, settings)
+        self.failures: Final = Failures(local, around, self.warn)
+        target = Target(local, progress, calls, self._run, around, settings)
         self._executed: Final = ExecutedBatches(
-            target, self.long_calls, self._report_replay, on_end, self.warn
+            target, self.long_calls, self._report_replay, self._report_if_slow, self.failures
         )
         self._recorded: Final = RecordedBatches(target, self._executed)
         self._effects: Final = self._recorded.reader
-        self._batches: ExecutedBatches | RecordedBatches = self._executed
-        """The one of them that applies the current batch."""
-        self.chunk: Sequence[Batch] = ()
-        # Committed batches that are loaded but not started. A restore clears them, because the snapshot may
-        # contain them already.
-        self.upcoming: deque[Batch] = deque()
-        self._observer: ApplyObserver | None = None
-        self._is_replaying = True
-        self._pauses = 0
-        self._commit_index: LogIndex = 0
-        self._scheduled = False
-        self._portion: Timer | None = None
-        self._loading = False
-        self._on_replaced: Callable[[], None] | None = None
-        """See `lend`; None: the state machine is not lent."""
-        self._due: list[tuple[LogIndex, Callable[[], None], Callable[[Batch], None]]] = []
-        self._logged = RateLimiter(WARN_EVERY_NS)
 
     def _new_queries(self, host: Host) -> QueryScheduler:
         return QueryScheduler(
@@ -138,14 +165,15 @@ class Applier:
         )
 
     def _new_gate(self) -> CallGate:
-        return CallGate(self.local, self.progress, self.calls, self.queries, self.wake, self._expedite)
+        return CallGate(self.local, self.progress, self.calls, self.queries, self.wake, self.expedite)
 
     def start(self, applied_index: LogIndex, observer: ApplyObserver | None = None) -> None:
         """The state contains the entries up to `applied_index`. Execute the later ones when they are committed."""
         self._observer = observer
         self._time.start(self._clock, self._around.log, self._run)
         self.migrator.begin()
-        self.progress.first_index, self.progress.restored_index = applied_index + 1, applied_index
+        self.progress.first_index = applied_index + 1
+        self.progress.restored_index = applied_index
         self.review_release()
 
     def review_release(self) -> None:
@@ -154,8 +182,11 @@ class Applier:
 
     @property
     def is_between_batches(self) -> bool:
-        is_unfinished = self.progress.is_in_batch or self.progress.unfinished or self._effects.is_waiting
-        return not (is_unfinished or self.progress.suspended or self.migrator.tried)
+        """Whether the state is exactly that after `applied_index`, and a restart could continue from there."""
+        if not isinstance(self.progress.stage, BetweenBatches):
+            return False
+        # Effects that wait for their calls are no part of the state. Migrations that the leader has tried are ahead of it.
+        return not self._effects.is_waiting and self.migrator.tried is None
 
     # -- snapshots
 
@@ -166,7 +197,7 @@ class Applier:
 
         on_later: gets each later batch that must be applied first, because `index` is between effects and their last call.
         """
-        self._due.append((index, begin, on_later))
+        self._due.append(_Due(index, begin, on_later))
         self.wake()
 
     def pause(self) -> None:
@@ -182,49 +213,49 @@ class Applier:
 
         on_replaced: called if a snapshot replaces the state meanwhile. The caller must not use it or return it then.
         """
-        self._on_replaced = on_replaced
-        self.progress.suspended += 1
-        self.pause()
+        assert isinstance(self.progress.stage, BetweenBatches), "the state is lent only between two batches"
+        self.progress.stage = Lent(on_replaced)
 
     def take_back(self) -> None:
         """The state is as it was, or has the migrations of `Migrator.tried`."""
-        self._on_replaced = None
-        self.progress.suspended -= 1
-        self.resume()
+        assert isinstance(self.progress.stage, Lent), "only a lent state is taken back"
+        self.progress.stage = BETWEEN_BATCHES
+        self._around.on_changed()
+        self.wake()
         self.calls.parked.wake_all()
         self.gate.release()
 
     def suspend(self) -> None:
-        """Execute and answer nothing until `restored`, because another thread uses the state machine."""
+        """Execute and answer nothing until `restored`, because another thread replaces the state."""
         progress = self.progress
-        if (on_replaced := self._on_replaced) is not None:
-            self._on_replaced, progress.suspended = None, progress.suspended - 1
-            self.resume()
-            on_replaced()
-        progress.suspended += 1
+        before = progress.stage
+        count = before.count + 1 if isinstance(before, Restoring) else 1
+        progress.stage = Restoring(count)
+        if isinstance(before, Lent):
+            self.wake()
+            before.on_replaced()
         progress.former_index = max(progress.former_index, progress.applied_index)
+        progress.restore_count += 1
         if self._threaded is not None:
             self._threaded.state_replaced(progress.former_index)
         self.calls.state_replaced(progress.former_index)
-        progress.restore_count += 1
+        # The snapshot may contain the batches that were loaded or begun.
+        self.source.upcoming.clear()
         self._recorded.clear()
-        self.upcoming.clear()
-        progress.unfinished = self.queries.runner.unfinished = self.long_calls.command = None
-        self._batches, self._executed.entries = self._executed, iter(())
+        self._executed.clear()
+        self.queries.runner.unfinished = None
+        self.long_calls.command = None
 
     def restored(self, index: LogIndex) -> None:
         """The state contains the entries up to `index`."""
-        progress = self.progress
-        progress.suspended -= 1
-        if progress.suspended:
+        stage = self.progress.stage
+        assert isinstance(stage, Restoring), "each restore has suspended the applier"
+        stage.count -= 1
+        if stage.count:  # A later snapshot replaces this one.
             return
-        progress.first_index, progress.outcomes = index + 1, []
-        progress.command_index = progress.changed_index = progress.replayed_index = (
-            progress.quiet_until_ns
-        ) = 0
-        progress.restored_index, progress.is_in_batch, self._run.moment = index, False, None
-        progress.is_unusable = False
-        progress.digests.restart()
+        self.progress.restart(index)
+        self._run.moment = None
+        self._around.on_changed()
         self._time.begin()
         self.migrator.begin()
         if self._observer is not None:
@@ -236,8 +267,9 @@ class Applier:
 
     def committed(self, commit_index: LogIndex, *, is_urgent: bool = True) -> None:
         """is_urgent: callers on this node wait for these entries."""
-        self._commit_index = commit_index
-        if is_urgent or self.calls.count or commit_index >= self.progress.first_index + self._portion_count:
+        self.source.commit_index = commit_index
+        is_full_portion = commit_index >= self.progress.first_index + self._portion_count
+        if is_urgent or self.calls.count or is_full_portion:
             self.wake()
         elif self._portion is None and not self._scheduled:
             self._portion = self._clock.call_at(self._clock.now_ns() + PORTION_NS, self.wake)
@@ -251,100 +283,185 @@ class Applier:
             self._scheduled = True
             self._clock.call_soon(self._turn)
 
+    def expedite(self, index: LogIndex) -> None:
+        """A caller waits for this entry, so do not wait for more entries to execute together."""
+        if self._portion is not None and index <= self.source.commit_index:
+            self.wake()
+
+    # -- a slice
+
     def _slice(self) -> None:
+        """Apply entries, then answer queries, then tell the observers."""
         progress = self.progress
-        if progress.suspended:
+        queries = self.queries
+        if isinstance(progress.stage, SUSPENDED):
             self._scheduled = False
             return
-        # After an exception it stays scheduled forever, so a started entry is neither skipped nor executed twice.
-        if not self._has_queries:
-            self.queries.runner.drop()
+        if (
+            queries.runner.unfinished is not None and not queries.has_ready
+        ):  # It has timed out, or calls are held.
+            queries.runner.drop()
         self.long_calls.turns += 1
         self.long_calls.is_applying = True
         try:
             is_idle = self._execute_entries()
         finally:
             self.long_calls.is_applying = False
-        if progress.unfinished is None and not progress.suspended:
-            self.review_release()
-        if self._has_queries and progress.unfinished is None:
-            self.queries.answer()
+        if isinstance(progress.stage, READABLE):
+            if not self.local.is_known_usable:
+                self.review_release()
+            if self.calls.ready and queries.has_ready:
+                queries.answer()
+        # After an exception it stays scheduled forever, so a started entry is neither skipped nor executed twice.
         self._scheduled = False
-        self.queries.end_slice()
-        if not is_idle or self._has_queries:
+        queries.asked_ns = 0
+        if not is_idle or (self.calls.ready and self._has_queries):
             self.wake()
-        if progress.unfinished is None and not self._pauses and not progress.suspended:
+        if isinstance(progress.stage, READABLE) and not self._pauses:
             self._around.on_applied(progress.applied_index)
 
     @property
     def _has_queries(self) -> bool:
-        return self.queries.has_ready and not self.progress.suspended
+        return self.queries.has_ready and not self.progress.is_restoring
 
     def _execute_entries(self) -> bool:
         """Execute entries for one slice. Returns whether there is nothing more to do."""
         progress = self.progress
         if self._threaded is not None and self._threaded.slow:
-            has_work = self._due or progress.first_index <= self._commit_index
+            has_work = self._due or progress.first_index <= self.source.commit_index
             if not (has_work and self._threaded.may_change_state()):
                 return True
         progress.began_ns = self._clock.awake_ns()
         progress.until_ns = progress.began_ns + SLICE_NS
-        left, continued = self._slice_steps, progress.unfinished
-        while done := self._step(left):
-            left -= done
-            if not left or self._clock.awake_ns() >= progress.until_ns:
+        steps_left = self._slice_steps
+        continues_command = isinstance(progress.stage, InSteps)
+        while done := self._step(steps_left):
+            steps_left -= done
+            if not steps_left or self._clock.awake_ns() >= progress.until_ns:
                 return False
-            if continued and progress.unfinished is None:  # Queries go before the next long command.
+            # Queries go before the next long command.
+            if continues_command and not isinstance(progress.stage, InSteps):
                 return False
         return True
 
     def _step(self, steps: int) -> int:
-        """Execute some entries of a batch, or begin the next one. Returns the number of steps; 0: nothing can be done now."""
-        progress = self.progress
+        """Do the next work of the current stage. Returns the number of steps; 0: nothing can be done now."""
         if self.queries.runner.unfinished is not None:  # The rest of the slice belongs to that query.
             return steps
-        if progress.unfinished is not None:
-            self._advance(progress.unfinished)
+        stage = self.progress.stage
+        if isinstance(stage, InSteps):
+            self._advance(stage)
             return 1
-        if progress.is_in_batch:
-            return self._continue_batch(steps)
-        # After migrations that the leader has tried, the state is one entry ahead of its index, so it must not be saved.
-        if self._due and not self._pauses and self.is_between_batches and self._call_due():
-            return 1
-        if self._pauses or not (self.upcoming or self._refill()):
+        if isinstance(stage, InBatch):
+            return self._continue_batch(stage, steps)
+        if not isinstance(stage, BetweenBatches) or self._pauses:
             return 0
-        return self._begin_batch(steps)
+        if self._due and self.is_between_batches and (due := self._first_due()) is not None:
+            self._due.remove(due)
+            due.begin()
+            return 1
+        if not self.source.upcoming:
+            self.source.refill()
+        return self._begin_batch(steps) if self.source.upcoming else 0
+
+    def _first_due(self) -> _Due | None:
+        """The first call of `at` whose entry is reached."""
+        return next((due for due in self._due if due.last_index <= self.progress.applied_index), None)
+
+    def _advance(self, stage: InSteps) -> None:
+        """Run up to the next `yield`, which follows a whole step (`marked_steps`)."""
+        self.progress.stage = stage
+        if next(stage.steps, None) is None:
+            self.progress.stage = stage.then
+
+    # -- beginning a batch
 
     def _begin_batch(self, steps: int) -> int:
         """Begin the first of the upcoming batches. Returns the number of steps."""
-        progress = self.progress
-        batch = self.upcoming.popleft()
+        batch = self.source.upcoming.popleft()
+        batches: ExecutedBatches | RecordedBatches = self._executed
         if batch.kind == Kind.EFFECTS or self._effects.is_waiting:
-            for index, _, on_later in self._due:
-                if index < batch.first_index and self._effects.is_waiting:
-                    on_later(batch)
-            self.migrator.recorded = self._effects.of_migrations(batch)
-            # Whoever waits for an index must learn of each later batch.
-            if self._recorded.read(batch, None if self._due else self.upcoming):
-                self._batches = self._recorded
-            if self._effects.ranges and not progress.is_unusable:
-                self._advance(self._take_ranges(batch))
+            batches = self._pair_with_effects(batch)
+            if self._effects.ranges and not self.progress.is_unusable:
+                self._advance(InSteps(self._take_ranges(batch), BETWEEN_BATCHES))
                 return 1
         if batch.kind == Kind.EFFECTS:
             self._pass_effects(batch)
-        elif batch.kind != Kind.ENTRIES:
-            self._advance(self._pass_internal(batch))
-        elif self._must_enter(batch) or (
-            self._batches is self._executed and self.local.ends_agreement(batch)
-        ):
-            self._advance(self._enter_commands(batch))
-        else:  # The leader has appended it together with the previous one, so there is nothing to prepare.
-            self._batches.begin(batch)
-            return self._continue_batch(steps)
-        return 1
+            return 1
+        if batch.kind != Kind.ENTRIES:
+            self._advance(InSteps(self._pass_internal(batch), BETWEEN_BATCHES))
+            return 1
+        return self._begin_commands(batch, batches, steps)
 
-    def _must_enter(self, batch: Batch) -> bool:
-        return batch.rules != self._run.rules or self.migrator.is_due(batch) or not self._time.is_at(batch)
+    def _is_upgrade(self, batch: Batch) -> bool:
+        """Whether another version or other rules come into force with this batch."""
+        return batch.machine_version > self._time.version or batch.rules != self.local.rules
+
+    def _is_awaited_before(self, batch: Batch) -> bool:
+        """Whether a call of `at` waits for an entry that is not applied yet, and comes before this batch."""
+        return any(self.progress.applied_index < due.last_index < batch.first_index for due in self._due)
+
+    def _enter(self, batch: Batch) -> Steps[None]:
+        """Give the state machine the rules, the version and the time of a batch."""
+        has_other_rules = batch.rules != self._run.rules
+        self._run.rules = batch.rules
+        if batch.first_index == 1:
+            if has_other_rules:  # The initial state may depend on them.
+                self._time.use_version(self._time.version)
+            self.local.first_rules = batch.rules
+            if batch.rules < Rule.OWN_VIEWS:
+                require_former_set_up(self.local.replicas.values())
+        if self._is_upgrade(batch):
+            yield from self._upgrade(batch)
+            self.calls.parked.wake_all()
+            self._around.on_changed()
+        began_ns = self._clock.now_ns()
+        if (yield from self._time.follow_in_steps(batch)):
+            self._report_if_slow("pass_time", began_ns)
+            if self.calls.parked.queries:
+                self.calls.parked.changed()
+
+    def _upgrade(self, batch: Batch) -> Steps[None]:
+        """From this batch on, every node uses another version of the state machine."""
+        try:
+            if (yield from self.migrator.upgrade(batch, may_migrate=not self.progress.is_unusable)):
+                self.progress.changed_index = batch.last_index
+        except ConfigurationError as error:
+            if self._observer is None:  # No member can supply the state.
+                raise
+            self._observer.cannot_execute(batch, error)
+            self.progress.is_unusable = True
+
+    def _pass_internal(self, batch: Batch) -> Steps[None]:
+        """Pass a batch of a leader. It has no commands, but something may expire, and a query may wait for it."""
+        progress = self.progress
+        deadline_ns = self._time.next_deadline()
+        yield from self._enter(batch)
+        if deadline_ns is not None and deadline_ns <= self._time.age_ns:
+            progress.changed_index = batch.last_index
+        progress.first_index = batch.last_index + 1
+        if skips_to(batch) == progress.first_index:  # The cluster was restored from a backup.
+            progress.digests.restart()
+            self._time.skip_numbers(progress.first_index)
+            self.calls.parked.wake_all()
+            progress.changed_index = batch.last_index
+        self.migrator.passed(batch)
+        if self._observer is not None:
+            self._observer.passed(batch)
+        self.calls.reached(batch.last_index)
+
+    # -- effects
+
+    def _pair_with_effects(self, batch: Batch) -> ExecutedBatches | RecordedBatches:
+        """Read a batch that has effects, or follows them. Returns the way to apply it, if it has calls."""
+        if self._effects.is_waiting:
+            for due in self._due:
+                if due.last_index < batch.first_index:
+                    due.on_later(batch)
+        self.migrator.recorded = self._effects.of_migrations(batch)
+        # Whoever waits for an index must learn of each later batch, so they cannot form a group.
+        may_join = None if self._due else self.source.upcoming
+        return self._recorded if self._recorded.read(batch, may_join) else self._executed
 
     def _take_ranges(self, batch: Batch) -> Steps[None]:
         """Apply the row ranges that end with this batch of effects. A type among them may need many steps."""
@@ -358,64 +475,72 @@ class Applier:
     def _pass_effects(self, batch: Batch) -> None:
         """The leader has given this batch the version and the rules of the previous one."""
         self.progress.first_index += 1
-        self.calls.reached(batch.last_index)
+        if self.calls.count:
+            self.calls.reached(batch.last_index)
 
-    def _continue_batch(self, steps: int) -> int:
+    # -- commands
+
+    def _begin_commands(self, batch: Batch, batches: ExecutedBatches | RecordedBatches, steps: int) -> int:
+        """Returns the number of steps."""
+        stage = InBatch(batches)
+        must_enter = not self._time.is_at(batch) or batch.rules != self._run.rules or self._is_upgrade(batch)
+        if must_enter or (batches is self._executed and self.local.ends_agreement(batch)):
+            self._advance(InSteps(self._prepare_commands(batch, batches, must_enter=must_enter), stage))
+            return 1
+        # The leader has appended it together with the previous one, so there is nothing to prepare.
+        batches.begin(batch)
+        self.progress.stage = stage
+        return self._continue_batch(stage, steps)
+
+    def _prepare_commands(
+        self, batch: Batch, batches: ExecutedBatches | RecordedBatches, *, must_enter: bool
+    ) -> Steps[None]:
+        if must_enter:
+            yield from self._enter(batch)
+        if batches is self._executed and self.local.ends_agreement(batch):
+            yield from self.local.end_agreement()
+        batches.begin(batch)
+
+    def _continue_batch(self, stage: InBatch, steps: int) -> int:
         """Execute at most this many entries, or end the batch. Returns the number of steps."""
         progress = self.progress
+        batches = stage.batches
         outcomes = progress.outcomes
         before = len(outcomes)
         try:
-            self._batches.apply(islice(cast(Any, self._batches.entries), steps))
+            rest = batches.apply(islice(batches.entries, steps))
         except ProtocolError as error:
             raise RuntimeError(
                 f"a committed batch is damaged after entry {progress.applied_index}"
             ) from error
-        done = len(outcomes) - before + bool(progress.unfinished)
-        is_complete = not done or progress.first_index + len(outcomes) - 1 == progress.last_index
-        if outcomes and progress.unfinished is None and is_complete:
-            self._end_batch(outcomes)
+        done = len(outcomes) - before
+        if rest is not None:
+            progress.stage = InSteps(rest, stage)
+            return done + 1
+        is_complete = not done or progress.first_index + len(outcomes) - 1 == batches.last_index
+        if outcomes and is_complete:
+            self._end_batch(stage)
             return done or 1
         return done
 
-    def _advance(self, steps: Steps[None]) -> None:
-        """Run up to the next `yield`, which follows a whole step (`marked_steps`)."""
-        self.progress.unfinished = steps
-        if next(steps, None) is None:
-            self.progress.unfinished = None
+    def _end_batch(self, stage: InBatch) -> None:
+        """Return the results to their callers, who may use the applier at once. So it leaves the batch first."""
+        progress = self.progress
+        first_index = progress.first_index
+        outcomes = progress.outcomes
+        moment = self._run.moment
+        progress.stage = BETWEEN_BATCHES
+        progress.first_index = first_index + len(outcomes)
+        progress.command_index = progress.first_index - 1
+        progress.outcomes = []
+        self._run.moment = None
+        stage.batches.end(first_index, outcomes, moment)
+        if self.calls.count:
+            self.calls.reached(progress.first_index - 1)
+        if self.calls.parked.queries:
+            self.calls.parked.changed()
 
-    def _call_due(self) -> bool:
-        """Call one of the functions that `at` has got, if its entry is reached."""
-        due = next((due for due in self._due if due[0] <= self.progress.applied_index), None)
-        if due is not None:
-            self._due.remove(due)
-            due[1]()
-        return due is not None
-
-    def _enter(self, batch: Batch) -> Steps[None]:
-        """Give the state machine the rules, the version and the time of a batch."""
-        if batch.rules != self._run.rules:
-            self._run.rules = batch.rules
-            if batch.first_index == 1:
-                self._time.use_version(self._time.version)  # The initial state may depend on the rules.
-        if batch.first_index == 1:
-            self.local.first_rules = batch.rules
-        if batch.first_index == 1 and batch.rules < Rule.OWN_VIEWS:
-            require_former_set_up(self.local.replicas.values())
-        if self.migrator.is_due(batch):
-            yield from self._upgrade(batch)
-        began_ns = self._clock.now_ns()
-        if (yield from self._time.follow_in_steps(batch)):
-            self._report_if_slow("pass_time", began_ns)
-            if self.calls.parked:
-                self.calls.parked.changed()
-
-    def _enter_commands(self, batch: Batch) -> Steps[None]:
-        if self._must_enter(batch):
-            yield from self._enter(batch)
-        if self._batches is self._executed and self.local.ends_agreement(batch):
-            yield from self.local.end_agreement()
-        self._batches.begin(batch)
+    # -- reports, and the end
 
     def _report_replay(self, batch: Batch) -> None:
         """The code of the user runs for this batch, which may be older than this start."""
@@ -424,36 +549,6 @@ class Applier:
             if self._is_replaying:
                 self.progress.replayed_index = batch.last_index
                 self._observer.replaying()
-
-    def _pass_internal(self, batch: Batch) -> Steps[None]:
-        """Pass a batch of a leader. It has no commands, but something may expire, and a query may wait for it."""
-        progress = self.progress
-        deadline_ns = self._time.next_deadline()
-        yield from self._enter(batch)
-        if deadline_ns is not None and deadline_ns <= self._time.age_ns:
-            progress.changed_index = batch.last_index
-        progress.first_index = batch.last_index + 1
-        if skips_to(batch) == progress.first_index:
-            progress.digests.restart()
-            self._time.skip_numbers(progress.first_index)
-            self.calls.parked.wake_all()
-            progress.changed_index = batch.last_index
-        self.migrator.passed(batch)
-        if self._observer is not None:
-            self._observer.passed(batch)
-        self.calls.reached(batch.last_index)
-
-    def _upgrade(self, batch: Batch) -> Steps[None]:
-        """From this batch on, every node uses another version of the state machine."""
-        try:
-            if (yield from self.migrator.upgrade(batch, may_migrate=not self.progress.is_unusable)):
-                self.progress.changed_index = batch.last_index
-        except ConfigurationError as error:
-            if self._observer is None:  # No member can supply the state.
-                raise
-            self._observer.cannot_execute(batch, error)
-            self.progress.is_unusable = True
-        self.calls.parked.wake_all()
 
     def _report_if_slow(self, name: str, began_ns: int) -> None:
         if (duration_ns := self._clock.now_ns() - began_ns) >= SLOW_NS:
@@ -467,48 +562,6 @@ class Applier:
         """Log an event, unless it was just logged with these fields. details: further fields."""
         if self._logged.allows((event, *fields.values()), self._clock.now_ns()):
             self._around.log(level, event, **fields, **details or {}, index=self.progress.applied_index + 1)
-
-    def _end_batch(self, outcomes: list[object]) -> None:
-        progress = self.progress
-        first_index, batches, moment = progress.first_index, self._batches, self._run.moment
-        progress.first_index, progress.outcomes = first_index + len(outcomes), []
-        progress.command_index = progress.first_index - 1
-        progress.is_in_batch, self._run.moment, self._batches = False, None, self._executed
-        batches.end(first_index, outcomes, moment)
-        self.calls.reached(progress.first_index - 1)
-        if self.calls.parked:
-            self.calls.parked.changed()
-
-    def _refill(self) -> bool:
-        start = self.progress.first_index
-        if self._loading or start > self._commit_index:
-            return False
-        batches = self._around.reader.log.batches_from(start, self._chunk_bytes)
-        if batches is None:
-            self._loading = True
-            self._around.reader.load_stored(start, self._commit_index, self._loaded)
-            return False
-        return self._take(batches)
-
-    def _loaded(self, batches: list[Batch] | RaftError) -> None:
-        self._loading = False
-        # What cannot be read stops the node: the reader has seen to that.
-        if not isinstance(batches, RaftError):
-            overtaken = bool(batches) and batches[0].first_index != self.progress.first_index
-            if self._take(batches) or overtaken:
-                self.wake()
-
-    def _take(self, batches: list[Batch]) -> bool:
-        if not self.progress.suspended and batches and batches[0].first_index == self.progress.first_index:
-            self.chunk = batches
-            # Later entries may still be replaced.
-            self.upcoming.extend(batch for batch in batches if batch.last_index <= self._commit_index)
-        return bool(self.upcoming)
-
-    def _expedite(self, index: LogIndex) -> None:
-        """A caller waits for this entry, so do not wait for more entries to execute together."""
-        if self._portion is not None and index <= self._commit_index:
-            self.wake()
 
     def stop(self, cause: BaseException | None) -> None:
         """The node stops. End all calls."""

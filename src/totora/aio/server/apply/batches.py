@@ -10,7 +10,7 @@ from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from io import BytesIO
 from itertools import islice
-from typing import Any, Final, NamedTuple, NoReturn, TypeAlias
+from typing import Any, Final, NamedTuple, TypeAlias
 
 from ....config import Settings
 from ....core.batch import Batch
@@ -18,22 +18,17 @@ from ....core.rules import Rule
 from ....deferred import DEFERRED
 from ....errors import (
     CommandFailed,
-    ConfigurationError,
-    DecodeFailed,
-    InvalidRequest,
-    LocalFailure,
-    RaftError,
 )
 from ....machines.store.effects import Effects, EffectsReader
 from ....machines.store.steps import Steps, Unfinished
 from ....machines.transactions import nesting
-from ....machines.transactions.local_failures import is_local
 from ....machines.transactions.running import RUNNING, Moment, marked_steps
 from ....schema.depth import CALL_DEPTH_MAX, is_too_deep
 from ....types import FAR_NS, LogIndex
 from ....wire.results import Results, encode_with_digests, encode_without_digests
 from ...api.execution import Execution
 from .calls import Calls
+from .failures import Failures
 from .local_machine import LocalMachine
 from .long_calls import DECODING, LongCalls
 from .progress import SLOW_NS, Progress, Surroundings
@@ -70,33 +65,45 @@ class ExecutedBatches:
         long_calls: LongCalls,
         on_begin: Callable[[Batch], None],
         on_end: Callable[[str, int], None],
-        warn: Callable[[str], None],
+        failures: Failures,
     ) -> None:
         self._local, self._progress, self._calls, self._run, self._around, settings = target
-        self._time, self._clock, self._long_calls = self._local.time, self._around.clock, long_calls
-        self._on_begin, self._on_end, self._warn = on_begin, on_end, warn
-        self._skipped, self._whole_count = frozenset(settings.skip_entries), settings.threshold(WHOLE_MAX)
+        self._time = self._local.time
+        self._clock = self._around.clock
+        self._long_calls = long_calls
+        self._on_begin = on_begin
+        self._on_end = on_end
+        self._failures = failures
+        self._skipped = frozenset(settings.skip_entries)
+        self._whole_count = settings.threshold(WHOLE_MAX)
+        self.entries = _NO_ENTRIES
+        self.last_index: LogIndex = 0
+
+    def clear(self) -> None:
         self.entries = _NO_ENTRIES
 
     def begin(self, batch: Batch) -> None:
         self._around.settle((batch,))
-        self._progress.is_in_batch, self._run.moment = True, Moment(batch, self._time.age_ns)
-        self._progress.last_index = batch.last_index if batch.count == 1 else 0
+        self._run.moment = Moment(batch, self._time.age_ns)
+        self.last_index = batch.last_index if batch.count == 1 else 0
         self.entries = payloads_of(batch) if batch.count <= self._whole_count else batch.each_payload()
         self._on_begin(batch)
 
-    def apply(self, payloads: Iterable[_Payload]) -> None:
+    def apply(self, payloads: Iterable[_Payload]) -> Steps[None] | None:
         """The work for each entry. Everything that can be done once for a batch is done elsewhere."""
         progress = self._progress
-        local, run = self._local, self._run
-        read, apply = (
-            local.reader().read,
-            self._apply_unless_skipped if self._skipped else local.start_command,
-        )
+        local = self._local
+        run = self._run
+        read = local.reader().read
+        apply = self._apply_unless_skipped if self._skipped else local.start_command
         if progress.is_unusable:
             apply = _leave_out
-        awake_ns, until_ns = self._clock.awake_ns, progress.until_ns
-        done, outer, long_calls = progress.outcomes.append, sys.exception(), self._long_calls
+        awake_ns = self._clock.awake_ns
+        until_ns = progress.until_ns
+        done = progress.outcomes.append
+        outer = sys.exception()
+        long_calls = self._long_calls
+        rest: Steps[None] | None = None
         shallow_bytes = local.depth_max if run.rules >= Rule.DEPTH_LIMIT else sys.maxsize
         local.running[run] = None
         try:
@@ -114,18 +121,19 @@ class ExecutedBatches:
                             local.require_finished(command, result)
                         done(result)
                 except Unfinished as unfinished:
-                    progress.unfinished = self._finish_command(payload, unfinished.steps, outer)
-                    return
+                    rest = self._finish_command(payload, unfinished.steps, outer)
+                    break
                 except BaseException as error:
-                    done(self.failed(progress.applied_index + 1, payload, error, outer))
+                    done(self._failures.outcome(progress.applied_index + 1, payload, error, outer))
                 if awake_ns() >= until_ns:
                     if (duration_ns := awake_ns() - progress.began_ns) >= SLOW_NS:
                         self._around.on_slow(self._local.name_of(payload), duration_ns)
-                    return
+                    break
         finally:
-            if progress.unfinished is None:
+            if rest is None:
                 long_calls.command = None
             del local.running[run]
+        return rest
 
     def _finish_command(
         self, payload: _Payload, steps: Steps[object], outer: BaseException | None
@@ -134,7 +142,7 @@ class ExecutedBatches:
         try:
             outcome = yield from marked_steps(self._run, steps)
         except Exception as error:
-            outcome = self.failed(self._progress.applied_index + 1, payload, error, outer)
+            outcome = self._failures.outcome(self._progress.applied_index + 1, payload, error, outer)
         self._progress.outcomes.append(outcome)
         self._long_calls.command = None
         self._on_end(self._local.name_of(payload), began_ns)
@@ -146,37 +154,6 @@ class ExecutedBatches:
             raise RuntimeError(SKIPPED)
         return self._local.start_command(command)
 
-    def fail_locally(self, index: LogIndex, name: str, error: BaseException) -> NoReturn:
-        """Stop the node, because other nodes may not get this error."""
-        self._around.log("error", "local_failure", index=index, command=name, cause=type(error).__name__)
-        place = f"in entry {index} ({name}); if it stops every node, see Settings.skip_entries"
-        # The event loop would ignore other errors.
-        if not isinstance(error, Exception | SystemExit | KeyboardInterrupt):
-            raise LocalFailure(f"{type(error).__name__} {place}") from error
-        error.add_note(place)
-        raise error
-
-    def failed(
-        self, index: LogIndex, payload: _Payload, error: BaseException, outer: BaseException | None
-    ) -> RaftError:
-        """The outcome of a command that has raised an error. outer: see `is_local`."""
-        if not isinstance(error, Exception) or is_local(error, self._local.rules, outer):
-            self.fail_locally(index, self._local.name_of(payload), error)
-        try:
-            self._local.reader().decode(payload)
-        except ValueError as wrong:
-            if (why := self._local.refusal_in(payload)) is not None:
-                return CommandFailed(index, InvalidRequest(why))
-            if self._around.must_decode():
-                raise ConfigurationError(
-                    f"this node has another entry type than its cluster: entry {index}: "
-                    f"{self._local.codec.explain_payload(payload, wrong)}"
-                ) from wrong
-            # A client process may send anything. All members have this entry type, so all of them pass it over.
-            self._warn("entry_passed_over")
-            return DecodeFailed(index, str(wrong))
-        return CommandFailed(index, error)
-
     def end(self, first_index: LogIndex, outcomes: list[object], moment: Moment | None) -> None:
         progress = self._progress
         progress.batch_count += 1
@@ -187,7 +164,9 @@ class ExecutedBatches:
         try:
             results, digests = encode_outcomes(outcomes, self._local.rules)
         except MemoryError as error:
-            self.fail_locally(first_index, f"the results up to entry {progress.command_index}", error)
+            self._failures.fail_locally(
+                first_index, f"the results up to entry {progress.command_index}", error
+            )
         self._local.state.kept.add(first_index, results)
         progress.digests.applied(first_index, digests)
         if self._run.has_omitted_result:
@@ -216,6 +195,7 @@ class RecordedBatches:
         self._skipped, self._apply_effects = frozenset(settings.skip_entries), self._local.effects_applier()
         self.reader: Final = EffectsReader()
         self.entries = _NO_ENTRIES
+        self.last_index: LogIndex = 0
         self._group: Sequence[Batch] = ()
         """The batches that are applied together, because all their calls have effects. Empty: there is a single other batch."""
 
@@ -246,19 +226,19 @@ class RecordedBatches:
 
     def begin(self, batch: Batch) -> None:
         self._around.settle(self._group or (batch,))
-        self._progress.is_in_batch = True
         if self._group:
-            self._progress.last_index = self._group[-1].last_index
+            self.last_index = self._group[-1].last_index
         else:
             self._run.moment = Moment(batch, self._time.age_ns)
-            self._progress.last_index = batch.last_index if batch.count == 1 else 0
+            self.last_index = batch.last_index if batch.count == 1 else 0
 
-    def apply(self, entries: Iterable[Effects | _Payload]) -> None:
+    def apply(self, entries: Iterable[Effects | _Payload]) -> Steps[None] | None:
         """An error stops the node, because the leader has decided their outcomes."""
         progress = self._progress
         for entry in entries:
             if not isinstance(entry, Effects):
-                self._executed.apply((entry,))
+                if (rest := self._executed.apply((entry,))) is not None:
+                    return rest
             elif progress.is_unusable:
                 progress.outcomes.append(None)
             else:
@@ -269,11 +249,12 @@ class RecordedBatches:
                 try:
                     progress.outcomes.append(self._apply_effects(entry))
                 except Unfinished as unfinished:
-                    progress.unfinished = self._finish_effects(unfinished.steps)
+                    return self._finish_effects(unfinished.steps)
                 finally:
                     del RUNNING[self._run]
-            if progress.unfinished is not None or self._clock.awake_ns() >= progress.until_ns:
-                return
+            if self._clock.awake_ns() >= progress.until_ns:
+                break
+        return None
 
     def _finish_effects(self, steps: Steps[object]) -> Steps[None]:
         self._progress.outcomes.append((yield from marked_steps(self._run, steps)))
@@ -289,14 +270,15 @@ class RecordedBatches:
         progress.changed_index, progress.quiet_until_ns = progress.command_index, 0
         kept, calls = self._local.state.kept, self._calls
         progress.digests.applied(first_index, bytes(len(outcomes)))
-        own = [
-            outcomes[batch.first_index - first_index : batch.last_index - first_index + 1] for batch in group
-        ]
-        for batch, each in zip(group, own, strict=True):
+        own: list[tuple[LogIndex, list[object]]] = []
+        for batch in group:
+            start = batch.first_index - first_index
+            each = outcomes[start : start + batch.count]
             kept.add(batch.first_index, encode_without_digests(each))
+            own.append((batch.first_index, each))
         if calls.count:
-            for batch, each in zip(group, own, strict=True):
-                calls.applied(batch.first_index, each)
+            for index, each in own:
+                calls.applied(index, each)
 
 
 def encode_outcomes(outcomes: Sequence[object], rules: int) -> tuple[Results, bytes]:

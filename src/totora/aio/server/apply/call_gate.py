@@ -13,6 +13,7 @@ from .local_machine import LocalMachine
 from .parked import Caller
 from .progress import Progress
 from .query_scheduler import QueryScheduler
+from .stages import SUSPENDED, InSteps
 
 PENDING_CALLS_MAX: Final = 65_536
 """The maximum number of commands and queries that wait for the state machine. A group that has begun may exceed it."""
@@ -52,7 +53,8 @@ class CallGate:
 
     def review(self) -> bool:
         """The state has changed. Call this before any query reads it. Returns whether it has become unusable."""
-        before, self.unusable = self.unusable, self._local.why_unusable()
+        before = self.unusable
+        self.unusable = self._local.why_unusable()
         if before != self.unusable:
             self.restrict(refusal=self.quarantine, is_held=self._is_held)
             self.on_unusable(self.unusable is not None)
@@ -60,8 +62,10 @@ class CallGate:
 
     def restrict(self, *, refusal: str | None, is_held: bool) -> None:
         """Refuse all calls for a reason, or let them wait, because the state is in doubt. Commands are still executed."""
-        self.quarantine, refusal = refusal, refusal or self.unusable
-        self.refusal, self._is_held = refusal, is_held
+        self.quarantine = refusal
+        refusal = refusal or self.unusable
+        self.refusal = refusal
+        self._is_held = is_held
         if refusal is not None:
             self.calls.refuse(refusal, lambda: Unavailable(refusal))
             if self._threaded is not None:
@@ -73,7 +77,7 @@ class CallGate:
         self.on_restricted()
 
     def release(self) -> None:
-        if not self._is_held and not self._progress.suspended:
+        if not self._is_held and not self._progress.is_restoring:
             self.calls.release(self._progress.first_index - 1, self._remembered)
         self._wake()
 
@@ -112,10 +116,12 @@ class CallGate:
         """Answer a query once the entries up to `index` are executed. `respond` gets the answer or a RaftError once."""
         progress = self._progress
         index = max(index, progress.former_index)
+        must_wait = self._is_held or isinstance(progress.stage, SUSPENDED)
         if self.refusal is not None:
             respond(Unavailable(self.refusal))
-        elif index <= progress.applied_index and not progress.suspended and not self._is_held:
-            self.queries.ask_soon(index, query, deadline_ns, respond, caller, progress.unfinished is not None)
+        elif index <= progress.applied_index and not must_wait:
+            is_busy = isinstance(progress.stage, InSteps)
+            self.queries.ask_soon(index, query, deadline_ns, respond, caller, is_busy)
             if self.calls.ready:
                 self._wake()
         else:

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import struct
 import zlib
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Final, NamedTuple
 
 import msgspec
@@ -112,6 +112,8 @@ class Digests:
     """The digests of this node that were not compared yet, from `first_index` on."""
 
     def __init__(self) -> None:
+        self._full_count = KEPT_MAX
+        self._on_full: Callable[[], None] = lambda: None
         self.first_index: LogIndex = 1
         self._digests = bytearray()
 
@@ -121,6 +123,11 @@ class Digests:
     def __bytes__(self) -> bytes:
         return bytes(self._digests)
 
+    def watch(self, full_count: int, on_full: Callable[[], None]) -> None:
+        """Call `on_full` after each batch with which there are at least this many digests."""
+        self._full_count = full_count
+        self._on_full = on_full
+
     def applied(self, first_index: LogIndex, digests: bytes) -> None:
         """A batch was executed. Between two batches there may be entries of the cluster, which have no results."""
         gap = first_index - self.first_index - len(self._digests)
@@ -129,6 +136,8 @@ class Digests:
         else:
             self._digests.extend(bytes(gap))
         self._digests.extend(digests)
+        if len(self._digests) >= self._full_count:
+            self._on_full()
         if len(self._digests) > KEPT_MAX:
             self._forget(self.first_index + len(self._digests) - UNWRITTEN_MAX)
 

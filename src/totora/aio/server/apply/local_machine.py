@@ -182,6 +182,11 @@ class LocalMachine:
     def has_catalog(self) -> bool:
         return self.group is not None and self.group.database.catalog is not None
 
+    @property
+    def is_known_usable(self) -> bool:
+        """Whether `why_unusable` has returned None, and nothing has changed that it depends on."""
+        return True
+
     def why_unusable(self) -> str | None:
         """Why this release cannot use the applied state; None: it can."""
         return None
@@ -189,6 +194,10 @@ class LocalMachine:
     def watch_completeness(self) -> Callable[[], bool]:
         """Returns a test of whether a snapshot is known to restore all data. Call this before any command runs."""
         return lambda: False
+
+    def may_be_refused(self, settings: Settings) -> bool:
+        """Whether `check_program` can fail on any state."""
+        return False
 
     def check_program(self, settings: Settings, fail: _Fail, *, has_effects: bool = False) -> None:
         """Call `fail` if this program must not run on its state. has_effects: the log has effects that are not applied yet."""
@@ -205,6 +214,9 @@ class LocalObjects(LocalMachine):
         self.running, self.depth_max = RUNNING, CALL_DEPTH_MAX
         self.start_command = getattr(machine, "start_command", machine.apply)
         self.start_query = getattr(machine, "start_query", machine.query)
+        self._usable_types: object = None
+        """The agreed types of a catalog in which `why_unusable` has found no conflict."""
+        time.has_deadlines = any(map(_has_deadlines, self.objects.listed.values()))
         return time, ObjectsState(machine, self.objects, self.codec, time, self.program, self.is_dry_run)
 
     def reader(self) -> EntryReader[Any]:
@@ -288,9 +300,20 @@ class LocalObjects(LocalMachine):
             else 0
         )
 
+    @property
+    def is_known_usable(self) -> bool:
+        database = self.objects.database
+        # Without a catalog, the answer depends on the peers. With observers, it depends on the stored values.
+        if database.catalog is None or database.observers:
+            return False
+        return database.agreed is self._usable_types
+
     def why_unusable(self) -> str | None:
+        database = self.objects.database
         if found := self.objects.program.usability.conflicts():
+            self._usable_types = None
             return f"the release of this node cannot use the stored data, so start another one here: {found[0].text}"
+        self._usable_types = None if database.catalog is None else database.agreed
         return None
 
     def watch_completeness(self) -> Callable[[], bool]:
@@ -300,20 +323,24 @@ class LocalObjects(LocalMachine):
             return lambda: True
         return Completeness(self.replicas, self.signature.classes).holds
 
+    def may_be_refused(self, settings: Settings) -> bool:
+        return bool(self.objects.program.plain_classes) and settings.execute_on != "all"
+
     def check_program(self, settings: Settings, fail: _Fail, *, has_effects: bool = False) -> None:
         objects = self.objects
         # The leader alone has executed commands, so they may not be deterministic. Only the user can tell.
-        if (
-            (has_effects or objects.database.agreed)
-            and objects.program.plain_classes
-            and settings.execute_on != "all"
-        ):
+        if (has_effects or objects.database.agreed) and self.may_be_refused(settings):
             why = (
                 f"{objects.program.plain_classes[0]} is a plain class, so every node would execute every command, and so far "
                 "the leader alone has: derive it from Transactional, or make all commands deterministic and pass "
                 "execute_on='all'"
             )
             fail(ConfigurationError(why))
+
+
+def _has_deadlines(replica: Replicated) -> bool:
+    """Whether this object overrides `next_deadline`."""
+    return getattr(replica.next_deadline, "__func__", None) is not Replicated.next_deadline
 
 
 def runs_once(objects: Objects, settings: Settings) -> bool:

@@ -44,9 +44,6 @@ class Migrator:
         self._progress.migrated_index, self.tried, self.recorded = 0, None, None
         self._know_version()
 
-    def is_due(self, batch: Batch) -> bool:
-        return batch.machine_version > self._time.version or batch.rules != self._local.rules
-
     def upgrade(self, batch: Batch, *, may_migrate: bool) -> Steps[bool]:
         """Use the version and the rules of this batch from now on. Returns whether the state may have changed.
 

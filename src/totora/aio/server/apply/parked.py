@@ -69,26 +69,27 @@ class Query:
 class Parked:
     """Queries by topic and by deadline. woken: gets each query that must be repeated.
 
+    queries: by their numbers.
     generation: counts the calls of `wake_all`.
     """
 
     def __init__(self, woken: Callable[[Query], None]) -> None:
         self._woken = woken
         self.generation = 0
-        self._queries: dict[int, Query] = {}
+        self.queries: dict[int, Query] = {}
         self._deadlines = Deadlines[int]({})
         self._without_topic: dict[int, None] = {}
         self._subscriptions: dict[int, tuple[Topic, Callable[[], None]]] = {}
 
     def __len__(self) -> int:
-        return len(self._queries)
+        return len(self.queries)
 
     def __iter__(self) -> Iterator[Query]:
-        return iter(self._queries.values())
+        return iter(self.queries.values())
 
     def add(self, query: Query, topic: Topic | None) -> None:
         """Keep a query, whose number must be unique. Without a topic, every change wakes it."""
-        self._queries[query.number] = query
+        self.queries[query.number] = query
         self._deadlines.put(query.number, query.deadline_ns)
         if topic is None:
             self._without_topic[query.number] = None
@@ -112,19 +113,19 @@ class Parked:
 
     def _wake(self, number: int) -> None:
         self._subscriptions.pop(number, None)
-        if number in self._queries:
+        if number in self.queries:
             self._deadlines.drop(number)
-            self._woken(self._queries.pop(number))
+            self._woken(self.queries.pop(number))
 
     def deadline_ns(self) -> int:
-        earliest_ns = self._deadlines.earliest() if self._queries else None
+        earliest_ns = self._deadlines.earliest() if self.queries else None
         return FAR_NS if earliest_ns is None else earliest_ns
 
     def take_due(self, now: int) -> Iterator[Query]:
         """Remove the queries whose deadline has passed. They keep their topics until `unsubscribe`."""
         for number in self._deadlines.take_due(now):
             self._without_topic.pop(number, None)
-            yield self._queries.pop(number)
+            yield self.queries.pop(number)
 
     def unsubscribe(self, number: int) -> Topic | None:
         """Remove and return the topic of a query; None: it has none, or was woken."""

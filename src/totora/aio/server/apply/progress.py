@@ -8,12 +8,12 @@ from typing import Final
 
 from ....core.batch import Batch
 from ....core.version_numbers import PROGRAM_VERSION_MAX
-from ....machines.store.steps import Steps
 from ....ports import Clock
 from ....types import LogIndex
 from .calls import Calls
 from .checksum_entries import Digests
 from .reading import LogReader
+from .stages import BETWEEN_BATCHES, SUSPENDED, Stage
 from .threaded_queries import Host, ThreadedQueries
 
 SLOW_NS: Final = 100_000_000
@@ -31,6 +31,7 @@ class Surroundings:
     guard: runs a slice of work, unless the node has stopped. settle: called with batches of calls before they are executed.
     on_applied: called with the last executed index after each slice that ends between two commands. Under steady load,
         more entries are always waiting.
+    on_changed: called when another version or other rules come into force, and when another thread has changed the state.
     on_slow: gets the name and the duration of a slow command or query.
     must_decode: true if nothing has verified our entry type. An entry that does not decode may be our fault then, so
         it stops the node instead of being skipped.
@@ -44,6 +45,7 @@ class Surroundings:
     guard: Callable[..., None]
     settle: Callable[[Sequence[Batch]], None] = ignore
     on_applied: Callable[[LogIndex], None] = ignore
+    on_changed: Callable[[], None] = ignore
     on_slow: Callable[[str, int], None] = ignore
     log: Callable[..., None] = ignore
     must_decode: Callable[[], bool] = lambda: False
@@ -55,6 +57,7 @@ class Surroundings:
 class Progress:
     """How far a state machine has come in the log. Parts outside this package read it, and need no applier for that.
 
+    stage: what the applier is doing. Only the applier changes it.
     command_index: the last command that it has executed.
     changed_index: the last entry that may have changed the state, other than by renewing leases.
     replayed_index: the last command or migration that it has executed although it is older than this start.
@@ -66,23 +69,37 @@ class Progress:
     """
 
     def __init__(self) -> None:
-        self.command_index = self.changed_index = self.replayed_index = self.restored_index = 0
-        self.migrated_index = self.batch_count = self.former_index = self.restore_count = 0
-        self.is_unusable = self.is_in_batch = False
+        self.stage: Stage = BETWEEN_BATCHES
+        self.command_index: LogIndex = 0
+        self.changed_index: LogIndex = 0
+        self.replayed_index: LogIndex = 0
+        self.restored_index: LogIndex = 0
+        self.former_index: LogIndex = 0
+        self.migrated_index: LogIndex = 0
+        self.batch_count = 0
+        self.restore_count = 0
+        self.is_unusable = False
         self.digests: Final = Digests()
         self.began_ns = self.until_ns = 0
         """The limits of the current slice."""
         self.first_index: LogIndex = 1
         """Of the current batch, or of the next one; its entries with an outcome are applied."""
         self.outcomes: list[object] = []
-        self.unfinished: Steps[None] | None = None
-        """The rest of a command, or of the beginning of a batch. The state is not consistent until it ends."""
-        self.last_index: LogIndex = 0
-        """Where the current batch or group ends. 0: its length is checked when its entries run out."""
         self.quiet_until_ns = 0
         """Nothing expires before this age, if the last commands were renewals. Otherwise 0."""
-        self.suspended = 0
-        """The number of snapshots that another thread has yet to restore."""
+
+    def restart(self, index: LogIndex) -> None:
+        """The state was replaced by that after this entry."""
+        self.stage = BETWEEN_BATCHES
+        self.first_index = index + 1
+        self.outcomes = []
+        self.restored_index = index
+        self.command_index = 0
+        self.changed_index = 0
+        self.replayed_index = 0
+        self.quiet_until_ns = 0
+        self.is_unusable = False
+        self.digests.restart()
 
     @property
     def applied_index(self) -> LogIndex:
@@ -97,7 +114,7 @@ class Progress:
     @property
     def is_restoring(self) -> bool:
         """Whether another thread uses the state machine."""
-        return self.suspended > 0
+        return isinstance(self.stage, SUSPENDED)
 
     def readable_index(self) -> LogIndex:
-        return 0 if self.suspended else self.applied_index
+        return 0 if isinstance(self.stage, SUSPENDED) else self.applied_index

@@ -34,14 +34,16 @@ class QueryScheduler:
         slice_ns: int,
         long_calls: LongCalls,
     ) -> None:
-        self._calls, self._clock = calls, host.clock
-        self._slice_steps, self._slice_ns = slice_steps, slice_ns
+        self._calls = calls
+        self._clock = host.clock
+        self._slice_steps = slice_steps
+        self._slice_ns = slice_ns
         self.runner: Final = QueryRunner(local, host, long_calls)
         self.threaded: Final = threaded
         self._query_type = local.signature.query
         self._codec: EntryCodec[Any] | None = None
-        # The time that queries have taken outside a slice since the last one ended.
-        self._asked_ns = 0
+        self.asked_ns = 0
+        """The time that queries have taken outside a slice. The applier resets it after each slice."""
 
     def decode(self, query: bytes) -> Any:
         """Decode a query of a client. Raises InvalidRequest."""
@@ -89,19 +91,24 @@ class QueryScheduler:
 
         Queries that need a thread wait for the next slice too, where they share one handover. Others need not wait for them.
         """
-        calls, ask = self._calls, self.prepare(query, caller)
-        is_behind = calls.ready and type(calls.ready[0].ask) is not ThreadedQuery
-        if is_behind or is_busy or self._asked_ns >= self._slice_ns or type(ask) is ThreadedQuery:
+        calls = self._calls
+        ask = self.prepare(query, caller)
+        needs_thread = type(ask) is ThreadedQuery
+        # It must not overtake a query that waits for the event loop.
+        is_behind = bool(calls.ready) and type(calls.ready[0].ask) is not ThreadedQuery
+        has_time = self.asked_ns < self._slice_ns
+        if needs_thread or is_behind or is_busy or not has_time:
             calls.await_index(index, deadline_ns, ask, respond, caller)
             calls.reached(index)
         else:
             began_ns = self._clock.now_ns()
             calls.ask(Query(index, 0, deadline_ns, ask, respond, caller))
-            self._asked_ns += self._clock.now_ns() - began_ns
+            self.asked_ns += self._clock.now_ns() - began_ns
 
     def answer(self) -> None:
         """Answer ready queries for one slice."""
-        until_ns, continued = self._clock.now_ns() + self._slice_ns, self.runner.unfinished
+        until_ns = self._clock.now_ns() + self._slice_ns
+        continues_query = self.runner.unfinished is not None
         for _ in range(self._slice_steps):
             if self.threaded is None or type(self._calls.ready[0].ask) is not ThreadedQuery:
                 self._calls.ask_next()
@@ -109,8 +116,5 @@ class QueryScheduler:
                 return
             if not self.has_ready or self._clock.now_ns() >= until_ns:
                 return
-            if continued and self.runner.unfinished is None:  # Commands go before the next long query.
+            if continues_query and self.runner.unfinished is None:  # Commands go before the next long query.
                 return
-
-    def end_slice(self) -> None:
-        self._asked_ns = 0

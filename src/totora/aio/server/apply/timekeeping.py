@@ -25,6 +25,7 @@ from ....ports import Clock, NumberingMachine, TimedMachine, Timer, VersionedMac
 from ....session.engine import Engine
 from ....types import LogIndex
 from ...system.rate_limit import RateLimiter
+from ..observers import Observer
 
 INTERVAL_MIN_NS: Final = 10_000_000
 """The minimum time between two empty entries, which limits them to 100 per second for any state machine."""
@@ -52,12 +53,14 @@ class MachineTime:
     """The time and the version of a custom state machine. Both are part of its snapshots.
 
     version: the current one. passes: whether the state machine has methods for time.
+    has_deadlines: whether anything in it can ever expire.
     Errors of the state machine are logged, and the node continues. They happen on every node, so all would stop.
     """
 
     def __init__(self, machine: object) -> None:
         self._machine = machine if isinstance(machine, TimedMachine) else None
         self.passes = self._machine is not None
+        self.has_deadlines = self.passes
         self._versioned = machine if isinstance(machine, VersionedMachine) else None
         self._numbering = machine if isinstance(machine, NumberingMachine) else None
         self._reported: Callable[[int], int] = program_of
@@ -201,7 +204,7 @@ class ObjectsTime(MachineTime):
         super().start(clock, log)
 
 
-class Timekeeper:
+class Timekeeper(Observer):
     """Appends an empty entry if this node leads, something is about to expire, and there are no other entries.
 
     guard: calls a function, unless the node has stopped.
@@ -213,13 +216,17 @@ class Timekeeper:
         self._timer_ns = 0
         self._applied_index: LogIndex = 0
 
+    @property
+    def has_work(self) -> bool:
+        return self._time.has_deadlines and isinstance(self._engine.raft.role, Leader)
+
     def applied(self, applied_index: LogIndex) -> None:
         """More entries are executed, so the next deadline may have changed.
 
         A new leader does this as soon as its first entry is committed.
         """
         self._applied_index = applied_index
-        if self._time.passes:
+        if self._time.has_deadlines:
             self._check_deadline()
 
     def _check_deadline(self) -> None:

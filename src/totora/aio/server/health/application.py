@@ -18,6 +18,7 @@ from ....machines.objects import Objects
 from ....ports import Clock
 from ....types import LogIndex
 from ..apply.progress import Progress
+from ..observers import Observer
 from .measures import BOUNDS_S, Histogram
 from .metrics import Metric, Sample, buckets
 from .waiting_times import WaitingTimes
@@ -48,7 +49,7 @@ class _Calls:
         return histogram
 
 
-class Application:
+class Application(Observer):
     """Measures each call where it is executed, so it need not know in which thread, for whom, or on how many nodes."""
 
     def __init__(self, objects: Objects, progress: Progress, clock: Clock) -> None:
@@ -81,6 +82,11 @@ class Application:
                 calls.sum_ns += duration_ns
 
         return measured
+
+    @property
+    def has_work(self) -> bool:
+        """Any command may add a job, if the program has a queue."""
+        return bool(self._waiting)
 
     def applied(self, _: LogIndex) -> None:
         """More entries are executed, so jobs may have begun to wait."""

@@ -62,6 +62,8 @@ class Comparer:
         self._checkpoints = checkpoints
         self._found, self._is_repairing = found, is_repairing
         self.is_changed = is_changed
+        self.on_changed: Callable[[], None] = lambda: None
+        """Called when there are new `checksums`, or `point_index` is reset."""
         self.point_index: LogIndex = 0
         self.confirmed_index: LogIndex = 0
         self.checksums: dict[str, int] = {}
@@ -83,6 +85,7 @@ class Comparer:
     def reset(self) -> None:
         """The state was replaced."""
         self.point_index, self.checksums, self._recorded = 0, {}, None
+        self.on_changed()
 
     def compare(self, index: LogIndex, entry: ChecksumEntry) -> None:
         """The applier has reached this checksum entry."""
@@ -116,7 +119,8 @@ class Comparer:
         applier, local, must_wait = self._applier, self._local, self.is_replayed
         self.point_index, self.checksums, self._recorded = index, {}, None
         is_outdated = any(
-            entry.point_index > index for entry in filter(None, map(checksum_entry_in, applier.upcoming))
+            entry.point_index > index
+            for entry in filter(None, map(checksum_entry_in, applier.source.upcoming))
         )
         is_urgent = must_wait and self.is_changed and not self._checkpoints.may_save()
         # An urgent job cancels the current one, which must not be the copy that a repair may return to.
@@ -134,6 +138,7 @@ class Comparer:
                 self.failed_point_index = index
             if self.point_index == index:
                 self.checksums, self.has_loss = job.checksums, self._context.saver.loss is not None
+                self.on_changed()
                 self._context.guard(self._compare_states)
                 applier.wake()  # A leader writes its checksum entries when the applier rests.
 
@@ -192,7 +197,7 @@ class Comparer:
 
         applier, local, progress, log = self._applier, self._local, self._progress, self._context.raft.log
         start = max(first, last - NAMED_ENTRIES_MAX, log.first_index)
-        batches = log.batches_from(start, log.tail_bytes, last) or applier.chunk
+        batches = log.batches_from(start, log.tail_bytes, last) or applier.source.chunk
         commands = dict.fromkeys(
             local.name_of(payload)
             for batch in batches

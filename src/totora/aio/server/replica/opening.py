@@ -145,12 +145,14 @@ def open_store(
     with ExitStack() as stack:
         stack.callback(directory.release)
         entries.stored = directory.identity.catalog
-        files = (
-            _Files(directory, ports, settings, stack)
-            if own_data is None
-            else _FilesBesideData(directory, ports, settings, stack, own_data)
-        )
-        recovered, must_decode = files.recovered, directory.must_decode
+        if own_data is None:
+            files = _Files(directory, ports, settings, stack)
+        else:
+            files = _FilesBesideData(directory, ports, settings, stack, own_data)
+        recovered = files.recovered
+        must_decode = directory.must_decode
+
+        # Refuse a program that cannot use this directory, before its identity is changed.
         _require_compatible(directory, recovered, settings)
         if must_decode:
             require_decodable(ports.disk.path, files.store, recovered, entries)
@@ -161,33 +163,35 @@ def open_store(
         origin = Origin() if restore is None else files.restore(restore, usable, entries.stored)
         if recovered.summary.configuration.cluster_id is None:
             require_same_list(ports.disk.path, directory.identity, configuration)
+
         directory.begin(
             version,
             values.checksums,
             partial(values.completed, summary=recovered.summary, execute_on=settings.execute_on),
             is_logged=values.found_catalog or not recovered.last_index,
         )
-        entries.stored = directory.identity.catalog
+        entries.stored = directory.identity.catalog  # `begin` has added the types of this program.
         close = stack.pop_all().close
     identity = directory.identity
     recovered.was_added = identity.was_added
     return Opened(
-        files.store,
-        recovered,
-        directory.store_id,
-        identity.incarnation,
-        False,
-        identity.configuration,
-        close,
-        files.snapshots,
-        files.checkpoints,
-        files.audit,
-        directory.node_types,
-        directory.take_fingerprint,
-        directory.record_removal,
-        must_decode and recovered.last_index == 0,
-        files.warnings,
-        origin,
+        store=files.store,
+        recovered=recovered,
+        store_id=directory.store_id,
+        incarnation=identity.incarnation,
+        volatile=False,
+        founders=identity.configuration,
+        close=close,
+        snapshots=files.snapshots,
+        checkpoints=files.checkpoints,
+        audit=files.audit,
+        types=directory.node_types,
+        take_fingerprint=directory.take_fingerprint,
+        record_removal=directory.record_removal,
+        # If the log has entries, `require_decodable` has verified the type with them.
+        must_decode=must_decode and recovered.last_index == 0,
+        warnings=files.warnings,
+        origin=origin,
     )
 
 
@@ -295,14 +299,10 @@ class _FilesBesideData(_Files):
 
     def restore(self, machine: Restore, usable: list[Labelled], former: Catalog | None) -> Origin:
         """Restore the newest saved state, unless the data includes it."""
-        recovered, snapshot = self.recovered, self.recovered.snapshot
+        recovered = self.recovered
+        snapshot = recovered.snapshot
         checkpoint = next((each for each, _ in usable if index_of(each) >= index_of(snapshot)), None)
-        if checkpoint is not None:
-            start = machine.restore if self._needs_checkpoint(checkpoint) else self._data.continue_after
-            start(self._state_in(checkpoint))
-        elif snapshot is not None:
-            start = machine.restore if self._needs_snapshot(snapshot) else self._data.continue_after
-            start(self.snapshots.parts(snapshot))
+        self._start_from(machine, checkpoint, snapshot)
         self._commit(checkpoint)
         stored_index = self._data.find_start(self.store, recovered, index_of(checkpoint or snapshot))
         has_saved_state = machine.has_snapshots and bool(self.snapshots.found() or self.checkpoints.found())
@@ -320,6 +320,21 @@ class _FilesBesideData(_Files):
         if self._is_of_repair(checkpoint):  # Otherwise each start would restore it again.
             self.audit.update(rejected=origin.rejected, download=None)
         return origin
+
+    def _start_from(self, machine: Restore, checkpoint: Snapshot | None, snapshot: Snapshot | None) -> None:
+        """The checkpoint is not older than the snapshot, so it is preferred."""
+        if checkpoint is not None:
+            is_needed = self._needs_checkpoint(checkpoint)
+            parts = self._state_in(checkpoint)
+        elif snapshot is not None:
+            is_needed = self._needs_snapshot(snapshot)
+            parts = self.snapshots.parts(snapshot)
+        else:
+            return
+        if is_needed:
+            machine.restore(parts)
+        else:
+            self._data.continue_after(parts)
 
     def _forget_difference(self) -> None:
         """The log builds the data again, and all results are compared again.
@@ -368,19 +383,19 @@ def _open_volatile(
             own_data.find_start(store, recovered, 0)  # This refuses data that has any command.
         close = stack.pop_all().close
     return Opened(
-        store,
-        recovered,
-        store_id,
-        1,
-        True,
-        configuration,
-        close,
-        SnapshotFiles(MemoryDisk()),
-        CheckpointFiles(MemoryDisk()),
-        AuditFile(MemoryDisk()),
-        NodeTypes(entries.types.fingerprint, entries.types, takes_fingerprint=True),
-        lambda fingerprint: None,
-        lambda: None,
+        store=store,
+        recovered=recovered,
+        store_id=store_id,
+        incarnation=1,
+        volatile=True,
+        founders=configuration,
+        close=close,
+        snapshots=SnapshotFiles(MemoryDisk()),
+        checkpoints=CheckpointFiles(MemoryDisk()),
+        audit=AuditFile(MemoryDisk()),
+        types=NodeTypes(entries.types.fingerprint, entries.types, takes_fingerprint=True),
+        take_fingerprint=lambda fingerprint: None,
+        record_removal=lambda: None,
     )
 
 

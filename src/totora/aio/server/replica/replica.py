@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from functools import partial
 from typing import Final
@@ -16,7 +16,8 @@ from ....errors import ConfigurationError, NodeStopped, RaftError
 from ....ports import Timer
 from ....types import LogIndex, NodeId
 from ...host.user_code.program import LIBRARY_ONLY
-from ..apply.checksum_entries import checksum_entry_in
+from ..apply.checksum_entries import ChecksumEntry, checksum_entry_in
+from ..observers import Observer
 from .checkpoints import Checkpoints
 from .checksum_writer import ChecksumWriter
 from .context import Context
@@ -32,7 +33,7 @@ DRAIN_NS: Final = 3_000_000_000
 """The limit for each wait of a stopping node: for its last checksum entry, for the commit index, and for its state machine."""
 
 
-class Replica:
+class Replica(Observer):
     """The protection of the state of one node. It is the `ApplyObserver` of the applier."""
 
     def __init__(self, context: Context, opened: Opened, send: Callable[[NodeId, Message], object]) -> None:
@@ -41,7 +42,9 @@ class Replica:
         self._opened = opened
         self.checkpoints = Checkpoints(context, opened, self._may_save)
         self.auditor = Auditor(context, self.checkpoints, opened, send)
-        self.writer = ChecksumWriter(context, self.checkpoints, self.auditor.comparer, self._write_checksums)
+        self.writer = ChecksumWriter(
+            context, self.checkpoints, self.auditor.comparer, self._write_checksums, self.register
+        )
         self._check_program = partial(context.local.check_program, context.settings, context.fail)
         self._timer: Timer | None = None
         self._is_expedited = self._is_stopped = False
@@ -56,37 +59,44 @@ class Replica:
 
         The node has failed afterwards if this program must not run.
         """
-        context, recovered, comparer = self.context, self._opened.recovered, self.auditor.comparer
+        context = self.context
+        auditor = self.auditor
         self.restored()
-        later = [batch for batch in recovered.tail if batch.first_index > self._progress.applied_index]
-        has_effects = any(batch.kind == Kind.EFFECTS for batch in later)
-        self._check_program(has_effects=has_effects)
-        context.guard(self.auditor.audit.discard_rejected)
-        self.auditor.audit.write()
+        applied_index = self._progress.applied_index
+        later = [batch for batch in self._opened.recovered.tail if batch.first_index > applied_index]
+        self._check_program(has_effects=any(batch.kind == Kind.EFFECTS for batch in later))
+        context.guard(auditor.audit.discard_rejected)
+        auditor.audit.write()
         self._arm()
-        if self.auditor.quarantine is not None:
-            context.log("error", "diverged", index=self._progress.applied_index, why=self.auditor.quarantine)
-        entries = {
-            batch.first_index: entry for batch in later if (entry := checksum_entry_in(batch)) is not None
-        }
-        self.auditor.wrote_last_checksums = bool(entries) and entries[max(entries)].program == context.program
-        if (skipped := self._opened.origin.skipped) is not None:
+        if auditor.quarantine is not None:
+            context.log("error", "diverged", index=applied_index, why=auditor.quarantine)
+
+        entries = _checksum_entries_in(later)
+        auditor.wrote_last_checksums = bool(entries) and entries[max(entries)].program == context.program
+        skipped = self._opened.origin.skipped
+        if skipped is not None:
             SkippedCheckpoint(context, self.checkpoints.files, skipped, self._compared_skipped)
-        elif not any(map(comparer.is_foreign, entries.values())):
-            return
+        # If only this program has run on the log, a replay has the same outcome, so the start need not wait for it.
+        if skipped is not None or any(map(auditor.comparer.is_foreign, entries.values())):
+            await self._await_replay(entries)
+
+    async def _await_replay(self, entries: dict[LogIndex, ChecksumEntry]) -> None:
+        """Wait until the replay is compared with these entries, and a difference is repaired or has stopped the node."""
+        auditor = self.auditor
 
         def compare_rest() -> None:
             # A checksum entry describes committed entries, even if it is not known to be committed itself.
             for index, entry in entries.items():
-                if index > context.raft.commit_index == self._progress.applied_index and not entry.is_point:
-                    comparer.compare(index, entry)
+                if (
+                    index > self.context.raft.commit_index == self._progress.applied_index
+                    and not entry.is_point
+                ):
+                    auditor.comparer.compare(index, entry)
             entries.clear()
 
-        self._applier.at(recovered.commit_index, compare_rest)
-        while (
-            entries or self.auditor.awaits_skipped or self.auditor.is_contradicted
-        ) and not self._is_stopped:
-            await context.wait(lambda _: None, BUSY_TICK_NS)
+        self._applier.at(self._opened.recovered.commit_index, compare_rest)
+        while not self._is_stopped and (entries or auditor.awaits_skipped or auditor.is_contradicted):
+            await self.context.wait(lambda _: None, BUSY_TICK_NS)
 
     def _compared_skipped(self, index: LogIndex, difference: str | None) -> None:
         self.auditor.compared_skipped(index, difference)
@@ -126,6 +136,10 @@ class Replica:
             self.auditor.comparer.compare(batch.first_index, entry)
             self.expedite()
 
+    @property
+    def has_work(self) -> bool:
+        return self._is_expedited or self.writer.has_work or self._local.may_be_refused(self.context.settings)
+
     def applied(self, index: LogIndex) -> None:
         """More entries are executed."""
         self._check_program()
@@ -155,6 +169,8 @@ class Replica:
             self._timer.cancel()
         if not self._is_stopped:
             self._is_expedited = self.auditor.is_busy
+            if self._is_expedited:
+                self.register()
             when_ns = clock.now_ns() + (BUSY_TICK_NS if self._is_expedited else TICK_NS)
             self._timer = clock.call_at(when_ns, partial(self.context.guard, self._tick))
 
@@ -251,3 +267,7 @@ class Replica:
         """Take the checkpoint of a node that has stopped without an error."""
         if self._applier.is_between_batches:
             await self.checkpoints.take_last()
+
+
+def _checksum_entries_in(batches: Iterable[Batch]) -> dict[LogIndex, ChecksumEntry]:
+    return {batch.first_index: entry for batch in batches if (entry := checksum_entry_in(batch)) is not None}

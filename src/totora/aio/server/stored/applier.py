@@ -21,6 +21,7 @@ from ....types import LogIndex
 from ..apply.applier import Applier
 from ..apply.batches import SKIPPED, payloads_of
 from ..apply.progress import Surroundings, ignore
+from ..apply.stages import BETWEEN_BATCHES, InThread
 from ..apply.threaded_queries import Host
 from .data import Commands, Executed, Run
 from .jobs import Jobs
@@ -33,7 +34,10 @@ RUN_BYTES: Final = 1 << 20
 
 
 class StoredApplier(Applier):
-    """on_passed: gets each entry of a leader."""
+    """Begins batches in its own way, and leaves the rest to `Applier`. A run is a sequence of batches in one transaction.
+
+    on_passed: gets each entry of a leader.
+    """
 
     def __init__(
         self, local: LocalStored, around: Surroundings, settings: Settings, on_passed: Callable[[Batch], None]
@@ -42,8 +46,8 @@ class StoredApplier(Applier):
         self._data = local.data
         self._on_passed = on_passed
         self._jobs = Jobs(local, around.guard)
-        super().__init__(local, around, settings)
-        self._chunk_bytes = settings.threshold(RUN_BYTES)
+        self._node = around
+        super().__init__(local, around, settings, RUN_BYTES)
         self._skipped = frozenset(settings.skip_entries)
         self._decoded: deque[Commands] = deque()
         """Those of the first upcoming batches."""
@@ -59,8 +63,8 @@ class StoredApplier(Applier):
             self.calls,
             self.queries,
             self.wake,
-            self._expedite,
-            self._around.reader,
+            self.expedite,
+            self._node.reader,
             self._jobs,
         )
         return self._gate
@@ -76,12 +80,12 @@ class StoredApplier(Applier):
 
         After a crash the data would otherwise be ahead of the log, which looks like the data of another node.
         """
-        durable_index = self._around.reader.log.durable_index
+        durable_index = self._node.reader.log.durable_index
         return min(commit_index, durable_index)
 
     def written(self) -> None:
         """More of the log is on the disk."""
-        if self._commit_index < self._cluster_commit_index:
+        if self.source.commit_index < self._cluster_commit_index:
             self.committed(self._cluster_commit_index)
 
     def suspend(self) -> None:
@@ -99,21 +103,17 @@ class StoredApplier(Applier):
     def _upgrade(self, batch: Batch) -> Steps[None]:
         """An error stops the node. It cannot leave out commands until it gets another state, because its data would last."""
         yield from self.migrator.upgrade(batch, may_migrate=True)
-        self.calls.parked.wake_all()
 
     # -- runs
 
-    def _step(self, steps: int) -> int:
-        return 0 if self.progress.is_in_batch else super()._step(steps)
-
     def _begin_batch(self, steps: int) -> int:
-        batch = self.upcoming[0]
+        batch = self.source.upcoming[0]
         if batch.kind != Kind.ENTRIES:
-            if not self.migrator.is_due(batch):
+            if not self._is_upgrade(batch):
                 return super()._begin_batch(steps)
             self._begin_upgrade(batch)
             return 1
-        if self.migrator.is_due(batch):
+        if self._is_upgrade(batch):
             finish(self._enter(batch))
         if batch.last_index <= self._data.passed_index:
             self._end_old_batch()
@@ -124,31 +124,29 @@ class StoredApplier(Applier):
     def _begin_upgrade(self, batch: Batch) -> None:
         """The machine may change its tables for the version of this entry, which counts as applied only after that."""
         finish(self._enter(batch))
-        self.progress.is_in_batch = True
-        self._jobs.submit(ignore, partial(self._end_upgrade, self.progress.restore_count))
+        self.progress.stage = stage = InThread()
+        self._jobs.submit(ignore, partial(self._end_upgrade, stage))
 
-    def _end_upgrade(self, restore_count: int, _: None) -> None:
-        if restore_count != self.progress.restore_count:  # A snapshot replaces the state.
+    def _end_upgrade(self, stage: InThread, _: None) -> None:
+        if self.progress.stage is not stage:  # A snapshot replaces the state.
             return
-        self.progress.is_in_batch = False
-        finish(self._pass_internal(self.upcoming.popleft()))
+        self.progress.stage = BETWEEN_BATCHES
+        finish(self._pass_internal(self.source.upcoming.popleft()))
         self.wake()
 
     def _begin_run(self) -> None:
-        progress = self.progress
-        batches = list(takewhile(self._may_join, self.upcoming))
+        batches = list(takewhile(self._may_join, self.source.upcoming))
         self._decoded.extend(map(self._decode, batches[len(self._decoded) :]))
         commands = list(islice(self._decoded, len(batches)))
-        run = Run(commands, self.local.rules, self.local.state.kept.limit_index, self._clock.awake_ns)
-        progress.is_in_batch = True
-        self._jobs.submit(
-            partial(self._data.execute, run), partial(self._end_run, progress.restore_count), self._fail_run
-        )
+        run = Run(commands, self.local.rules, self.local.state.kept.limit_index, self._node.clock.awake_ns)
+        self.progress.stage = stage = InThread()
+        self._jobs.submit(partial(self._data.execute, run), partial(self._end_run, stage), self._fail_run)
 
     def _may_join(self, batch: Batch) -> bool:
         """A run has only commands of one version, and ends where a snapshot is due."""
-        is_awaited = any(self.progress.applied_index < index < batch.first_index for index, _, _ in self._due)
-        return batch.kind == Kind.ENTRIES and not self.migrator.is_due(batch) and not is_awaited
+        return (
+            batch.kind == Kind.ENTRIES and not self._is_upgrade(batch) and not self._is_awaited_before(batch)
+        )
 
     def _decode(self, batch: Batch) -> Commands:
         """Without a transaction for each run, the data may have some commands of a batch and lack the others."""
@@ -160,28 +158,28 @@ class StoredApplier(Applier):
             try:
                 commands.append(self._skip(index) if index in self._skipped else read(payload))
             except Exception as error:
-                commands.append(self._executed.failed(index, payload, error, None))
+                commands.append(self.failures.outcome(index, payload, error, None))
         return Commands(first_index, commands, is_whole=first_index == batch.first_index)
 
     def _skip(self, index: LogIndex) -> CommandFailed:
-        self._around.log("warning", "command_skipped", index=index)
+        self._node.log("warning", "command_skipped", index=index)
         return CommandFailed(index, RuntimeError(SKIPPED))
 
     def _fail_run(self, error: BaseException) -> None:
         index = self._data.current_index
-        payloads = (each for batch in self.upcoming for each in batch.payloads_between(index, index))
-        self._executed.fail_locally(index, self.local.name_of(next(payloads, b"")), error)
+        payloads = (each for batch in self.source.upcoming for each in batch.payloads_between(index, index))
+        self.failures.fail_locally(index, self.local.name_of(next(payloads, b"")), error)
 
-    def _end_run(self, restore_count: int, executed: Sequence[Executed]) -> None:
-        if restore_count != self.progress.restore_count:  # A snapshot replaces what the run has done.
+    def _end_run(self, stage: InThread, executed: Sequence[Executed]) -> None:
+        if self.progress.stage is not stage:  # A snapshot replaces what the run has done.
             return
-        self.progress.is_in_batch = False
+        self.progress.stage = BETWEEN_BATCHES
         for each in executed:
             if self._decoded.popleft().is_whole:
                 self._end_new_batch(each)
             else:
                 self._end_old_batch()
-        if self.calls.parked:
+        if self.calls.parked.queries:
             self.calls.parked.changed()
         self.wake()
 
@@ -200,9 +198,10 @@ class StoredApplier(Applier):
 
     def _pass_commands(self) -> Batch:
         """The data includes the first of the upcoming batches."""
-        batch, progress = self.upcoming.popleft(), self.progress
-        self._around.settle((batch,))
-        self._time.follow(batch)
+        batch = self.source.upcoming.popleft()
+        progress = self.progress
+        self._node.settle((batch,))
+        self.local.time.follow(batch)
         progress.first_index = batch.last_index + 1
         progress.command_index = progress.changed_index = batch.last_index
         progress.batch_count += 1
