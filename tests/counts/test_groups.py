@@ -22,9 +22,9 @@ def calls(work: Work, place: str = "") -> float:
 
 
 def test_calls_for_a_single_command(single):
-    """Loose limits, about 10 % above the counts. Raise them if clearer code needs more calls."""
-    assert 0 < calls(single.leader) < 600
-    assert 0 < calls(single.follower) < 185
+    """Loose limits, about 8 % above the counts. Raise them if clearer code needs more calls."""
+    assert 0 < calls(single.leader) < 540
+    assert 0 < calls(single.follower) < 170
 
 
 @pytest.mark.parametrize(
@@ -43,6 +43,7 @@ def test_calls_for_a_single_command(single):
         "aio/server/apply/query_runner.py",
         "machines/program/versions.py",
         "machines/program/usability.py",
+        "EffectsReader.of_migrations",
         "Timekeeper.",
         "Application.applied",
     ],

@@ -458,7 +458,7 @@ class Applier:
             for due in self._due:
                 if due.last_index < batch.first_index:
                     due.on_later(batch)
-        self.migrator.recorded = self._effects.of_migrations(batch)
+        self.migrator.recorded = self._effects.of_migrations(batch) if batch.kind == Kind.NOOP else None
         # Whoever waits for an index must learn of each later batch, so they cannot form a group.
         may_join = None if self._due else self.source.upcoming
         return self._recorded if self._recorded.read(batch, may_join) else self._executed
