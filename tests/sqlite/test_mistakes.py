@@ -85,7 +85,37 @@ ADDED_COLUMNS = {
     "default of another type": "ALTER TABLE typed ADD b INT DEFAULT ''",
     "default that is null": "ALTER TABLE items ADD b NOT NULL DEFAULT -NULL",
 }
+CHANGED_MEANINGS = {
+    "index before its column": 'CREATE INDEX early ON items ("role"); ALTER TABLE items ADD role DEFAULT 1',
+    "text of a partial index": 'CREATE INDEX early ON items (id) WHERE name = "x"',
+    "text of a check": 'CREATE TABLE more (a CHECK (a != "x""y"))',
+    "text of a generated column": 'ALTER TABLE items ADD label AS ("x")',
+    "column named like a constant": "CREATE INDEX early ON items (id) WHERE name = true; ALTER TABLE items ADD true",
+    "column named like the rowid": "CREATE TABLE more (a CHECK (oid > 0)); ALTER TABLE more ADD oid",
+    "column renamed to a constant": "CREATE TABLE more (a, b CHECK (b = false)); ALTER TABLE more RENAME a TO false",
+    "dropped column of a constant": "CREATE TABLE more (true, b CHECK (b = true)); ALTER TABLE more DROP true",
+}
+HIDDEN_TABLES = {
+    "after a comma": "SELECT block FROM items, words_data",
+    "in parentheses": "SELECT id FROM (words_data)",
+    "after IN": "SELECT (1, 2) IN words_data",
+    "schema after a comma": "SELECT rootpage FROM items, 'sqlite_master'",
+    "copied": "CREATE TABLE more AS SELECT block FROM items, words_data",
+    "in a view": "CREATE VIEW more AS SELECT block FROM items, words_data",
+    "in an earlier view": "CREATE VIEW more AS SELECT * FROM later_data; CREATE VIRTUAL TABLE later USING fts5(a)",
+    "with quotes in its name": """CREATE VIRTUAL TABLE "a'b" USING fts5(a); DELETE FROM 'a''b_data'""",
+    "with a sign in its name": "CREATE VIRTUAL TABLE a€ USING fts5(a); DELETE FROM a€_data",
+    "taken by a new table": "CREATE TABLE docs_stat (a); CREATE VIRTUAL TABLE docs USING fts4(a)",
+    "taken by a renamed table": (
+        "CREATE TABLE docs_stat (a); CREATE VIRTUAL TABLE old USING fts3(a); ALTER TABLE old RENAME TO docs"
+    ),
+}
 MISTAKES = {
+    **{name: (script(sql), sqlite3.NotSupportedError) for name, sql in CHANGED_MEANINGS.items()},
+    **{
+        f"hidden table {name}": (script(sql), sqlite3.NotSupportedError)
+        for name, sql in HIDDEN_TABLES.items()
+    },
     "large integer": (bind_while_reading(LARGEST + 1), OverflowError),
     "list": (bind_while_reading([]), sqlite3.ProgrammingError),
     "surrogate": (bind_while_reading("\ud800"), UnicodeEncodeError),
@@ -171,6 +201,11 @@ def test_similar_statements_are_allowed(start):
         "ALTER TABLE items ADD price REAL NOT NULL DEFAULT 1",
         "ALTER TABLE items ADD note VARCHAR(10) DEFAULT 'none'",
         "UPDATE sqlite_sequence SET seq = 1000",
+        'CREATE TABLE "a""`b" ("c""`d" "TEXT" DEFAULT "none" CHECK ("c""`d" != \'"\'), e DEFAULT TRUE)',
+        'CREATE INDEX "by name" ON "items" ("name" COLLATE "nocase") WHERE "price" > 0',
+        script(
+            "ALTER TABLE items ADD oid; ALTER TABLE items ADD more; ALTER TABLE items RENAME oid TO number"
+        ),
         "CREATE VIRTUAL TABLE notes USING fts5(content, tokenize = 'porter', prefix = 2)",
         script("ALTER TABLE words RENAME TO texts; INSERT INTO texts VALUES ('a'); DROP TABLE texts"),
         script("DROP TABLE counted; CREATE TABLE counted (a)"),
@@ -182,13 +217,22 @@ def test_only_the_tables_of_its_module_belong_to_a_virtual_table(start):
     run_all(
         machine,
         "SELECT text AS words_content FROM words",
-        "CREATE TABLE words_stat (words_data)",
+        "SELECT * FROM items WHERE name IS NOT 'words_data' OR name IN ('sqlite_master')",
+        "SELECT 1 FROM items JOIN (SELECT 1 AS words_data) ON words_data = id",
+        "CREATE TABLE words_stat (a)",
         "CREATE TABLE boxes_data (a)",
         "INSERT INTO words_stat VALUES ('words_content')",
     )
     compared = {table for table, _ in machine.content()}
     assert {"words_stat", "boxes_data", "words_content"} <= compared
     assert not {"words_data", "words_idx", "boxes_node"} & compared
+
+
+def test_wrong_statement_with_a_reserved_name_gets_its_own_error(start):
+    read = "SELECT 'words_data' FROM counted"
+    outcomes = run(start(Shop), read, "DROP TABLE counted", read)
+    assert outcomes[0] == [("words_data",)]
+    assert str(outcomes[2]) == "no such table: counted"
 
 
 def test_results_may_be_larger_than_a_row(start, monkeypatch):

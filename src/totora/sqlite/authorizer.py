@@ -30,8 +30,12 @@ _PRAGMAS: Final = frozenset(
     )
 )
 _LOCAL_TABLES: Final = frozenset(("dbstat", "sqlite_dbpage", "sqlite_stmt", "bytecode", "tables_used"))
-ROW_CHANGES: Final = (sqlite3.SQLITE_INSERT, sqlite3.SQLITE_UPDATE, sqlite3.SQLITE_DELETE)
-_ROW_ACTIONS: Final = (sqlite3.SQLITE_READ, *ROW_CHANGES)
+_ROW_ACTIONS: Final = (
+    sqlite3.SQLITE_READ,
+    sqlite3.SQLITE_INSERT,
+    sqlite3.SQLITE_UPDATE,
+    sqlite3.SQLITE_DELETE,
+)
 _TABLE_IS_SECOND: Final = (
     sqlite3.SQLITE_ALTER_TABLE,
     sqlite3.SQLITE_CREATE_INDEX,

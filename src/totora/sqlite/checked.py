@@ -9,26 +9,31 @@ import sqlite3
 import sys
 import weakref
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Set
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from itertools import islice
+from operator import length_hint
 from pathlib import Path
 from typing import Any, Final, NoReturn, TypeVar
 
 from ..errors import LocalFailure
-from .authorizer import ROW_CHANGES, refusal_of_action
+from .authorizer import refusal_of_action
 from .failures import code_of, error_of_parameter, failure_of, is_damage
 from .kept_rows import KeptRows, Row
 from .own_tables import OWN
 from .sql_text import statement_of
+from .watchdog import Watchdog
 
 T = TypeVar("T")
 
 ROW_BYTES_MAX: Final = 32 << 20
 """The largest row or value. A snapshot and a restore hold several copies of one row in memory."""
 
-_STEPS_PER_CHECK: Final = 1_000_000
-"""SQLite needs about 20 ms for so many steps. More checks would slow a query down, because each waits for the GIL."""
+FETCHED_BYTES_MAX: Final = 256 << 20
+"""Of the rows that one call returns. A recursive statement may have rows without end."""
+
+_OBJECT_BYTES: Final = 48
+"""About what Python needs for a row, and for each value besides its length. It is fixed, so that all replicas count alike."""
 
 # A build of SQLite can raise these limits, and a statement must fail on all replicas or on none.
 _LIMITS: Final = {
@@ -36,6 +41,20 @@ _LIMITS: Final = {
     sqlite3.SQLITE_LIMIT_EXPR_DEPTH: 1_000,
     sqlite3.SQLITE_LIMIT_COLUMN: 1_999,  # One less than by default, because a snapshot also selects the rowid.
 }
+
+
+def _list_of(rows: Iterator[Row]) -> list[Row]:
+    listed: list[Row] = []
+    size_bytes = 0
+    for row in rows:
+        # The hint is the length of a text or a blob, and 0 for other values.
+        size_bytes += _OBJECT_BYTES * (1 + len(row)) + sum(map(length_hint, row))
+        if size_bytes > FETCHED_BYTES_MAX:
+            raise sqlite3.NotSupportedError(
+                f"these rows need over {FETCHED_BYTES_MAX >> 20} MiB of memory: use LIMIT, or loop over the cursor"
+            )
+        listed.append(row)
+    return listed
 
 
 class CheckedConnection(ABC):
@@ -70,10 +89,6 @@ class CheckedConnection(ABC):
     @abstractmethod
     def _is_failure(self, error: Exception) -> bool: ...
 
-    @abstractmethod
-    def _refusal_of_inner_tables(self, tables: Set[str]) -> str | None:
-        """Why the user's SQL may not use these tables; None: no virtual table has its data in them."""
-
     def fetch(self, cursor: sqlite3.Cursor, count: int | None) -> list[Row]:
         """The next rows; None: all. SQLite computes each row on demand, so this can fail like `execute`."""
         if cursor.description is None:
@@ -82,7 +97,7 @@ class CheckedConnection(ABC):
         if reference not in self._cursors:
             raise sqlite3.NotSupportedError("this cursor was closed by the end of its command or query")
         try:
-            return list(islice(self._cursors[reference] or cursor, count))
+            return _list_of(islice(self._cursors[reference] or cursor, count))
         except (sqlite3.Error, MemoryError) as error:
             self._raise_for(error)
         except OSError as error:
@@ -154,11 +169,7 @@ class CheckedConnection(ABC):
     ) -> int:
         if not self._is_in_call:
             return sqlite3.SQLITE_OK
-        first = (first or "").lower()
-        refusal = refusal_of_action(action, first, (second or "").lower(), database or "")
-        is_change_by_trigger = source is not None and action in ROW_CHANGES
-        if refusal is None and is_change_by_trigger:
-            refusal = self._refusal_of_inner_tables({first})
+        refusal = refusal_of_action(action, (first or "").lower(), (second or "").lower(), database or "")
         if refusal is None:
             return sqlite3.SQLITE_OK
         self._refusal = refusal
@@ -168,38 +179,47 @@ class CheckedConnection(ABC):
 class QueryConnection(CheckedConnection):
     """Executes queries on a connection that cannot write. They change no replica, so they may use all functions.
 
-    is_abandoned: whether nobody waits for the current query any more. Then its statements are interrupted.
+    is_abandoned: whether nobody waits for the current query any more. Then its statements are interrupted. Another thread
+        calls it. None: queries are not interrupted.
     """
 
     def __init__(self, connection: sqlite3.Connection, path: Path) -> None:
         super().__init__(connection, path)
-        self.is_abandoned: Callable[[], bool] = lambda: False
-        connection.set_progress_handler(self._must_interrupt, _STEPS_PER_CHECK)
+        self.is_abandoned: Callable[[], bool] | None = None
+        self._watchdog = Watchdog(connection)
 
-    def _must_interrupt(self) -> bool:
-        return self._is_in_call and self.is_abandoned()
+    def close(self) -> None:
+        self._watchdog.close()
+        super().close()
 
     def call(self, method: Callable[..., T], *arguments: object) -> T:
+        if self.is_abandoned is not None:
+            self._watchdog.begin_query(self.is_abandoned)
         self._begin_call()
         try:
             return method(*arguments)
         finally:
+            self._watchdog.end_query()
             self._end_call()
             # With an open savepoint of the user, later queries would see old rows.
             if self._connection.in_transaction:
                 self._execute_own(f"{OWN}ROLLBACK")
 
     def execute(self, sql: str, parameters: Any) -> sqlite3.Cursor:
+        self._require_not_interrupted()
         return self._execute(sql, parameters, statement_of(sql).refusal_in_query)
 
     def _raise_for(self, error: Exception) -> NoReturn:
+        # A virtual table may report an interrupted statement of its own as damage, which would stop the node.
+        self._require_not_interrupted()
         if code_of(error) == sqlite3.SQLITE_READONLY:
             self._refusal = "a query cannot change the database: use a command"
         super()._raise_for(error)
 
     def _is_failure(self, error: Exception) -> bool:
-        # A virtual table may report an interrupted statement of its own as damage.
-        return is_damage(error) and not self._must_interrupt()
+        return is_damage(error)
 
-    def _refusal_of_inner_tables(self, tables: Set[str]) -> str | None:
-        return None  # A query cannot change them.
+    def _require_not_interrupted(self) -> None:
+        if self._watchdog.has_interrupted:
+            self._refusal = None
+            raise sqlite3.OperationalError("interrupted, because nobody waits for this query") from None

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import sqlite3
-from collections.abc import Callable, Generator, Set
+from collections.abc import Callable, Generator
 from contextlib import contextmanager
+from itertools import count
 from pathlib import Path
 from typing import Any, Final, NoReturn, TypeVar
 
@@ -14,11 +15,12 @@ from .checked import CheckedConnection
 from .definitions import definitions_of, refusal_of_definitions
 from .failures import is_local_to_command
 from .functions import Functions
+from .hidden_tables import FILE_DETAILS, MISSING_PREFIX, refusal_of_hidden, refusal_of_reserving, schema_of
 from .kept_rows import KeptRows
 from .layouts import SEQUENCES
 from .own_tables import OWN, OwnTables
 from .rowids import REFUSAL_OF_ROWID, RowidChecks
-from .sql_text import Statement, statement_of
+from .sql_text import Statement, statement_of, with_prefix
 from .virtual_tables import inner_tables_of
 
 T = TypeVar("T")
@@ -38,6 +40,7 @@ class CommandConnection(CheckedConnection):
         self._rowids = RowidChecks(connection, self._refuse_rowid)
         self._follow_schema()
         self._functions = Functions(connection, self._refuse_in_function)
+        self._trial_numbers = count()
         self._has_changed_schema = False
         """Whether the current command has done so."""
         self._late_refusal: str | None = None
@@ -62,8 +65,7 @@ class CommandConnection(CheckedConnection):
     def execute(self, sql: str, parameters: Any) -> sqlite3.Cursor:
         self._require_no_late_refusal()
         statement = statement_of(sql)
-        # The authorizer cannot tell the statements of the user from those of a virtual table, unless they are in a trigger.
-        refusal = statement.refusal_in_command or self._refusal_of_inner_tables(statement.tables)
+        refusal = statement.refusal_in_command or self._refusal_of_hidden_tables(statement, sql, parameters)
         if self._cursors and statement.may_change:
             self._finish_statements()
         try:
@@ -83,11 +85,23 @@ class CommandConnection(CheckedConnection):
         self._functions.close()
         super().close()
 
-    def _refusal_of_inner_tables(self, tables: Set[str]) -> str | None:
-        if self._inner_tables.names.isdisjoint(tables):
+    def _refusal_of_hidden_tables(self, statement: Statement, sql: str, parameters: Any) -> str | None:
+        """See `hidden_tables`. Raises the error of a statement that does not compile."""
+        if self._hidden_names.isdisjoint(statement.names):
             return None
-        name = min(self._inner_tables.names.intersection(tables))
-        return f"the name {name} is reserved for the data of a virtual table: use that table, or another name"
+        names = self._hidden_names & statement.names
+        if statement.first_word in _CHANGES_SCHEMA:
+            return refusal_of_hidden(names)
+        self._compile(sql, parameters)
+        try:
+            self._compile(with_prefix(sql, names, MISSING_PREFIX), parameters)
+        except sqlite3.Error:
+            return refusal_of_hidden(names)
+        return None
+
+    def _compile(self, sql: str, parameters: Any) -> None:
+        # The number avoids the cache, in which EXPLAIN would not notice a change of the schema.
+        self._execute(f"EXPLAIN /* {next(self._trial_numbers)} */ {sql}", parameters, None).close()
 
     def _finish_statements(self) -> None:
         """Run them to their end, and keep their unread rows."""
@@ -115,9 +129,12 @@ class CommandConnection(CheckedConnection):
     def _define(self, sql: str, parameters: Any, refusal: str | None) -> sqlite3.Cursor:
         with self._own_statements():
             before = definitions_of(self._connection)
+            schema = schema_of(self._connection)
         cursor = self._execute(sql, parameters, refusal)
         with self._own_statements():
-            self._late_refusal = refusal_of_definitions(self._connection, before)
+            reserved = inner_tables_of(self._connection).names - self._inner_tables.names
+            refusal = refusal_of_reserving(reserved, schema)
+            self._late_refusal = refusal or refusal_of_definitions(self._connection, before)
         return cursor
 
     def _alter_table(self, sql: str, parameters: Any, refusal: str | None) -> sqlite3.Cursor:
@@ -135,13 +152,14 @@ class CommandConnection(CheckedConnection):
             self._has_changed_schema = True
             with self._own_statements():
                 self._follow_schema()
-        if self._inner_tables.with_rowids or SEQUENCES in statement.tables:
+        if self._inner_tables.with_rowids or SEQUENCES in statement.names:
             with self._own_statements():
                 if self._rowids.is_stored_without_trigger(self._inner_tables):
                     self._late_refusal = REFUSAL_OF_ROWID
 
     def _follow_schema(self) -> None:
         self._inner_tables = inner_tables_of(self._connection)
+        self._hidden_names = FILE_DETAILS | self._inner_tables.names
         self._rowids.add_triggers(self._inner_tables)
 
     def _undo(self) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 import sqlite3
-from collections.abc import Iterator
+from collections.abc import Iterator, Set
 from functools import lru_cache
 from itertools import pairwise
 from typing import Final, NamedTuple
@@ -16,9 +16,9 @@ CHECKED_CHARACTERS_MAX: Final = 8 << 10
 
 _TOKEN: Final = re.compile(
     r"""
-    (?P<comment> --[^\n]* | /\*.*?(?:\*/|\Z) )
-    | (?P<quoted> '[^']*' | "[^"]*" | `[^`]*` | \[[^\]]*\] )
-    | (?P<word> [\w$:@]+ )
+    (?P<comment> --[^\n]* | /\*.*?(?:\*/|\Z) | \ufeff )
+    | (?P<quoted> (?:'[^']*')+ | (?:"[^"]*")+ | (?:`[^`]*`)+ | \[[^\]]*\] )
+    | (?P<word> [:@]? [\w$\x80-\U0010ffff]+ )
     | \S
     """,
     re.VERBOSE | re.DOTALL,
@@ -29,17 +29,13 @@ _OPTIONS: Final = frozenset(
 )
 """The options with which a full-text table keeps its own copy of the text."""
 
-_BEFORE_TABLES: Final = frozenset(
-    ("from", "join", "into", "update", "table", "exists", "to", "on", "references")
-) | {"abort", "fail", "ignore", "replace"}  # As in UPDATE OR IGNORE.
-"""The words that a name of a table follows."""
 _CHANGING_WORDS: Final = frozenset(("insert", "replace", "update", "delete"))
 
 _ENDS_BATCH: Final = (
     "ROLLBACK would also undo other commands: use ABORT, and totora undoes the failed command"
 )
 _OWN_SETTINGS: Final = "totora sets the PRAGMAs: to read a table's columns, use pragma_table_info()"
-_DIFFERENT_FILES: Final = "{} describes the file, which differs between replicas: read it in a query"
+REFUSAL_OF_FILE_DETAIL: Final = "{} describes the file, which differs between replicas: read it in a query"
 
 _REFUSED_BEGINNINGS: Final = {
     "pragma": _OWN_SETTINGS,
@@ -53,18 +49,6 @@ _REFUSED_PAIRS: Final = {
         "a deferred foreign key is checked at the commit, which includes other commands: remove INITIALLY DEFERRED"
     ),
 }
-_FILE_DETAILS: Final = frozenset(
-    (
-        "sqlite_master",
-        "sqlite_schema",
-        "sqlite_temp_master",
-        "sqlite_temp_schema",
-        "pragma_data_version",
-        "pragma_page_size",
-        "pragma_quick_check",
-    )
-)
-"""SQLite reads these itself while it executes other statements, so the authorizer must allow them."""
 
 
 def tokens_of(sql: str) -> Iterator[str]:
@@ -81,6 +65,36 @@ def normalized(sql: str) -> str:
     return " ".join(tokens_of(sql))
 
 
+def names_in(sql: str) -> frozenset[str]:
+    """All that may be a name, in lower case. That includes texts, because SQLite also accepts a name in single quotes."""
+    return frozenset(map(unquoted, tokens_of(sql)))
+
+
+def with_prefix(sql: str, names: Set[str], prefix: str) -> str:
+    """Put the prefix before each of these names, wherever `names_in` finds it."""
+
+    def replace(token: re.Match[str]) -> str:
+        text = token[0]
+        if unquoted(text) not in names:
+            return text
+        return text[0] + prefix + text[1:] if token.lastgroup == "quoted" else prefix + text
+
+    return _TOKEN.sub(replace, sql)
+
+
+def with_backticks(sql: str) -> str:
+    """Replace double quotes. SQLite reads them as a text if no column has that name, but never does so with backticks."""
+
+    def replace(token: re.Match[str]) -> str:
+        text = token[0]
+        if token.lastgroup != "quoted" or not text.startswith('"'):
+            return text
+        name = _without_quotes(text).replace("`", "``")
+        return f" `{name}` "
+
+    return _TOKEN.sub(replace, sql)
+
+
 def statements_of(script: str) -> Iterator[str]:
     """The statements of a script. A semicolon in a text, a comment or the body of a trigger does not end one."""
     start = 0
@@ -95,13 +109,13 @@ def statements_of(script: str) -> Iterator[str]:
 class Statement(NamedTuple):
     """What the text of a statement shows. Its words are in lower case.
 
-    tables: the names that stand where a table does. They include each table that it changes without a trigger.
+    names: see `names_in`.
     may_change: whether it may do more than read.
     refusal_in_query, refusal_in_command: why it may not be executed there; None: the text shows no reason.
     """
 
     first_word: str
-    tables: frozenset[str]
+    names: frozenset[str]
     may_change: bool
     refusal_in_query: str | None
     refusal_in_command: str | None
@@ -114,33 +128,18 @@ def statement_of(sql: str) -> Statement:
 def _read(sql: str) -> Statement:
     tokens = [token for token in tokens_of(sql) if token != ";"]
     first_word = tokens[0] if tokens else ""
-    tables = _tables_in(tokens)
-    # Elsewhere, single quotes mark a text.
-    names = tables | {unquoted(token) for token in tokens if not token.startswith("'")}
+    names = frozenset(map(unquoted, tokens))
     only_reads = first_word in ("select", "values", "with") and _CHANGING_WORDS.isdisjoint(tokens)
     refusal = _REFUSED_BEGINNINGS.get(first_word)
-    return Statement(
-        first_word, tables, not only_reads, refusal, refusal or _refusal_in_command(tokens, names)
-    )
-
-
-def _tables_in(tokens: list[str]) -> frozenset[str]:
-    tables: set[str] = set()
-    for token, following, third in zip(tokens, tokens[1:], tokens[2:], strict=False):
-        if following == "." and unquoted(token) == "main":
-            tables.add(unquoted(third))
-    tables.update(unquoted(following) for token, following in pairwise(tokens) if token in _BEFORE_TABLES)
-    return frozenset(tables)
+    return Statement(first_word, names, not only_reads, refusal, refusal or _refusal_in_command(tokens))
 
 
 _read_and_remember: Final = lru_cache(CHECKED_STATEMENTS_MAX)(_read)
 
 
-def _refusal_in_command(tokens: list[str], names: frozenset[str]) -> str | None:
+def _refusal_in_command(tokens: list[str]) -> str | None:
     if tokens[:1] == ["explain"]:
-        return _DIFFERENT_FILES.format("EXPLAIN")
-    if details := names & _FILE_DETAILS:
-        return _DIFFERENT_FILES.format(min(details))
+        return REFUSAL_OF_FILE_DETAIL.format("EXPLAIN")
     is_virtual_table = tokens[:2] == ["create", "virtual"]
     for token, following in pairwise(tokens):
         if (token, following) in _REFUSED_PAIRS:
@@ -155,7 +154,16 @@ def _refusal_in_command(tokens: list[str], names: frozenset[str]) -> str | None:
 
 def unquoted(token: str) -> str:
     """The name that a token stands for, in lower case."""
-    return token.strip("\"'`[]").lower()
+    return _without_quotes(token).lower()
+
+
+def _without_quotes(token: str) -> str:
+    mark = token[0]
+    if mark == "[":
+        return token[1:-1]
+    if mark in "\"'`":
+        return token[1:-1].replace(2 * mark, mark)
+    return token
 
 
 def quoted(name: str) -> str:

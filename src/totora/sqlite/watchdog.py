@@ -1,0 +1,63 @@
+"""`Watchdog`: interrupts the SQL of a query for which nobody waits any more.
+
+A progress handler would not do. It is called after a number of steps, and a step with a large value takes a million times
+longer than a simple one. Frequent calls would slow every query down, because each waits for the GIL.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+import threading
+from collections.abc import Callable
+from typing import Final
+
+CHECK_INTERVAL_S: Final = 0.05
+
+
+class Watchdog:
+    """Its thread runs only while there are queries.
+
+    has_interrupted: whether the current query was interrupted.
+    """
+
+    def __init__(self, connection: sqlite3.Connection) -> None:
+        self._connection = connection
+        self._lock = threading.Lock()
+        """A query cannot end between its check and its interruption, which would then hit the next one."""
+        self._is_abandoned: Callable[[], bool] | None = None
+        """Of the current query; None: there is none."""
+        self._is_watching = False
+        self._thread: threading.Thread | None = None
+        self._closed = threading.Event()
+        self.has_interrupted = False
+
+    def begin_query(self, is_abandoned: Callable[[], bool]) -> None:
+        with self._lock:
+            if not self._is_watching:
+                thread = threading.Thread(target=self._watch, name="totora-sqlite-watchdog", daemon=True)
+                thread.start()
+                self._thread = thread
+                self._is_watching = True
+            self._is_abandoned = is_abandoned
+
+    def end_query(self) -> None:
+        """SQLite forgets an interruption as soon as all cursors are closed."""
+        with self._lock:
+            self._is_abandoned = None
+            self.has_interrupted = False
+
+    def close(self) -> None:
+        self._closed.set()
+        if self._thread is not None:
+            self._thread.join()
+
+    def _watch(self) -> None:
+        while not self._closed.wait(CHECK_INTERVAL_S):
+            with self._lock:
+                if self._is_abandoned is None:
+                    self._is_watching = False
+                    return
+                # This is repeated, because an interruption just before a statement has no effect.
+                if self._is_abandoned():
+                    self.has_interrupted = True
+                    self._connection.interrupt()
