@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import os
 import shutil
 import sqlite3
@@ -13,7 +14,8 @@ import pytest
 
 from tests.sqlite.machines import Anything, add, machine_with, names, run, run_all
 from totora import ConfigurationError
-from totora.sqlite import files, reading, snapshots
+from totora.errors import LocalFailure
+from totora.sqlite import files, flushing, reading, snapshots
 
 Unusual = machine_with(
     """
@@ -147,6 +149,40 @@ def test_wal_shrinks_after_a_snapshot(start, tmp_path, monkeypatch, parts_read):
         parts.close()
     run_all(machine, add("x"))
     assert wal.stat().st_size <= 100_000
+
+
+def test_wal_is_synced_while_it_grows_during_a_snapshot(start, tmp_path, monkeypatch):
+    """One flush of all of it would delay the syncs of the log, so that the leader steps down."""
+    machine = start()
+    wal = tmp_path / "a/state.sqlite-wal"
+    synced_sizes = [0]
+    monkeypatch.setattr(flushing, "SYNC_BYTES", 100_000)
+    monkeypatch.setattr(os, "fsync", lambda descriptor: synced_sizes.append(os.fstat(descriptor).st_size))
+    with closing(machine.snapshot()):
+        for number in range(30):
+            run_all(machine, add(number))
+            assert wal.stat().st_size - synced_sizes[-1] < 100_000
+    assert 2 < len(synced_sizes) < 10
+
+
+def test_file_is_synced_beside_the_copy_of_a_large_wal_and_a_failure_stops_the_node(
+    start, tmp_path, monkeypatch
+):
+    synced = []
+
+    def fail(descriptor):
+        synced.append(os.fstat(descriptor).st_ino)
+        raise OSError(errno.EIO, "the disk has failed")
+
+    monkeypatch.setattr(flushing, "SYNC_BYTES", 10_000)
+    monkeypatch.setattr(flushing, "LARGE_WAL_BYTES", 100_000)
+    machine = start()
+    parts = machine.snapshot()
+    run_all(machine, add(bytes(200_000)))
+    monkeypatch.setattr(os, "fsync", fail)
+    with pytest.raises(LocalFailure, match="the disk has failed"):
+        parts.close()
+    assert synced == [(tmp_path / "a/state.sqlite").stat().st_ino]
 
 
 def test_snapshot_and_restore_hold_one_part_at_a_time(start):

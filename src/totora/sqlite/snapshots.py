@@ -16,13 +16,11 @@ import msgspec
 from msgspec.msgpack import Ext
 
 from ..errors import ConfigurationError
+from .flushing import SYNC_BYTES
 from .layouts import SEQUENCES
 from .own_tables import OwnTables, Position
 from .reading import Definition, Reader
 from .sql_text import quoted
-
-SYNC_BYTES: Final = 16 << 20
-"""A restore syncs after this much, so that the syncs of the log do not wait for one long flush."""
 
 
 class _Part(msgspec.Struct, frozen=True, array_like=True):

@@ -12,8 +12,9 @@ from ..errors import ConfigurationError, LocalFailure
 from .checked import QueryConnection
 from .commands import CommandConnection
 from .database import Database
-from .failures import stopping_at_errors
+from .failures import failure_of, stopping_at_errors
 from .files import DatabaseFile
+from .flushing import Flushing
 from .migrations import run_script, try_without_rows
 from .own_tables import OwnTables, Position
 from .reading import Reader, Reading
@@ -39,6 +40,8 @@ class Store:
         """The index of the last command in the open transaction."""
         file.settle()
         with ExitStack() as opened:
+            self._flushing = Flushing(file.path)
+            opened.callback(self._flushing.close)
             self._writer = file.connect_writer()
             opened.callback(self._writer.close)
             self._commands = CommandConnection(self._writer, file.path)
@@ -91,6 +94,10 @@ class Store:
             raise
         finally:
             self._last_index = None
+        try:
+            self._flushing.after_commit()
+        except OSError as error:
+            raise failure_of(self.file.path, error) from error
 
     def apply(self, index: int, method: Callable[..., T], *arguments: object) -> T:
         """Run a command. Its index is stored even if it fails, because that is its result on every replica."""
@@ -112,9 +119,12 @@ class Store:
 
     def _copy_wal(self) -> None:
         """Move what has piled up during a long read into the file. An idle node would leave that to its stop."""
-        # After an error, SQLite keeps the WAL and tries again later, as it does for its own checkpoints.
-        with suppress(sqlite3.Error):
-            self.own_tables.execute("PRAGMA wal_checkpoint(PASSIVE)").close()
+        try:
+            # After an error, SQLite keeps the WAL and tries again later, as it does for its own checkpoints.
+            with self._flushing.during_copy(), suppress(sqlite3.Error):
+                self.own_tables.execute("PRAGMA wal_checkpoint(PASSIVE)").close()
+        except OSError as error:  # Some systems report a failed sync only once, so SQLite may not know of it.
+            raise failure_of(self.file.path, error) from error
 
     def migrate(self, version: int) -> None:
         """Bring the tables to this version, in one transaction. Raises ConfigurationError if a script fails."""
