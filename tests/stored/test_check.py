@@ -204,3 +204,40 @@ def test_machine_without_open_gets_its_directory_from_a_function():
     check_stored_machine(make, [1, 2], [None])
     with pytest.raises(ConfigurationError, match=r"give the machine open\(directory\)"):
         check_stored_machine(Count, [1, 2], [None])
+
+
+@pytest.mark.parametrize("is_absolute", [False, True])
+def test_symbolic_link_to_a_directory_survives_a_crash(is_absolute):
+    class Generations:
+        def open(self, directory):
+            self.directory = directory
+
+        def read(self):
+            path = self.directory / "current/count"
+            return json.loads(path.read_text()) if path.exists() else [0, 0]
+
+        def applied_index(self) -> int:
+            return self.read()[0]
+
+        def apply(self, amount: int, index: int) -> None:
+            generation = self.directory / str(index)
+            generation.mkdir(exist_ok=True)
+            (generation / "count").write_text(json.dumps([index, self.query(None) + amount]))
+            link = self.directory / "next"
+            link.unlink(missing_ok=True)
+            link.symlink_to(generation if is_absolute else generation.name)
+            link.replace(self.directory / "current")
+
+        def query(self, _: None) -> int:
+            return self.read()[1]
+
+    check_stored_machine(Generations, [1, 2], [None])
+
+
+def test_transaction_that_is_no_context_manager_is_refused():
+    class WithoutManager(Ledger):
+        def transaction(self):
+            return None
+
+    with pytest.raises(ConfigurationError, match="must return a synchronous context manager"):
+        check_stored_machine(WithoutManager, COMMANDS, [None])

@@ -270,6 +270,8 @@ class _Check:
         """The disk of the check has not failed, so an error that stops a node would come on all of them."""
         try:
             (executed,) = opened.watch(partial(opened.data.execute, self._run_of([position])), images)
+        except ConfigurationError:  # A node could not call the machine, whatever the command is.
+            raise
         except Exception as error:
             raise AssertionError(
                 f"{self._name(position)}, would stop every node with {error!r:.200}: if that is no failure of the "

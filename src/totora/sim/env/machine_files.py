@@ -6,18 +6,26 @@ start gets a new directory. So whatever a crashed machine still writes has no ef
 
 from __future__ import annotations
 
+import os
 import shutil
 import tempfile
 from collections.abc import Generator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Final, TypeAlias
+from typing import Final, NamedTuple, TypeAlias
 
 from ...ports import Random
 from .sampling import pick
 
-Image: TypeAlias = Mapping[str, bytes | None]
+
+class Link(NamedTuple):
+    """A symbolic link."""
+
+    target: str
+
+
+Image: TypeAlias = Mapping[str, bytes | Link | None]
 """The files of a directory at one moment, by their relative paths. None: a subdirectory, which may be empty."""
 
 IMAGES_MAX: Final = 8
@@ -27,18 +35,38 @@ KEPT_SHARE: Final = 0.25
 
 def read_image(directory: Path) -> Image:
     """What a killed process would leave in this directory."""
-    paths = (path for path in directory.rglob("*") if path.is_file() or path.is_dir())
-    return {str(path.relative_to(directory)): None if path.is_dir() else path.read_bytes() for path in paths}
+    image: dict[str, bytes | Link | None] = {}
+    for path in directory.rglob("*"):
+        name = str(path.relative_to(directory))
+        if path.is_symlink():
+            image[name] = _read_link(path, directory)
+        elif path.is_dir():
+            image[name] = None
+        elif path.is_file():
+            image[name] = path.read_bytes()
+    return image
+
+
+def _read_link(path: Path, directory: Path) -> Link:
+    """An absolute target within the directory becomes a relative one, because the next start gets another directory."""
+    target = path.readlink()
+    for root in (directory, directory.resolve()):
+        if target.is_relative_to(root):
+            parent = root / path.parent.relative_to(directory)
+            return Link(os.path.relpath(target, parent))
+    return Link(str(target))
 
 
 def write_image(image: Image, directory: Path) -> None:
-    for name, data in image.items():
+    for name, content in image.items():
         path = directory / name
-        if data is None:
-            path.mkdir(parents=True, exist_ok=True)
+        path.parent.mkdir(parents=True, exist_ok=True)
+        if content is None:
+            path.mkdir(exist_ok=True)
+        elif isinstance(content, Link):
+            path.symlink_to(content.target)
         else:
-            path.parent.mkdir(parents=True, exist_ok=True)
-            path.write_bytes(data)
+            path.write_bytes(content)
 
 
 class MachineFiles:
