@@ -1,6 +1,7 @@
 """The pytest plugin that deselects the tests which a level leaves out. `selection.py` decides which those are.
 
-They are not skipped, so that a skipped test always means a gap.
+They are not skipped, so that a skipped test always means a gap. A skipped test fails CI. So a test that needs programs which
+some machines cannot install gets the mark `lacks` there: it is deselected, and the summary of the run reports the gap.
 """
 
 from __future__ import annotations
@@ -18,6 +19,7 @@ __all__ = ["Choosing", "is_narrowed"]
 
 _ROW: Final = "other parameters"
 _SUMMARY: Final = "selection"
+_GAPS: Final = "gaps"
 _REFUSAL: Final = "refused_selection"
 
 
@@ -35,17 +37,19 @@ class Choosing:
         self._costs = {} if is_narrowed(config) else costs.read()
         self._seed = 0 if is_narrowed(config) else rotation_seed()
         self._outcome: dict[str, str] = getattr(config, "workeroutput", {})
+        config.addinivalue_line("markers", "lacks(what): this machine lacks programs that the test needs")
 
     def pytest_collection_modifyitems(self, items: list[pytest.Item]) -> None:
-        cases = _cases_of(items)
+        self._outcome[_GAPS] = _gaps_of(items)
+        cases = _cases_of([item for item in items if not _has_mark(item, "lacks")])
         try:
             chosen = self._of_command_line(cases) if is_narrowed(self._config) else self._of_level(cases)
         except OverBudget as error:
             # pytest-xdist would report an exception of a worker as an internal error, with a long traceback.
             self._outcome[_REFUSAL] = str(error)
             chosen = set()
-        self._config.hook.pytest_deselected(items=[item for item in items if cases[item] not in chosen])
-        items[:] = [item for item in items if cases[item] in chosen]
+        self._config.hook.pytest_deselected(items=[item for item in items if cases.get(item) not in chosen])
+        items[:] = [item for item in items if cases.get(item) in chosen]
 
     def _of_command_line(self, cases: dict[pytest.Item, Case]) -> set[Case]:
         """The quick level leaves out marked tests, unless the command line asks for them or for their file."""
@@ -86,12 +90,24 @@ class Choosing:
     def pytest_terminal_summary(self, terminalreporter: pytest.TerminalReporter) -> None:
         if summary := self._outcome.get(_SUMMARY):
             terminalreporter.write_line(summary)
+        if gaps := self._outcome.get(_GAPS):
+            terminalreporter.write_line(gaps, yellow=True, bold=True)
         if refusal := self._outcome.get(_REFUSAL):
             terminalreporter.write_line(f"error: {refusal}", red=True, bold=True)
 
     def pytest_sessionfinish(self, session: pytest.Session) -> None:
         if _REFUSAL in self._outcome:
             session.exitstatus = pytest.ExitCode.USAGE_ERROR
+
+
+def _gaps_of(items: Sequence[pytest.Item]) -> str:
+    """Return a line for each test function that cannot run on this machine."""
+    lines = {
+        f"not run: {item.nodeid.partition('[')[0]} needs {mark.args[0]}"
+        for item in items
+        for mark in item.iter_markers("lacks")
+    }
+    return "\n".join(sorted(lines))
 
 
 def _cases_of(items: Sequence[pytest.Item]) -> dict[pytest.Item, Case]:

@@ -322,6 +322,23 @@ def test_command_line_overrides_the_budget(project, level, words, expected):
     assert passed(project, level, *words.split()) == set(expected.split())
 
 
+LACKING = """
+import pytest
+
+@pytest.mark.lacks("a server")
+def test_server(): assert False
+"""
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize(("level", "words"), [("quick", ""), ("ci", "-n1")])
+def test_missing_program_is_reported_without_failing_the_run(project, level, words):
+    (project / "tests/test_lacking.py").write_text(LACKING)
+    code, output = run_pytest(project, level, *words.split())
+    assert code == 0, output
+    assert "not run: tests/test_lacking.py::test_server needs a server" in output
+
+
 TABLES = """
 import pytest
 

@@ -13,8 +13,10 @@ from support.waiting import HANG_S
 from tests.etcd.clients.kubernetes import is_installed
 from tests.etcd.clients.servers import running_servers
 
-if not is_installed():
-    collect_ignore = ["test_kubernetes.py"]
+
+def pytest_itemcollected(item: pytest.Item) -> None:
+    if item.path.name == "test_kubernetes.py" and not is_installed():
+        item.add_marker(pytest.mark.lacks("Kubernetes, which `tools/setup.sh etcd` installs with micromamba"))
 
 
 @pytest.fixture(scope="session")
