@@ -6,7 +6,7 @@ The rate is that of puts of 256 bytes at 100,000 random keys, in batches of 256,
 compared with three processes that put the same batches into SQLite at once, and with PySyncObj. The large state needs up to
 20 times its size on the disk. All settings have their defaults.
 
-Prints a JSON line for each rate and each step. Exits with 1 if a target is missed.
+Prints a JSON line for each rate and each step, and on stderr what has led to each election. Exits with 1 if a target is missed.
 """
 
 from __future__ import annotations
@@ -78,6 +78,18 @@ def term_of(cluster: RowsCluster) -> int:
     return max(int(node.ask("status")["term"]) for node in cluster.workers.values())
 
 
+def report_elections(cluster: RowsCluster, first_term: int) -> int:
+    """Return the number of elections after this term. If there were any, print what the nodes know about them."""
+    count = term_of(cluster) - first_term
+    if count == 0:
+        return 0
+    answers = {id: node.ask("explain_elections") for id, node in cluster.workers.items()}
+    events = sorted(line for answer in answers.values() for line in answer["events"])
+    durations = [f"node {id} has {line}" for id, answer in answers.items() for line in answer["durations"]]
+    print(f"elections after term {first_term}: {count}", *events, *durations, sep="\n  ", file=sys.stderr)
+    return count
+
+
 # -- the rate
 
 
@@ -99,7 +111,10 @@ def totora_rate(folder: Path, seconds: float) -> dict[str, float]:
         began_s = time.monotonic()
         puts = client.ask("load", seconds=seconds, keys=KEYS, value_bytes=VALUE_BYTES)["puts"]
         until_applied(cluster)
-        return {"per_s": puts / (time.monotonic() - began_s), "elections": term_of(cluster) - first_term}
+        return {
+            "per_s": puts / (time.monotonic() - began_s),
+            "elections": report_elections(cluster, first_term),
+        }
 
 
 def pysyncobj_rate(folder: Path, seconds: float) -> dict[str, float]:
@@ -174,7 +189,7 @@ class LargeState:
         figures["seconds"] = time.monotonic() - began_s
         until_idle(self._folder)  # A snapshot that has begun belongs to this step.
         figures["peak_mib"] = max(figures.get("peak_mib", 0), peak_mib(self._pids()))
-        figures["elections"] = term_of(self._cluster) - first_term
+        figures["elections"] = report_elections(self._cluster, first_term)
         emit(step=name, state_mib=self._state_mib, **figures)
         percent = max(figures.get("read_percent", 0), figures.get("written_percent", 0))
         if figures["peak_mib"] > PEAK_MIB_MAX or figures["elections"] or percent > RESTART_PERCENT_MAX:

@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from bench.cases.sqlite import main
+from bench.cases.sqlite import cluster_and_client, main, report_elections
 from bench.report.results import Case, Results
 from bench.report.tables import sqlite
 
@@ -21,3 +21,12 @@ def test_small_run_fills_the_tables_and_misses_a_target(tmp_path, capsys):
     assert case.samples("read_percent")[0] > 5
     page = sqlite(Results(False, "commit", "date", "hardware", [], {"sqlite": case}))
     assert "not measured" not in page.lower()
+
+
+@pytest.mark.ci
+def test_election_is_explained(tmp_path, capsys):
+    with cluster_and_client(tmp_path) as (cluster, _):
+        assert report_elections(cluster, first_term=0) > 0
+    explanation = capsys.readouterr().err
+    assert "asks whether it could win an election" in explanation
+    assert "became the leader" in explanation

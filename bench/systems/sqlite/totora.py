@@ -16,11 +16,13 @@ import msgspec
 
 from bench.harness.cluster import Answer, Cluster, Worker, python
 from bench.harness.usage import io_bytes, peak_mib
+from bench.systems.sqlite.elections import ElectionLog, long_durations
 from bench.systems.sqlite.table import BATCH_PUTS, BATCHES_IN_FLIGHT, PUT, TABLE
 from totora import Client, Node, Settings, SqliteMachine
 from totora.aio.system.loops import new_event_loop
 
 TIMEOUT_S: Final = 600.0
+ELECTION_LOG: Final = ElectionLog()
 
 Command: TypeAlias = dict[str, Any]
 
@@ -107,6 +109,10 @@ async def _status(node: Any, _: Command) -> Answer:
     return status
 
 
+async def _explain_elections(node: Any, _: Command) -> Answer:
+    return {"events": list(ELECTION_LOG.lines), "durations": list(long_durations(node))}
+
+
 async def _snapshot(node: Any, _: Command) -> Answer:
     await node.snapshot()
     return {}
@@ -130,6 +136,7 @@ COMMANDS: Final[dict[str, Callable[[Any, Command], Awaitable[Answer]]]] = {
     "fill": _fill,
     "get": _get,
     "status": _status,
+    "explain_elections": _explain_elections,
     "snapshot": _snapshot,
     "add_member": _add_member,
     "stop": _stop,
@@ -154,5 +161,6 @@ async def _serve(setup: Command) -> None:
 
 
 if __name__ == "__main__":
+    ELECTION_LOG.listen()
     with asyncio.Runner(loop_factory=new_event_loop) as runner:
         runner.run(_serve(json.loads(sys.argv[1])))
