@@ -3,7 +3,7 @@
 from totora.aio.api.machine_api import codec_of
 from totora.machines.effects.agreement import Agreement
 from totora.machines.effects.catalog_changes import CatalogChanges
-from totora.machines.program.release import conflicts
+from totora.machines.program.edits.judging import conflicts
 from totora.machines.store.changes import CatalogAgreed, NameRemoved, TypeAgreed
 from totora.schema.catalog import Catalog
 

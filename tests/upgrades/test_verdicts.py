@@ -4,6 +4,8 @@ These tests call the checks with a `Log`, without a cluster. So `make test` can 
 bugs of the area `releases`.
 """
 
+from typing import get_args
+
 import pytest
 from msgspec.msgpack import encode
 
@@ -13,9 +15,12 @@ from tests.upgrades.logs import Log
 from tests.upgrades.transactional_edits import OWN_EDITS, transactional
 from totora import VersionTooNew
 from totora.core.rules import Rule
+from totora.machines.program.edits import kinds
+from totora.machines.program.edits.judging import conflicts_of_marks
+from totora.machines.program.edits.release_diff import ReleaseDiff
+from totora.machines.program.edits.wording import describe
 from totora.machines.program.previous_release import PreviousRelease
 from totora.machines.program.program import Program
-from totora.machines.program.release import late_marks
 from totora.machines.store.changes import JobAdded
 from totora.schema.catalog import Release
 from totora.schema.conflicts import Missing
@@ -61,15 +66,15 @@ def test_edit_of_tables_and_jobs_gets_the_documented_verdict(name):
 
 SHOP = """
 from msgspec import Struct
-from totora import Baseline, Removed, Since, Table, Transactional, command, evolved, migration
+from totora import Baseline, Removed, Replicated, Since, Table, Transactional, command, evolved, migration
 from totora.objects import Counter, Dict, Queue
 
 @evolved({marks})
-class Order(Struct):
+class Order(Struct, {options}):
     {fields}
 
-class Shop(Transactional, {header}):
-    orders: Table[int, Order]
+class Shop({base}, {header}):
+    orders: {orders}
     {attribute}
 
     @command
@@ -85,12 +90,25 @@ OPTIONAL = "count: int | None"
 JOBS = "Queue(Order, 'jobs')"
 
 
-def shop(*, fields=COUNT, marks="", header="", attribute="", id="int", migrations=(), more=""):
+PARTS = {
+    "marks": "",
+    "options": "",
+    "fields": COUNT,
+    "base": "Transactional",
+    "header": "",
+    "orders": "Table[int, Order]",
+    "attribute": "",
+    "id": "int",
+    "more": "",
+}
+
+
+def shop(*, migrations=(), **parts):
     methods = "\n".join(
         f"    @migration({each})\n    def to_{each}(self) -> None: ..." for each in migrations
     )
-    parts = {"fields": fields, "marks": marks, "header": header, "attribute": attribute, "id": id}
-    return program_of(SHOP.format(**parts, methods=methods, more=more))
+    assert parts.keys() <= PARTS.keys()
+    return program_of(SHOP.format(**PARTS | parts, methods=methods))
 
 
 def missing(conflicts):
@@ -191,8 +209,8 @@ def test_new_field_of_a_row_needs_a_default():
 
 def test_queue_in_use_gets_no_later_mark():
     log = Log(shop(more=JOBS, migrations=[2]), version=2)
-    assert not list(late_marks(log.catalog, shop(more=f"Since(2, {JOBS})").release))
-    assert list(late_marks(log.catalog, shop(more=f"Since(3, {JOBS})").release))
+    assert not conflicts_of_marks(log.catalog, shop(more=f"Since(2, {JOBS})").release)
+    assert conflicts_of_marks(log.catalog, shop(more=f"Since(3, {JOBS})").release)
 
 
 def test_data_directory_refuses_an_unmarked_counter():
@@ -215,6 +233,116 @@ def test_going_back_is_not_promised_if_every_node_can_store_a_wider_value():
 
     assert obstacle(shop(migrations=[2])) is None
     assert obstacle(shop(fields=OPTIONAL, migrations=[2])) is not None
+
+
+def test_exact_type_decides_which_attribute_was_renamed():
+    """`total` could be read as `optional` too, but that would leave no successor of its type for `maybe`."""
+    log = Log(shop(attribute="total: int; maybe: int | None"))
+    conflicts = log.conflicts(shop(attribute="optional: int | None"))
+    assert missing(conflicts) == {
+        Missing("class", "Shop", "removed", "total"),
+        Missing("class", "Shop", "renamed", "optional", "maybe"),
+    }
+
+
+def test_field_in_the_middle_of_an_array_is_no_addition():
+    """The last position is new, but the field there is not."""
+    log = Log(shop(fields=PAID, options=ARRAY, id="Order"))
+    assert not log.conflicts(shop(fields=f"{PAID}; tip: int = 0", options=ARRAY, id="Order"))
+    assert log.conflicts(shop(fields=f"{COUNT}; tip: int = 0; paid: int = 0", options=ARRAY, id="Order"))
+
+
+# -- each kind of edit
+
+ARRAY = "array_like=True"
+KEYS = {"options": "frozen=True", "attribute": "seen: set[Order]"}
+NO_PAID = {"marks": "removed={'paid': 2}"}
+VERSION_2 = {"migrations": [2]}
+BASELINE = {"more": "Baseline(2)"}
+VALUES = "Dict(Order, 'items')"
+
+# The releases that all members have run, the release with the edit, and a part of its message.
+EXAMPLES = {
+    kinds.AdditionMissing: ([{}, {"more": JOBS}], {"attribute": "visits: int"}, "Removed(2, 'jobs')"),
+    kinds.ValueFieldMissing: (
+        [{"more": JOBS}, {"more": JOBS, "fields": PAID}],
+        {"more": JOBS, "attribute": "visits: int"},
+        "Order.paid was added",
+    ),
+    kinds.FieldMissing: ([{}, {"fields": PAID}], VERSION_2, "because it adds version 2"),
+    kinds.RequiredFieldMissing: ([{"fields": PAID}], {}, "removed={'paid': 2}"),
+    kinds.KeyFieldMissing: ([KEYS | {"fields": PAID}], KEYS | NO_PAID, "may become equal"),
+    kinds.AttributeMissing: ([{"attribute": "visits: int"}], {}, "removed={'visits': 2}"),
+    kinds.MadePlain: (
+        [{"orders": "dict[int, Order]"}],
+        {"orders": "dict[int, Order]", "base": "Replicated"},
+        "execute_on='all'",
+    ),
+    kinds.TypeChanged: ([{}], {"fields": "count: str"}, "was int and is now str"),
+    kinds.FormChanged: ([{"orders": "dict[int | str, Order]"}], VERSION_2, "stored in another way"),
+    kinds.NarrowedWithoutMigration: ([{"fields": OPTIONAL}], {}, "@migration(2)"),
+    kinds.FirstDefaultLost: (
+        [KEYS, KEYS | {"fields": f"{COUNT}; tip: int | None = None"}],
+        KEYS | {"fields": f"{COUNT}; tip: int = 0"},
+        "had the default None",
+    ),
+    kinds.ValuesUnreadable: (
+        [{"more": "Dict(int | None, 'items')"}],
+        {"more": "Dict(int, 'items')"},
+        "keep the wider type",
+    ),
+    kinds.AdditionReplaced: (
+        [{"options": ARRAY}, {"options": ARRAY, "fields": PAID}],
+        {"options": ARRAY, "fields": f"{COUNT}; tip: int = 0"},
+        "renamed={'tip': 'paid'}",
+    ),
+    kinds.UpgradeConflict: ([{}], {"id": "str"}, "Shop.save"),
+    kinds.NameReused: (
+        [{"attribute": "visits: int"}, {"header": "removed={'visits': 2}"}],
+        BASELINE | {"attribute": "visits: int"},
+        "@migration(3)",
+    ),
+    kinds.ReadyMadeObjectReused: (
+        [{"more": VALUES}, {"more": f"Removed(2, {VALUES})"}],
+        {"more": f"Since(3, {VALUES})"},
+        "add Baseline(2)",
+    ),
+    kinds.LeasesReused: (
+        [{"more": JOBS}, {"more": f"Removed(2, {JOBS})"}],
+        {"more": "Baseline(2), Queue(int, 'mails')"},
+        "the last queue or lock",
+    ),
+    kinds.FieldReused: ([{"fields": PAID}, NO_PAID], BASELINE | {"fields": PAID}, "added={'paid': 3}"),
+    kinds.ValueFieldReused: (
+        [{"more": VALUES, "fields": PAID}, NO_PAID | {"more": VALUES}],
+        {"more": VALUES, "fields": PAID, "marks": "added={'paid': 3}"},
+        "`paid` replaces a removed field",
+    ),
+    kinds.ObjectRemovedTooEarly: (
+        [VERSION_2 | {"more": JOBS}],
+        VERSION_2 | {"more": f"Removed(2, {JOBS})"},
+        "its removal for version 3",
+    ),
+    kinds.FieldRemovedTooEarly: ([VERSION_2 | {"fields": PAID}], VERSION_2 | NO_PAID, "removed={'paid': 3}"),
+}
+
+
+# Only a node that executes the log asks about the marks of queues. A test above does that too.
+@pytest.mark.parametrize(
+    "kind", [each for each in get_args(kinds.Problem) if each is not kinds.QueueAddedTooLate]
+)
+def test_each_kind_of_edit_is_found_and_refused_with_its_message(kind):
+    deployed, edited, words = EXAMPLES[kind]
+    first, *later = (shop(**parts) for parts in deployed)
+    log = Log(first, version=first.release.catalog.version)
+    for program in later:
+        log.version = program.release.catalog.version
+        log.lead(program, is_everywhere=True)
+    program = shop(**edited)
+    edits = ReleaseDiff(log.catalog, log.agreed, program.release).edits()
+    edit = next(each for each in edits if isinstance(each, kind))
+    message = describe(edit, log.version, program.release.next_version(log.version)).text
+    assert any(each.text.startswith(message) and words in each.text for each in log.conflicts(program))
 
 
 # -- what a leader logs

@@ -8,9 +8,9 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from .catalog import Catalog, ValueType
+from .catalog import Catalog, Command, ObjectTypes, ValueType
 from .compatibility import SchemaComparison, Use
-from .conflicts import Conflict
+from .record_pairs import RecordPair
 from .schema import Compound, Field, Record, Schema
 from .translation import Rewriter, is_default
 
@@ -33,42 +33,55 @@ def addable_objects(catalog: Catalog) -> set[str]:
     return {LEASES, *classes}.union(*map(parts_of_queue, queues_in(catalog)))
 
 
-def _further_fields(
-    narrow: Schema, wide: Schema, *, is_stored: bool
-) -> Iterator[tuple[int, int, list[Field]]]:
-    """The indexes of each pair of records in which the second adds fields with defaults, and those fields.
+def _extended_records(base: Schema, extended: Schema, *, is_stored: bool) -> Iterator[RecordPair]:
+    """The pairs of records in which new fields need no mark.
 
-    is_stored: the narrow type must read the bytes of the wide one, and keep different keys apart. Calls are converted instead.
+    is_stored: the base type must read the bytes of the extended one, and keep different keys apart. Calls are converted instead.
     """
-    for old, new in sorted(SchemaComparison(narrow, wide, Use.STATE).compared):
-        before, now = narrow.records[old], wide.records[new]
-        names = {each.name for each in before.fields}
-        further = [each for each in now.fields if each.name not in names]
-        kept = len(names) - len(names & dict(now.removed).keys())
-        if now.in_order:  # Its fields may be renamed, but not moved.
-            further = [each for each in further if each in now.fields[len(names) :]]
-        if len(now.fields) - len(further) != kept:
+    for pair in SchemaComparison(base, extended, Use.STATE).record_pairs:
+        if is_stored and (pair.former.is_closed or pair.was_hashed):
             continue
-        if not (is_stored and (before.is_closed or old in narrow.hashed_records)):
-            yield old, new, [each for each in further if not each.is_needed_from(None)]
+        if _keeps_its_fields(pair):
+            yield pair
 
 
-def with_further_fields(narrow: Schema, wide: Schema) -> Schema:
+def _keeps_its_fields(pair: RecordPair) -> bool:
+    """Whether a record still has the former fields, apart from those whose removal it declares."""
+    added = pair.new_fields
+    # The fields of an array may be renamed, but not moved. A former name at a new position shows a move.
+    if any(pair.had_name(field.name) for field in added):
+        return False
+    removed = dict(pair.now.removed)
+    expected = [field for field in pair.former.fields if field.name not in removed]
+    return len(pair.now.fields) - len(added) == len(expected)
+
+
+def _new_fields_with_defaults(pair: RecordPair) -> list[Field]:
+    return [field for field in pair.new_fields if not field.is_needed_from(None)]
+
+
+def with_added_fields(base: Schema, extended: Schema) -> Schema:
     """A stored type with the fields that another adds, but without its other changes, such as new members of enums."""
-    pairs = list(_further_fields(narrow, wide, is_stored=True))
-    formers = [old for old, _, _ in pairs]
-    added = {old: fields for old, _, fields in pairs if fields and formers.count(old) == 1}
-    return narrow.with_fields(added, wide) if added else narrow
+    pairs = list(_extended_records(base, extended, is_stored=True))
+    indexes = [pair.former_index for pair in pairs]
+    added: dict[int, list[Field]] = {}
+    for pair in pairs:
+        # If a class was split, the new fields belong to only some of its values.
+        is_split = indexes.count(pair.former_index) > 1
+        fields = _new_fields_with_defaults(pair)
+        if fields and not is_split:
+            added[pair.former_index] = fields
+    return base.with_fields(added, extended) if added else base
 
 
-def has_other_classes(stored: Schema, own: Schema) -> bool:
+def has_other_classes(stored: Schema, now: Schema) -> bool:
     """Whether a type adds fields to a stored one, or splits, merges, closes or opens its classes."""
-    found = SchemaComparison(stored, own, Use.STATE)
-    return bool(
-        found.added
-        or any(len(set(side)) < len(side) for side in zip(*found.compared, strict=True))
-        or any(stored.records[old].is_closed != own.records[new].is_closed for old, new in found.compared)
-    )
+    comparison = SchemaComparison(stored, now, Use.STATE)
+    pairs = comparison.record_pairs
+    splits = len({pair.former_index for pair in pairs}) < len(pairs)
+    merges = len({pair.now_index for pair in pairs}) < len(pairs)
+    closes_or_opens = any(pair.former.is_closed != pair.now.is_closed for pair in pairs)
+    return bool(comparison.added) or splits or merges or closes_or_opens
 
 
 class _CutDefaults(Rewriter):
@@ -102,131 +115,81 @@ class _CutDefaults(Rewriter):
         return replace(record, fields=tuple(fields))
 
 
-class Surplus:
-    """What one catalog has beyond another in the version in force, apart from attributes.
+class Additions:
+    """What a catalog adds to a base in the version in force, apart from attributes.
+
+    With the catalog of the log as the base, that is what a release adds. In the other direction, it is what the release lacks.
 
     names: such as "Coupons", "Ledger.annotate", "Ledger.pay.tip" and "Mail.copy".
     rest: the catalog without them, which `Upgrade` can compare by the rules for marks.
     """
 
-    def __init__(self, wide: Catalog, narrow: Catalog, version: int) -> None:
+    def __init__(self, catalog: Catalog, base: Catalog, version: int) -> None:
+        self._base: Final = base
         self._version: Final = version
+        self._addable: Final = addable_objects(catalog)
+        self._queues: Final = queues_in(catalog)
         self.names: Final[set[str]] = set()
-        addable, queues = addable_objects(wide), queues_in(wide)
-        new = {name for name in addable if name not in narrow.objects}
-        commands, objects = dict(wide.commands), dict(wide.objects)
-        for name, command in wide.commands.items():
-            owner, other = name.rpartition(".")[0], narrow.commands.get(name)
-            if owner not in addable or 0 < command.removed <= version:
-                continue
-            if owner in new or owner == LEASES:
-                del commands[name]
-            elif command.is_builtin or not command.exists_in(version):
-                continue
-            elif other is None:
-                del commands[name]
-                self.names.add(name)
-            else:
-                commands[name] = replace(command, schema=self._cut(command.schema, other.schema, self.names))
-        for name, types in wide.objects.items():
-            known = narrow.objects.get(name)
-            is_same_kind = known is not None and known.is_transactional == types.is_transactional
-            if not is_same_kind and (types.is_transactional or name in queues):
-                self.names.add(name)
-            if known is not None and known.values:
-                # A field that stored values may have is no addition.
-                stored = reduce(
-                    with_further_fields, (each.schema for each in (known.values[-1], *known.unlogged))
-                )
-                values = (self._cut_values(each, stored, each is types.values[-1]) for each in types.values)
-                objects[name] = replace(types, values=tuple(values))
-        self.rest: Final = replace(wide, commands=commands, objects=objects)
+        commands = {
+            name: rest
+            for name, command in catalog.commands.items()
+            if (rest := self._cut_command(name, command)) is not None
+        }
+        objects = {name: self._cut_object(name, types) for name, types in catalog.objects.items()}
+        self.rest: Final = replace(catalog, commands=commands, objects=objects)
 
-    def _cut_values(self, wide: ValueType, narrow: Schema, is_current: bool) -> ValueType:
+    # Each of these methods returns its argument without the additions, and puts those into `names`.
+
+    def _cut_command(self, name: str, command: Command) -> Command | None:
+        """None: the whole command is an addition."""
+        owner = name.rpartition(".")[0]
+        if owner not in self._addable or 0 < command.removed <= self._version:
+            return command
+        # A new object is named instead of its commands. The leases come and go with the queues.
+        if owner not in self._base.objects or owner == LEASES:
+            return None
+        if command.is_builtin or not command.exists_in(self._version):
+            return command
+        if name not in self._base.commands:
+            self.names.add(name)
+            return None
+        schema = self._cut_fields(command.schema, self._base.commands[name].schema, self.names)
+        return replace(command, schema=schema)
+
+    def _cut_object(self, name: str, types: ObjectTypes) -> ObjectTypes:
+        known = self._base.objects.get(name)
+        is_new = known is None or known.is_transactional != types.is_transactional
+        if is_new and (types.is_transactional or name in self._queues):
+            self.names.add(name)
+        if known is None or not known.values:
+            return types
+        # A field that stored values may have is no addition.
+        stored = reduce(with_added_fields, (each.schema for each in (known.values[-1], *known.unlogged)))
+        values = (self._cut_values(each, stored, each is types.values[-1]) for each in types.values)
+        return replace(types, values=tuple(values))
+
+    def _cut_values(self, values: ValueType, base: Schema, is_current: bool) -> ValueType:
         """Only the leader encodes a job, so replicas need not get the same bytes."""
-        if wide.is_set:
-            return wide
-        schema = self._cut(wide.schema, narrow, self.names if is_current else set(), is_stored=True)
-        return replace(wide, schema=schema, is_compared=False)
+        if values.is_set:  # A release that lacks a field could not tell the members apart.
+            return values
+        schema = self._cut_fields(values.schema, base, self.names if is_current else set(), is_stored=True)
+        return replace(values, schema=schema, is_compared=False)
 
-    def _cut(self, wide: Schema, narrow: Schema, names: set[str], *, is_stored: bool = False) -> Schema:
-        records = list(wide.records)
-        for old, new, fields in _further_fields(narrow, wide, is_stored=is_stored):
-            record, removed = records[new], dict(narrow.records[old].removed)
-            cut = [each for each in fields if each.since <= self._version]
-            names.update(f"{record.label}.{each.name}" for each in cut if each.name not in removed)
-            records[new] = replace(record, fields=tuple(each for each in record.fields if each not in cut))
-        return Schema(wide.kind, tuple(map(_CutDefaults(wide, records).of, records)))
+    def _cut_fields(
+        self, schema: Schema, base: Schema, names: set[str], *, is_stored: bool = False
+    ) -> Schema:
+        records = list(schema.records)
+        for pair in _extended_records(base, schema, is_stored=is_stored):
+            # Several pairs may have this record, so an earlier one may have cut it already.
+            record = records[pair.now_index]
+            cut = [field for field in _new_fields_with_defaults(pair) if field.since <= self._version]
+            removed = dict(pair.former.removed)
+            names.update(f"{record.label}.{field.name}" for field in cut if field.name not in removed)
+            rest = tuple(field for field in record.fields if field not in cut)
+            records[pair.now_index] = replace(record, fields=rest)
+        return Schema(schema.kind, tuple(map(_CutDefaults(schema, records).of, records)))
 
 
 def shared_parts(former: Catalog, now: Catalog, version: int) -> tuple[Catalog, Catalog]:
     """Both catalogs, each without what the other lacks."""
-    return Surplus(former, now, version).rest, Surplus(now, former, version).rest
-
-
-def _types_in(catalog: Catalog) -> dict[str, Schema]:
-    found = {name: each.schema for name, each in catalog.commands.items() if not each.is_builtin}
-    for owner, types in catalog.objects.items():
-        found.update((f"{owner}.{name}", each) for name, each in types.attributes.items())
-        found.update((owner, each.schema) for each in types.values)
-    return found
-
-
-def replaced_additions(logged: Catalog, own: Catalog) -> Iterator[Conflict]:
-    """Another name in a position is usually a rename. But in that of an addition it may be another addition, after going back."""
-    if logged.required is None or not own.needs_marks:
-        return
-    required, types = _types_in(logged.required), _types_in(own)
-    for name, schema in _types_in(logged).items():
-        if types.get(name, schema) == schema:
-            continue
-        first = required.get(name, Schema("any"))
-        counts = {
-            new: len(first.records[old].fields)
-            for old, new in SchemaComparison(first, schema, Use.STATE).compared
-        }
-        for old, new in sorted(SchemaComparison(schema, types[name], Use.STATE).compared):
-            before, now, start = schema.records[old], types[name].records[new], counts.get(old, 0)
-            for added, field in zip(before.fields[start:], now.fields[start:], strict=False):
-                if now.in_order and added.optional and added.name != field.name:
-                    yield Conflict(
-                        f"{now.label} has `{field.attribute}` in the position of `{added.name}`, which another release has "
-                        f"added: keep both, or declare a rename with renamed={ {field.attribute: added.name} }"
-                    )
-
-
-def reused_parts(first: Catalog, own: Catalog) -> Iterator[Conflict]:
-    """The removed parts of ready-made objects that a release would use again. first: the catalog that began the version."""
-    if not own.needs_marks or own.version < first.version:
-        return
-    # A member whose leases are removed cannot execute the commands of a new queue.
-    ended = first.withdrawn.get(LEASES, 0) if LEASES in own.objects.keys() - first.objects.keys() else 0
-    if ended and (own.version == first.version or own.baseline < ended):
-        yield Conflict(
-            "the last queue or lock was removed, and the leases with it: delete its code, add "
-            f"Baseline({first.version}) to objects=, and write Since({first.version + 1}, ...) around the new one"
-        )
-    # Nothing rewrites jobs and the values of a `Dict`, so not even a later version frees their fields.
-    for owner in sorted(first.objects.keys() & own.objects.keys()):
-        stored = first.objects[owner].values
-        for now in own.objects[owner].values if stored else ():
-            added = {field for _, field in _new_fields(stored[-1].schema, now.schema)}
-            for former, field in (
-                new for each in stored if added for new in _new_fields(each.schema, now.schema)
-            ):
-                if field in added and any(
-                    former.in_order or name == field.name for name, _ in former.removed
-                ):
-                    yield Conflict(
-                        f"the values of {owner!r}: `{field.name}` replaces a removed field, which stored values still "
-                        "contain: leave it out, or copy the values to an object with another name"
-                    )
-
-
-def _new_fields(former: Schema, now: Schema) -> Iterator[tuple[Record, Field]]:
-    """Each field that only the second type has, with the record that lacks it."""
-    for old, new in sorted(SchemaComparison(former, now, Use.STATE).compared):
-        before, record = former.records[old], now.records[new]
-        names = {each.name for each in before.fields}
-        further = record.fields[len(names) :] if record.in_order else record.fields
-        yield from ((before, each) for each in further if each.name not in names)
+    return Additions(former, now, version).rest, Additions(now, former, version).rest

@@ -5,13 +5,14 @@ from __future__ import annotations
 import enum
 from collections.abc import Callable, Iterator
 from functools import partial
-from itertools import zip_longest
 from typing import Final
 
 import msgspec
 
 from .conflicts import Conflict, Missing
 from .defaults import are_equal, format_default
+from .record_pairs import RecordPair, field_pairs, new_fields
+from .renames import probable_renames
 from .schema import Compound, Constant, Field, Kind, Record, Schema, members_of
 from .translation import ToStored
 
@@ -67,7 +68,7 @@ def paired_fields(former: Schema, now: Schema) -> Iterator[tuple[Record, Field, 
     same = ((index, index) for index in range(len(now.records)))
     for old, new in same if former == now else sorted(SchemaComparison(former, now, Use.STATE).compared):
         record = now.records[new]
-        pairs = _paired(former.records[old], record)
+        pairs = field_pairs(former.records[old], record)
         yield from ((record, one, other) for one, other in pairs if one is not None and other is not None)
 
 
@@ -99,8 +100,11 @@ class SchemaComparison:
         *,
         in_force: int | None = None,
     ) -> None:
-        self._former, self._now, self._use = former, now, use
-        self._next_version, self._baseline = next_version, baseline
+        self._former = former
+        self._now = now
+        self._use = use
+        self._next_version = next_version
+        self._baseline = baseline
         self._in_force = next_version - 1 if in_force is None else in_force
         self._is_exact = use in (Use.ENTRIES, Use.MEMBERS)
         self.compared: Final[set[tuple[int, int]]] = set()
@@ -125,6 +129,26 @@ class SchemaComparison:
         """The first change that is not allowed."""
         return self.conflicts[0] if self.conflicts else None
 
+    @property
+    def record_pairs(self) -> list[RecordPair]:
+        """The records that `compared` names."""
+        return [
+            RecordPair(
+                self._former.records[old],
+                self._now.records[new],
+                old,
+                new,
+                was_hashed=old in self._former.hashed_records,
+                is_hashed=new in self._now.hashed_records,
+            )
+            for old, new in sorted(self.compared)
+        ]
+
+    @property
+    def undeclared_drops(self) -> list[Difference]:
+        """The fields in `dropped` whose data must not be discarded."""
+        return [loss for fields in self.dropped.values() for loss in fields.values() if loss is not None]
+
     def _record_conflict(self, check: Callable[[], None]) -> None:
         """Keep the Difference that a check raises, so that the comparison continues with the next field."""
         try:
@@ -147,22 +171,31 @@ class SchemaComparison:
     def _fits(self, former: Kind, now: Kind, path: str) -> bool:
         """Whether the new type may replace the former one. Raises a Difference that is inside an enum."""
         if not self._is_exact and (former in ("any", "custom") or now == "any"):
-            is_narrowed = self._use is Use.STATE and _is_plain(now) and not _rounds(now)
-            return former == "custom" or (_is_plain(former) and (now == "any" or is_narrowed))
-        pairs = [(old, self._successor(old, members_of(now))) for old in members_of(former)]
-        if not all(new is None or self._member_fits(old, new, path) for old, new in pairs):
-            return False
-        successors = [new for _, new in pairs]
-        extra = [new for new in members_of(now) if new not in successors]
+            return self._untyped_fits(former, now)
+        successors = [self._successor(old, members_of(now)) for old in members_of(former)]
+        for old, new in zip(members_of(former), successors, strict=True):
+            if new is not None and not self._member_fits(old, new, path):
+                return False
+        added = [new for new in members_of(now) if new not in successors]
         if None in successors:
-            return self._use is Use.STATE and not extra
-        if self._use is not Use.ENTRIES:
+            # A state may lose a member of a union. Together with a new member, that is another type.
+            return self._use is Use.STATE and not added
+        return self._use is not Use.ENTRIES or self._may_add_members(former, now, added, path)
+
+    def _untyped_fits(self, former: Kind, now: Kind) -> bool:
+        """`_fits` if one of the types says nothing about its values."""
+        if former == "custom":
             return True
-        labels = [self._now.records[new].label for new in extra if isinstance(new, int)]
+        is_narrowed = self._use is Use.STATE and _is_plain(now) and not _rounds(now)
+        return _is_plain(former) and (now == "any" or is_narrowed)
+
+    def _may_add_members(self, former: Kind, now: Kind, added: list[Kind], path: str) -> bool:
+        """In a union of entries, only a record can get a mark. Each one that lacks it is a conflict of its own."""
+        labels = [self._now.records[new].label for new in added if isinstance(new, int)]
         for label in labels:
             remedy = f"write @evolved(since={self._next_version}) above {label}"
             self.conflicts.append(self._changed(former, now, path, remedy, Missing("type", label, "since")))
-        return len(labels) == len(extra)
+        return len(labels) == len(added)
 
     def _successor(self, former: Kind, members: tuple[Kind, ...]) -> Kind | None:
         """The member of a union that decodes the values of a former type."""
@@ -233,35 +266,49 @@ class SchemaComparison:
     # -- records
 
     def _compare_records(self, former: Record, now: Record, path: str) -> None:
-        pairs = list(_paired(former, now))
         if self._use in (Use.DECODED, Use.RESTORED):
             self._compare_decoding(former, now, path)
             return
         # Members with the former program decode the entries of the new one.
         omits_defaults = former.omits_defaults or (now.omits_defaults and self._use is Use.ENTRIES)
-        self._kept.setdefault(former, set()).update(old.name for old, new in pairs if old and new)
-        new_fields = [new for old, new in pairs if old is None and new is not None]
-        gone = [old for old, new in pairs if old is not None and new is None]
-        renamed = self._probable_renames([old for old in gone if not self._may_drop(now, old)], new_fields)
-        for old, new in pairs:
+        kept = self._kept.setdefault(former, set())
+        gone = list[Field]()
+        for old, new in field_pairs(former, now):
             if old is not None and new is not None:
+                kept.add(old.name)
                 self._record_conflict(
                     partial(self._compare_fields, former, old, new, _joined(path, new), omits_defaults)
                 )
+            elif old is not None:
+                gone.append(old)
         # Schemas of release 0.2.0 have no labels. Their nested records may have the field names of others.
         if former.label or former.tag is not None or former is self._former.root:
             self._record_conflict(partial(self._compare_names, former, now, path))
+        self._compare_unpaired(former, now, gone, path)
+
+    def _compare_unpaired(self, former: Record, now: Record, gone: list[Field], path: str) -> None:
+        """The fields that only one of the records has."""
+        added = new_fields(former, now)
+        unmarked = [new for new in added if new.since == 1]
+        undeclared = [old for old in gone if not self._may_drop(now, old)]
+        renamed = probable_renames(undeclared, unmarked, self._have_same_type, self._have_same_category)
         for old in gone:
-            self._record_conflict(partial(self._removed, former, now, old, new_fields, renamed, path))
+            self._record_conflict(partial(self._removed, former, now, old, unmarked, renamed.get(old), path))
         for old, new in renamed.items():
             self._record_conflict(partial(self._require, old.kind, new.kind, _joined(path, new)))
-        for new in new_fields:
+        for new in added:
             if new not in renamed.values():
                 self._record_conflict(partial(self._added, former, now, new, _joined(path, new)))
 
+    def _have_same_type(self, former: Field, now: Field) -> bool:
+        return self._former.format(former.kind) == self._now.format(now.kind)
+
+    def _have_same_category(self, former: Field, now: Field) -> bool:
+        return _category(self._former, former.kind) == _category(self._now, now.kind)
+
     def _compare_decoding(self, writer: Record, reader: Record, path: str) -> None:
         is_saved = self._use is Use.RESTORED
-        for written, read in _paired(writer, reader):
+        for written, read in field_pairs(writer, reader):
             if read is None:
                 if written is not None and reader.is_closed and not is_saved:
                     self.conflicts.append(Difference(_joined(path, written), "is unknown"))
@@ -274,18 +321,6 @@ class SchemaComparison:
                 may_lack = written.optional and is_omitted
             if may_lack and read.is_needed_from(written):
                 self.conflicts.append(Difference(_joined(path, read), "is missing"))
-
-    def _probable_renames(self, gone: list[Field], new_fields: list[Field]) -> dict[Field, Field]:
-        """Pair the fields that are gone with undeclared new ones: those of the same type, then those of the same category."""
-        left, found = [new for new in new_fields if new.since == 1], dict[Field, Field]()
-        for describe in (Schema.format, _category):
-            for old in gone:
-                wanted = describe(self._former, old.kind)
-                alike = [new for new in left if describe(self._now, new.kind) == wanted]
-                if alike and old not in found:
-                    found[old] = alike[0]
-                    left.remove(alike[0])
-        return found
 
     def _compare_names(self, former: Record, now: Record, path: str) -> None:
         """A name that both records have must refer to the same stored field."""
@@ -317,31 +352,40 @@ class SchemaComparison:
     def _compare_fields(
         self, record: Record, former: Field, now: Field, path: str, omits_defaults: bool
     ) -> None:
-        may_be_missing = former.optional and (
-            omits_defaults or former.default is None or (former.since > 1 and self._use is not Use.STATE)
-        )
-        if former.optional != now.optional and (
-            self._is_exact or (may_be_missing and self._use is Use.VALUES)
-        ):
+        may_be_missing = self._may_be_missing(former, omits_defaults)
+        must_stay_optional = self._is_exact or (may_be_missing and self._use is Use.VALUES)
+        if former.optional != now.optional and must_stay_optional:
             old, new = ("optional" if field.optional else "required" for field in (former, now))
             raise Difference(path, f"was {old} and is now {new}")
         self._fields[path] = former
         self._require(former.kind, now.kind, path)
         if self._is_exact:
             self._compare_since(former.since, now.since, path)
-        has_same_default = self._same_default(former, now)
-        if former.default and not has_same_default:
+        if not self._same_default(former, now):
+            self._changed_default(record, former, now, path, may_be_missing)
+
+    def _may_be_missing(self, field: Field, omits_defaults: bool) -> bool:
+        """Whether stored values of the former type may leave out this field."""
+        # A snapshot is written again as a whole. Other values may be older than the field.
+        may_be_older = field.since > 1 and self._use is not Use.STATE
+        return field.optional and (omits_defaults or field.default is None or may_be_older)
+
+    def _changed_default(
+        self, record: Record, former: Field, now: Field, path: str, may_be_missing: bool
+    ) -> None:
+        if former.default:
             self.former_defaults.setdefault(record, set()).add(former)
-        if record.label and former.optional and now.optional and not has_same_default:
-            change = (
-                f"had the default {format_default(former.default)} and now has {format_default(now.default)}"
-            )
-            self.defaults[path] = Difference(
-                path, change, "write the former one as a constant, because stored values leave this field out"
-            )
-            # A snapshot has the defaults of its writer, which the restore fills in.
-            if may_be_missing and not (self._use is Use.STATE and former.default):
-                raise self.defaults[path]
+        # Schemas of release 0.2.0 have neither labels nor defaults.
+        if not (record.label and former.optional and now.optional):
+            return
+        change = f"had the default {format_default(former.default)} and now has {format_default(now.default)}"
+        self.defaults[path] = Difference(
+            path, change, "write the former one as a constant, because stored values leave this field out"
+        )
+        # A snapshot has the defaults of its writer, which the restore fills in.
+        is_filled_in = self._use is Use.STATE and bool(former.default)
+        if may_be_missing and not is_filled_in:
+            raise self.defaults[path]
 
     def _same_default(self, former: Field, now: Field) -> bool:
         if not former.default or not now.default or former.default == now.default:
@@ -360,24 +404,27 @@ class SchemaComparison:
         former: Record,
         now: Record,
         field: Field,
-        new_fields: list[Field],
-        renamed: dict[Field, Field],
+        unmarked: list[Field],
+        successor: Field | None,
         path: str,
     ) -> None:
+        """unmarked: the new fields without a mark. successor: the one of them that this field has probably become."""
         if self._may_drop(now, field):
             self.dropped.setdefault(former, {})[field.name] = None
             return
-        remedies, missing = list[str](), list[Missing]()
-        if (new := renamed.get(field)) is not None:
-            remedies.append(f"renamed={ {new.attribute: field.name} }")
-            missing.append(Missing("type", now.label, "renamed", new.attribute, field.name))
+        remedies = list[str]()
+        missing = list[Missing]()
+        if successor is not None:
+            remedies.append(f"renamed={ {successor.attribute: field.name} }")
+            missing.append(Missing("type", now.label, "renamed", successor.attribute, field.name))
         if not self._is_exact:
             remedies.append(f"removed={ {field.name: self._next_version} }")
             missing.append(Missing("type", now.label, "removed", field.name))
         choices = " or ".join(f"@evolved({remedy})" for remedy in remedies)
         remedy = f"write {choices} above {now.label}" if choices else None
         found = Difference(_joined(path, field), "was removed", remedy, *missing[:1])
-        if self._use is not Use.STATE or any(each.since == 1 for each in new_fields):
+        # Any new field without a mark may be this one under another name, whatever its type.
+        if self._use is not Use.STATE or unmarked:
             raise found
         self.dropped.setdefault(former, {})[field.name] = found
 
@@ -422,14 +469,6 @@ def _lost_constants(former: Compound, now: Compound, path: str) -> Iterator[tupl
             missing = Missing("type", now.label, "renamed", successors[value], constant.name)
             remedy = f"keep that member, or write {renamed} above {now.label}"
             yield constant, Difference(path, change, remedy, missing)
-
-
-def _paired(former: Record, now: Record) -> Iterator[tuple[Field | None, Field | None]]:
-    """Pair the fields of two records: by stored name, or by position if the record is an array."""
-    if now.in_order:
-        return zip_longest(former.fields, now.fields)
-    before, after = ({field.name: field for field in record.fields} for record in (former, now))
-    return ((before.get(name), after.get(name)) for name in before | after)
 
 
 def _joined(path: str, field: Field) -> str:

@@ -239,16 +239,17 @@ class EntryTypes:
         may_add: the catalog in the log decides about what only one of both programs has.
         """
         version = 0 if is_undecided(version) else version
-        if known := version or (former and former.version):
-            self.require_executable(source, known)
-        if former is not None:
-            both = (
-                shared_parts(former, self.catalog, program_of(version) or 1)
-                if may_add
-                else (former, self.catalog)
-            )
-            for found in Upgrade(*both, version).conflicts():
-                raise ConfigurationError(f"{source} holds entries of another type: {found.text}")
+        # Before the log is read, its version is at most that of the former program.
+        latest = version or (former.version if former is not None else 0)
+        if latest:
+            self.require_executable(source, latest)
+        if former is None:
+            return
+        now = self.catalog
+        if may_add:
+            former, now = shared_parts(former, now, program_of(version) or 1)
+        for found in Upgrade(former, now, version).conflicts():
+            raise ConfigurationError(f"{source} holds entries of another type: {found.text}")
 
     def require_executable(self, source: str, version: int) -> None:
         """Raises ConfigurationError if the program no longer has the code for this version."""
@@ -281,14 +282,18 @@ class EntryTypes:
         same_version: both programs have the same version, so they must have the same commands.
         """
         own = self.summary
-        if own is None or (own.first == other.first and (own.latest == other.latest or not same_version)):
+        if own is None:
             return None
         if own.follows(other, same_version=same_version) or other.follows(own, same_version=same_version):
             return None
         if own.first == other.first:
-            return ", though both say that they are of the same version"
+            differ_later = same_version and own.latest != other.latest
+            return ", though both say that they are of the same version" if differ_later else None
         if not own.short or not other.short:
-            return ""
+            return ""  # The handshake has too many commands to name one.
+        return self._differing_command(other)
+
+    def _differing_command(self, other: CommandDigests) -> str:
         known = other.short_digests()
         commands = self._of_version(1)
         for name, command in (self._of_objects_in(other) | commands).items():

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterator
+from collections.abc import Container, Iterable, Iterator
 from typing import Final
 
 from msgspec.structs import replace
@@ -32,7 +32,8 @@ class Upgrade:
     """
 
     def __init__(self, former: Catalog, now: Catalog, version: int) -> None:
-        self._former, self._now = former, now
+        self._former = former
+        self._now = now
         if not now.version:
             # Without a state machine, an addition can be used at once. Compare those that both programs know.
             version = min(_latest_declared(former), _latest_declared(now))
@@ -45,15 +46,13 @@ class Upgrade:
 
     def conflicts(self) -> Iterator[Conflict]:
         """The changes that a data directory or a backup does not allow, each with its remedy."""
-        former, now = self._former.commands, self._now.commands
-        # Objects that totora adds to those of the program come last, so that the message names the latter.
-        for name in sorted(former, key=lambda name: name.startswith("leases.")):
-            if includes(self._version, former[name].since):
-                yield from self._changed(name) if name in now else self._missing(name)
-        for name in sorted(now, key=lambda name: name.startswith("leases.")):
-            is_known = name in former and includes(self._version, former[name].since)
-            if self._now.needs_marks and not is_known and includes(self._version, now[name].since):
-                yield from self._new(name)
+        for name in _leases_last(self._former.commands):
+            if self._is_in_force(self._former, name):
+                yield from self._changed(name) if name in self._now.commands else self._missing(name)
+        if self._now.needs_marks:
+            for name in _leases_last(self._now.commands):
+                if self._is_in_force(self._now, name) and not self._is_in_force(self._former, name):
+                    yield from self._new(name)
         yield from self.object_conflicts()
 
     def object_conflicts(self) -> Iterator[Conflict]:
@@ -89,7 +88,7 @@ class Upgrade:
 
     def may_be_renamed(self, former: str, now: str) -> bool:
         """Whether an object that is gone may be a new one under another name: they are of one kind, with fitting values."""
-        is_known = any(name.rpartition(".")[0] == now for name in self._former.commands)
+        is_known = bool(_commands_of(self._former, now))
         if is_known or former in self._now.objects:
             return False
         if _kind(self._former, former) != _kind(self._now, now):
@@ -97,13 +96,18 @@ class Upgrade:
         stored = self._former.objects.get(former, ObjectTypes()).values
         return not any(self._values(former, stored, self._now.objects[now].values))
 
+    def _is_in_force(self, catalog: Catalog, name: str) -> bool:
+        """Whether a catalog has this command, and the version that added it is in force."""
+        return name in catalog.commands and includes(self._version, catalog.commands[name].since)
+
     def _digest(self, command: Command) -> bytes:
         return command.schema.at(self._program).digest
 
     # -- commands and objects
 
     def _changed(self, name: str) -> Iterator[Conflict]:
-        former, now = self._former.commands[name], self._now.commands[name]
+        former = self._former.commands[name]
+        now = self._now.commands[name]
         if 0 < former.removed <= self._now.baseline and not includes(self._version, now.since):
             return  # It was deleted, and a later version uses its name again, as that of the leases.
         is_moved = joined(former.since, self._baseline) != joined(now.since, self._baseline)
@@ -111,30 +115,36 @@ class Upgrade:
             yield Conflict(
                 f"{name} exists since version {program_of(former.since)}: leave since= or Since() as it was"
             )
-        if former.removed != now.removed and not former.exists_in(self._version):
+        if former.removed != now.removed:
+            yield from self._moved_removal(name, former, now)
+        if not now.is_builtin:
+            yield from self._arguments(name)
+
+    def _moved_removal(self, name: str, former: Command, now: Command) -> Iterator[Conflict]:
+        """A removal may change only while neither of its versions is in force."""
+        if not former.exists_in(self._version):
             yield Conflict(
                 f"{name} was removed in version {former.removed}: leave that declaration as it was; to add it "
                 f"again, delete what that version removed, and add Baseline({former.removed}) to objects="
             )
-        elif former.removed != now.removed and not now.exists_in(self._version):
+        elif not now.exists_in(self._version):
             owner = name.rpartition(".")[0]
-            has_commands = any(
-                each.rpartition(".")[0] == owner and command.removed != now.removed
-                for each, command in self._now.commands.items()
+            is_whole_object = all(
+                each.removed == now.removed for each in _commands_of(self._now, owner).values()
+            )
+            missing = (
+                Missing("objects", owner, "Removed")
+                if is_whole_object
+                else Missing("command", name, "removed")
             )
             yield Conflict(
                 f"{name} is in use in version {self._program}: declare its removal for version {self.next_version}",
-                (
-                    Missing("command", name, "removed")
-                    if has_commands
-                    else Missing("objects", owner, "Removed"),
-                ),
+                (missing,),
             )
-        if not now.is_builtin:
-            yield from self._arguments(name)
 
     def _arguments(self, name: str) -> Iterator[Conflict]:
-        former, now = (each.commands[name].schema.at(self._program) for each in (self._former, self._now))
+        former = self._former.commands[name].schema.at(self._program)
+        now = self._now.commands[name].schema.at(self._program)
         conflicts = SchemaComparison(former, now, Use.ENTRIES, self.next_version, self._baseline).conflicts
         if conflicts and not self._now.needs_marks:
             latest = self._now.commands[name].schema
@@ -143,7 +153,8 @@ class Upgrade:
             yield found.conflict(name, command_remedy(self._now.version and self.next_version - 1))
 
     def _missing(self, name: str) -> Iterator[Conflict]:
-        removed, owner = self._former.commands[name].removed, name.rpartition(".")[0]
+        removed = self._former.commands[name].removed
+        owner = name.rpartition(".")[0]
         if 0 < removed <= self._now.baseline:
             return
         is_object = owner not in self._now.objects
@@ -180,30 +191,36 @@ class Upgrade:
         return Conflict(f"{what} was deleted: {remedy}", missing)
 
     def _new(self, name: str) -> Iterator[Conflict]:
-        command, owner = self._now.commands[name], name.rpartition(".")[0]
+        command = self._now.commands[name]
         if 0 < command.removed <= self._former.baseline:
-            return
+            return  # The former program had deleted it, and this one goes back to before that.
         if command.is_builtin and library_of(command.since):
             return  # It comes with rules of totora, which a restore may require of the data of an earlier release.
-        known = (
-            each for each, former in self._former.commands.items() if includes(self._version, former.since)
-        )
-        if owner in self._now.objects and all(each.rpartition(".")[0] != owner for each in known):
+        owner = name.rpartition(".")[0]
+        had_owner = any(self._is_in_force(self._former, each) for each in _commands_of(self._former, owner))
+        if owner in self._now.objects and not had_owner:
             yield Conflict(
                 f"the object {owner!r} is new: write Since({self.next_version}, ...) around it in objects=",
                 (Missing("objects", owner, "Since"),),
             )
         elif not self._now.version:
-            root = command.schema.root
-            yield Conflict(
-                f"{name or 'the entry type'} is new: write @evolved(since={self.next_version}) above its class",
-                (Missing("type", root.label, "since"),) if name and root else (),
-            )
+            yield self._new_entry_type(name, command)
         elif not command.is_builtin:
-            yield Conflict(
-                f"{name or 'the entry type'} is new: mark it with @command(since={self.next_version})",
-                (Missing("command", name, "since"),) if self._now.objects else (),
-            )
+            yield self._new_command(name)
+
+    def _new_entry_type(self, name: str, command: Command) -> Conflict:
+        """For a log without a state machine."""
+        root = command.schema.root
+        return Conflict(
+            f"{name or 'the entry type'} is new: write @evolved(since={self.next_version}) above its class",
+            (Missing("type", root.label, "since"),) if name and root else (),
+        )
+
+    def _new_command(self, name: str) -> Conflict:
+        return Conflict(
+            f"{name or 'the entry type'} is new: mark it with @command(since={self.next_version})",
+            (Missing("command", name, "since"),) if self._now.objects else (),
+        )
 
     def _migrations(self, name: str, former: ObjectTypes, now: ObjectTypes) -> Iterator[Conflict]:
         for version in sorted({*former.migrations, *now.migrations}):
@@ -253,9 +270,18 @@ class Upgrade:
             yield from (found for path, found in each.defaults.items() if path in missing)
 
 
+def _leases_last(names: Iterable[str]) -> list[str]:
+    """totora adds the leases to the objects of a program, so the first message should name one of the latter."""
+    return sorted(names, key=lambda name: name.startswith("leases."))
+
+
+def _commands_of(catalog: Catalog, owner: str) -> dict[str, Command]:
+    return {name: each for name, each in catalog.commands.items() if name.rpartition(".")[0] == owner}
+
+
 def _kind(catalog: Catalog, owner: str) -> set[str] | None:
     """The commands that identify the class of a ready-made object in every release of totora; None: it is the user's."""
-    commands = {name: each for name, each in catalog.commands.items() if name.rpartition(".")[0] == owner}
+    commands = _commands_of(catalog, owner)
     if commands and not any(each.is_builtin for each in commands.values()):
         return None
     return {name.removeprefix(owner) for name, each in commands.items() if not library_of(each.since)}

@@ -13,6 +13,9 @@ from totora.machines.effects.agreement import Agreement
 from totora.machines.effects.catalog_changes import CatalogChanges
 from totora.machines.effects.hidden_fields import HiddenFields
 from totora.machines.program import release
+from totora.machines.program.edits import judging, release_diff, type_diff
+from totora.machines.program.edits.release_diff import ReleaseDiff
+from totora.machines.program.edits.type_diff import TypeDiff
 from totora.machines.program.previous_release import PreviousRelease
 from totora.machines.program.usability import Usability
 from totora.schema.compatibility import SchemaComparison
@@ -29,37 +32,37 @@ BUGS: Final = (
     _bug(
         "release_adds_and_lacks",
         "A release that lacks an addition of another one adds nothing itself.",
-        (release.conflicts, "if added and lacking:", "if False:"),
+        (judging.conflicts, "if lacked and additions:", "if False:"),
         "test_release_may_lack_an_addition_only_if_it_adds_nothing",
     ),
     _bug(
         "stale_removal_of_a_field",
         "A stored field is removed only by a version that is not in force yet.",
-        (release._losses, "0 < dict(record.removed).get(field, 0) <= version", "False"),
+        (TypeDiff._wrongly_dropped_fields, "0 < removals.get(field, 0) <= self._version", "False"),
         "test_removal_of_a_field_needs_a_version_that_is_not_in_force",
     ),
     _bug(
         "stale_removal_of_an_attribute",
         "A stored attribute is removed only by a version that is not in force yet.",
-        (release._missing, "release.removal_of(name) > version", "release.removal_of(name) >= version"),
+        (ReleaseDiff._is_gone, "<= self._version", "< self._version"),
         "test_removal_of_an_attribute_needs_a_version_that_is_not_in_force",
     ),
     _bug(
         "stale_removal_of_a_queue",
         "A queue that is in use is removed only by a version that is not in force yet.",
-        (release.stale_removals, "is_removed(logged.version)", "is_removed(logged.version - 1)"),
+        (release_diff.early_removals, "is_removed(logged.version)", "is_removed(logged.version - 1)"),
         "test_removal_of_a_queue_needs_a_version_that_is_not_in_force",
     ),
     _bug(
         "required_field_may_be_lacked",
         "A release has each field with which the version in force began, or declares its removal.",
-        (release._losses, "if agreed.required else ()", "if False else ()"),
+        (TypeDiff._missing_required_fields, "if self._agreed.required is None:", "if True:"),
         "test_field_of_the_first_release_is_removed_only_with_a_mark",
     ),
     _bug(
         "removed_field_returns_unmarked",
         "A new field with the name of a removed one needs a mark.",
-        (release._reused_fields, "<= version:", "< version:"),
+        (TypeDiff.reused_fields, "<= self._version", "< self._version"),
         "test_name_of_a_removed_field_returns_only_with_a_mark",
     ),
     _bug(
@@ -71,19 +74,19 @@ BUGS: Final = (
     _bug(
         "values_of_a_dictionary_narrow",
         "A release reads every value of the agreed type of a dictionary.",
-        (release._unread, "narrowed(agreed, own)", "[]"),
+        (type_diff.unreadable_values, "narrowed(agreed, now)", "[]"),
         "test_type_of_the_values_of_a_dictionary_never_narrows",
     ),
     _bug(
         "late_mark_of_a_queue",
         "The mark of a queue that is in use names no later version than the one in force.",
-        (release.late_marks, ".since) > logged.version", ".since) > logged.version + 1"),
+        (release_diff.late_marks, ".since) > logged.version", ".since) > logged.version + 1"),
         "test_queue_in_use_gets_no_later_mark",
     ),
     _bug(
         "data_directory_not_compared",
         "A start compares the ready-made objects with those of the data directory.",
-        (Usability.conflicts_at_start, ", *Upgrade(former, own, version).conflicts()", ""),
+        (Usability.conflicts_at_start, ", *directory_conflicts(former, own, self.catalog, version)", ""),
         "test_data_directory_refuses_an_unmarked_counter",
     ),
     _bug(
@@ -125,13 +128,17 @@ BUGS: Final = (
     _bug(
         "additions_of_an_outnumbered_leader",
         "A leader logs its additions only if a majority is known to stay usable.",
-        (CatalogChanges.due, "self._may_add(catalog) and not is_outnumbered", "self._may_add(catalog)"),
+        (
+            CatalogChanges._allowed_updates,
+            "self._may_add(catalog) and not is_outnumbered",
+            "self._may_add(catalog)",
+        ),
         "test_additions_wait_until_a_majority_is_known_to_stay_usable",
     ),
     _bug(
         "additions_become_required",
         "An addition without a mark does not keep the previous release from returning.",
-        (CatalogChanges.due, "is_required=is_new_version", "is_required=True"),
+        (CatalogChanges._updated, "is_required=False", "is_required=True"),
         "test_previous_release_can_return_after_additions_on_all_members",
     ),
     _bug(

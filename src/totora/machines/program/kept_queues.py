@@ -32,7 +32,8 @@ from ..classes.timer_types import TIMER_TYPES
 from ..classes.timers import TIMERS
 from ..store.steps import Steps
 from ..transactions.group import Group
-from .release import Release, late_marks, stale_removals
+from .edits.judging import conflicts_of_marks
+from .release import Release
 
 
 def later_parts(queue: Queue) -> tuple[DeadLetters, Claims, Delays, Endings, SetAside]:
@@ -67,13 +68,11 @@ class KeptQueues:
         run: dict[type, Callable[..., Any]],
         stored: StoredCalls,
     ) -> None:
-        self._release, self._group, self._listed, self._run, self._stored = (
-            release,
-            group,
-            listed,
-            run,
-            stored,
-        )
+        self._release: Final = release
+        self._group: Final = group
+        self._listed: Final = listed
+        self._run: Final = run
+        self._stored: Final = stored
         self._objects: Final = cast("dict[str, Replicated]", group.objects)
         self.own_parts: Final = {part for name in queues_in(release.catalog) for part in parts_of_queue(name)}
         self.undeclared: set[str] = set()
@@ -95,20 +94,27 @@ class KeptQueues:
         gone = addable_objects(before) - now.objects.keys()
         for each in self._ready_made(gone):
             each.forget()
-        calls = {
-            name for name in (*before.commands, *self._stored.commands) if name.rpartition(".")[0] in gone
-        }
-        if calls := calls | ((before.commands.keys() - now.commands.keys()) & now.withdrawn.keys()):
+        if calls := self._removed_commands(before, now, gone):
             yield from self._group.objects[TIMERS].cancel_calls(calls)
-        for name, version in sorted(now.withdrawn.items()):
-            if version > before.version and name.rpartition(".")[0] in now.commands:
-                self._group.objects[TIMER_TYPES].discard(name, version)
+        self._discard_removed_parameters(before, now)
         if now.version > before.version:
             self._group.objects[TIMERS].end_set_aside()
         self.show()
         if self._group.next_number:
             for each in self._ready_made(addable_objects(now) - before.objects.keys()):
                 each.skip_numbers(self._group.next_number)
+
+    def _removed_commands(self, before: Catalog, now: Catalog, gone: set[str]) -> set[str]:
+        """The commands of the objects that are gone, and those that `Removed` names."""
+        known = (*before.commands, *self._stored.commands)
+        of_objects = {name for name in known if name.rpartition(".")[0] in gone}
+        return of_objects | ((before.commands.keys() - now.commands.keys()) & now.withdrawn.keys())
+
+    def _discard_removed_parameters(self, before: Catalog, now: Catalog) -> None:
+        for name, version in sorted(now.withdrawn.items()):
+            is_parameter = name.rpartition(".")[0] in now.commands
+            if is_parameter and version > before.version:
+                self._group.objects[TIMER_TYPES].discard(name, version)
 
     def _ready_made(self, names: set[str]) -> Iterator[Replicated]:
         return (
@@ -117,44 +123,59 @@ class KeptQueues:
 
     def show(self) -> None:
         """Have exactly the queues of the release and of the present catalog. Raises ConfigurationError."""
-        catalog, own = self._group.database.catalog, self._release.objects
-        # The mark has discarded the object, so this node must stop before a snapshot replaces its entries.
-        executed = [name for name, each in own.items() if not each.__totora_transactional__]
-        for conflict in stale_removals(catalog, self._release, executed) if catalog else ():
-            raise ConfigurationError(conflict.text)
-        for conflict in late_marks(catalog, self._release) if catalog else ():
-            raise ConfigurationError(conflict.text)
-        self.undeclared = self.own_parts - catalog.objects.keys() if catalog else set()
-        queues = [name for name in queues_in(catalog or Catalog()) if not isinstance(own.get(name), Queue)]
-        kept = {part for name in queues for part in (LEASES, *parts_of_queue(name))}
-        if not (kept or self._readers):
+        catalog = self._group.database.catalog
+        if catalog is None:
+            self.undeclared = set()
+            self._keep([])
             return
-        for name in sorted((kept - {LEASES}) & own.keys()):
+        # The mark has discarded the object, so this node must stop before a snapshot replaces its entries.
+        for conflict in conflicts_of_marks(catalog, self._release):
+            raise ConfigurationError(conflict.text)
+        self.undeclared = self.own_parts - catalog.objects.keys()
+        self._keep(
+            [name for name in queues_in(catalog) if not isinstance(self._release.objects.get(name), Queue)]
+        )
+
+    def _keep(self, queues: list[str]) -> None:
+        """Have these queues beside the objects of the release, and no others."""
+        if not queues and not self._readers:
+            return
+        declared = self._release.objects.keys()
+        kept = {part for name in queues for part in (LEASES, *parts_of_queue(name))}
+        for name in sorted((kept - {LEASES}) & declared):
             raise ConfigurationError(
                 f"the cluster has a queue {name!r}: give the object of this program another name"
             )
-        for name in sorted(self._objects.keys() - own.keys() - kept):
+        for name in sorted(self._objects.keys() - declared - kept):
             self._remove(name)
-        if queues and LEASES not in self._objects:
-            self._add(Leases())
-        for queue in [Queue(name) for name in queues if name not in self._objects]:
-            for part in queue, *later_parts(queue):
-                self._add(part)
-        if isinstance(leases := self._objects.get(LEASES), Leases):
-            leases.holders = [each for each in self._listed.values() if isinstance(each, LeaseHolder)]
-            for holder in leases.holders:
-                holder.leases = leases
+        self._add_queues(queues)
+        self._connect_leases()
         commands = self._stored.commands.items()
         self._readers = {
             name: EntryReader(each.message) for name, each in commands if object_name(each.replica) in kept
         }
 
+    def _add_queues(self, names: list[str]) -> None:
+        if names and LEASES not in self._objects:
+            self._add(Leases())
+        for queue in [Queue(name) for name in names if name not in self._objects]:
+            for part in queue, *later_parts(queue):
+                self._add(part)
+
+    def _connect_leases(self) -> None:
+        if isinstance(leases := self._objects.get(LEASES), Leases):
+            leases.holders = [each for each in self._listed.values() if isinstance(each, LeaseHolder)]
+            for holder in leases.holders:
+                holder.leases = leases
+
     def _add(self, replica: Replicated) -> None:
-        as_owner(replica).group, other = self._group, next(iter(self._listed.values()))
+        as_owner(replica).group = self._group
+        other = next(iter(self._listed.values()))
         Replicated.pass_time(replica, other.log_age_ns)
         self._objects[object_name(replica)] = self._listed[object_name(replica)] = replica
         for kind in (CallType(replica, each) for each in methods_of(type(replica)) if each.changes):
-            self._stored.commands[kind.message.__name__], self._run[kind.message] = kind, kind.run
+            self._stored.commands[kind.message.__name__] = kind
+            self._run[kind.message] = kind.run
 
     def _remove(self, owner: str) -> None:
         del self._objects[owner], self._listed[owner]

@@ -44,7 +44,9 @@ class PreviousRelease:
         latest: int,
         saves_since: int,
     ) -> None:
-        self._objects, self._types, self._saves_since = objects, types, saves_since
+        self._objects = objects
+        self._types = types
+        self._saves_since = saves_since
         self.latest: Final = latest
         self.releases: Mapping[int, Release] = {}
         self._fittings: Final[dict[tuple[Name, int], Fitting | None]] = {}
@@ -116,6 +118,18 @@ class PreviousRelease:
         """Note a marked addition in a part of a saved state. A plain class cannot refuse one. Any thread may call this."""
         if version >= self.latest or version in self._found or part == MARKER:
             return
+        fittings = self._watched_in(version)
+        if not fittings:
+            return
+        name, stored, value = read_part(part)
+        fitting = fittings.get((name, stored))
+        if fitting is None or not self._is_read((name, stored), version):
+            return
+        if not _fits(fitting, bytes(value)):
+            self._found[version] = f"{name}.{stored} has a value that a later version has added"
+
+    def _watched_in(self, version: int) -> dict[Name, Fitting]:
+        """The attributes whose types have additions that this version cannot decode."""
         if version not in self._watched:
             self._watched[version] = {
                 (name, stored): fitting
@@ -123,16 +137,7 @@ class PreviousRelease:
                 for stored, schema in types.attributes.items()
                 if (fitting := unreadable_additions(schema, version, drops_fields=True)) is not None
             }
-        if not self._watched[version]:
-            return
-        name, stored, value = read_part(part)
-        fitting = self._watched[version].get((name, stored))
-        if (
-            fitting is not None
-            and self._is_read((name, stored), version)
-            and not _fits(fitting, bytes(value))
-        ):
-            self._found[version] = f"{name}.{stored} has a value that a later version has added"
+        return self._watched[version]
 
     def forget(self) -> None:
         """The state is replaced."""
@@ -214,8 +219,11 @@ class PreviousRelease:
 
     def _types_in(self, version: int) -> Iterator[tuple[str, ObjectTypes]]:
         for name, types in self._types.items():
-            if program_of(lifetime_of(self._objects[name]).since) <= version:
+            if self._exists_in(name, version):
                 yield name, types
+
+    def _exists_in(self, name: str, version: int) -> bool:
+        return program_of(lifetime_of(self._objects[name]).since) <= version
 
     def _attributes_in(self, version: int) -> Iterator[tuple[Name, Schema]]:
         for name, types in self._types_in(version):
@@ -225,7 +233,9 @@ class PreviousRelease:
 
     def _unknown_types(self, version: int) -> Iterator[str]:
         known = self._release(version)
-        for name, types in self._types_in(version) if known.is_partial else ():
+        if not known.is_partial:
+            return
+        for name, types in self._types_in(version):
             values = known.objects.get(name, {}).get(VALUES)
             is_known = values is not None and (not values.records or f"values {name}" in known.decoding)
             if types.attributes or (types.values and not is_known):
@@ -239,49 +249,61 @@ class PreviousRelease:
         for (name, stored), schema in self._attributes_in(version):
             if not _has_additions(schema, version):
                 continue
-            types, what = self._types[name], "a value that a later version has added"
+            types = self._types[name]
+            what = "a value that a later version has added"
             if types.is_transactional and rules < Rule.MARKED_VALUES:
                 yield f"{name}.{stored} can get {what}, because rules {rules} do not refuse it"
             if _is_addition(schema, types.initial.get(stored), version):
                 yield f"{name}.{stored} begins with {what}"
-            for record, _, field in (
-                () if types.is_transactional else paired_fields(schema.at(version), schema)
-            ):
+            if types.is_transactional:
+                continue  # A command that stores such a default is refused.
+            for record, _, field in paired_fields(schema.at(version), schema):
                 own = Schema(field.kind, schema.records)
                 if field.default and _is_addition(own, ToStored(own)(field.default), version):
                     yield f"{name}.{stored} gets {what}, because it is the default of {record.label}.{field.attribute}"
 
     def _changed_types(self, version: int, agreed: Mapping[Name, Agreed] | None) -> Iterator[str]:
         known = self._release(version).objects
-        if (
-            agreed is not None and not agreed
-        ):  # A leader with the previous release has recorded its own types.
+        if agreed is not None and not agreed:
+            # The types are not known yet, but a leader with the previous release has recorded its own.
             agreed = {
                 (name, stored): Agreed(schema, version, has_rows=True, is_table=False)
                 for name, schemas in known.items()
                 for stored, schema in schemas.items()
             }
-        for name, types in self._types.items():
+        for name in self._types:
             former = known.get(name, {})
-            if types.values and program_of(lifetime_of(self._objects[name]).since) <= version:
-                own = types.values[-1].schema
-                for found in SchemaComparison(
-                    own, former.get(VALUES) or own.at(version), Use.DECODED
-                ).conflicts:
-                    yield f"clients can store values in {name!r} that version {version} cannot read{_where(found)}"
-            saved = described(name, types, agreed or {}).attributes
-            for stored in sorted(types.attributes.keys() & former.keys()):
-                differences = self._differences((name, stored), former[stored], version, agreed)
-                if self._saves_since <= version:
-                    differences += SchemaComparison(
-                        saved[stored], former[stored], Use.STATE, version + 1
-                    ).conflicts
-                for found in differences:
-                    yield f"{name}.{stored} can get values that version {version} cannot read{_where(found)}"
+            yield from self._changed_values(name, former.get(VALUES), version)
+            yield from self._changed_attributes(name, former, version, agreed)
+
+    def _changed_values(self, name: str, former: Schema | None, version: int) -> Iterator[str]:
+        """former: their type in the previous release; None: only the marks of this program describe it."""
+        values = self._types[name].values
+        if not values or not self._exists_in(name, version):
+            return
+        now = values[-1].schema
+        for found in SchemaComparison(now, former or now.at(version), Use.DECODED).conflicts:
+            yield f"clients can store values in {name!r} that version {version} cannot read{_where(found)}"
+
+    def _changed_attributes(
+        self, name: str, former: Mapping[str, Schema], version: int, agreed: Mapping[Name, Agreed] | None
+    ) -> Iterator[str]:
+        types = self._types[name]
+        saved = described(name, types, agreed or {}).attributes
+        writes_snapshots = self._saves_since <= version
+        for stored in sorted(types.attributes.keys() & former.keys()):
+            differences = self._differences((name, stored), former[stored], version, agreed)
+            if writes_snapshots:
+                differences += SchemaComparison(
+                    saved[stored], former[stored], Use.STATE, version + 1
+                ).conflicts
+            for found in differences:
+                yield f"{name}.{stored} can get values that version {version} cannot read{_where(found)}"
 
     def _changed_code(self, version: int) -> Iterator[str]:
         """No node has the former code, so none can tell whether it would accept a value."""
-        former, own = (self.releases.get(each, Release()).decoding for each in (version, self.latest))
+        former = self.releases.get(version, Release()).decoding
+        own = self.releases.get(self.latest, Release()).decoding
         for name, code in former.items():
             if code and own.get(name, code) != code:
                 change = "may have changed" if code == UNKNOWN_CODE else "has changed"

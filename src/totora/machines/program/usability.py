@@ -1,6 +1,6 @@
 """`Usability`: whether this release can use a database, after each of its changes.
 
-`release.conflicts` decides by types. But a release whose version is not in force may have a narrower type, and no type shows
+`edits.judging` decides by types. But a release whose version is not in force may have a narrower type, and no type shows
 what `__post_init__` does. Only in these cases are values read: all of them once, and then each one that another release writes.
 """
 
@@ -13,9 +13,7 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from ...core.batch import Batch
-from ...core.version_numbers import program_of
 from ...errors import InvalidRequest
-from ...schema.additions import addable_objects, shared_parts
 from ...schema.catalog import VALUES, Catalog
 from ...schema.compatibility import SchemaComparison, Use
 from ...schema.conflicts import Conflict
@@ -23,9 +21,9 @@ from ...schema.fitting import Fitting, Unfit, shared_part
 from ...schema.models import encode
 from ...schema.schema import Schema
 from ...schema.translation import ToStored
-from ...schema.upgrade import Upgrade
 from ..snapshots.agreed_values import reading_of, values_of
 from ..store.changes import (
+    Agreed,
     CatalogAgreed,
     CatalogChange,
     Change,
@@ -39,11 +37,15 @@ from ..store.containers.rows import Rows
 from ..store.database import Database, StoredTable, lost_in_conversion
 from ..store.effects import EffectsReader, RowRange
 from ..store.steps import Steps, finish
+from ..transactions.indexes.definitions import Definitions
 from ..values.layout import layout_of
 from ..values.row_codec import RowCodec
 from ..values.stored_fields import is_changed
 from ..values.written.check import Checks
-from .release import Place, Release, changed_types, conflicts, default_conflicts, lacked_names, narrowed
+from .directory_catalog import corrected, directory_conflicts
+from .edits.judging import conflicts, conflicts_before_catalog
+from .edits.release_diff import lacked_names
+from .release import Place, Release, narrowed
 
 
 class Findings:
@@ -66,7 +68,8 @@ class Usability:
     """
 
     def __init__(self, release: Release, database: Database) -> None:
-        self._release, self._database = release, database
+        self._release: Final = release
+        self._database: Final = database
         self.code_of: Callable[[Name], int] = lambda name: 0
         self.findings: dict[Name, Findings] = {}
         self.is_edited: Callable[[], bool] = lambda: False
@@ -79,34 +82,44 @@ class Usability:
     def conflicts(self) -> list[Conflict]:
         """Empty: the release can use the data. This is cheap while the types stay."""
         database = self._database
+        # With a catalog, a node keeps what it lacks, so the other members do not matter.
         is_edited = database.catalog is None and bool(database.agreed) and self.is_edited()
         if database.agreed is not self._compared or is_edited != self._was_edited:
-            self._compared, self._was_edited, catalog = database.agreed, is_edited, database.catalog
-            both = database.agreed, self._release
-            self._conflicts = conflicts(catalog, *both) if catalog else list(default_conflicts(*both))
-            self._conflicts += self._with_all_required(self._release.places) if is_edited else ()
-            self.lacked = () if catalog is None else lacked_names(catalog, database.agreed, self._release)
-        return (self._conflicts or list(self._of_values())) if database.observers else self._conflicts
+            self._compared = database.agreed
+            self._was_edited = is_edited
+            self._compare_types(is_edited=is_edited)
+        if self._conflicts or not database.observers:
+            return self._conflicts
+        return list(self._of_values())
+
+    def _compare_types(self, *, is_edited: bool) -> None:
+        catalog = self._database.catalog
+        agreed = self._database.agreed
+        if catalog is not None:
+            self._conflicts = conflicts(catalog, agreed, self._release)
+            self.lacked = lacked_names(catalog, agreed, self._release)
+            return
+        self._conflicts = list(conflicts_before_catalog(agreed, self._release))
+        if is_edited:
+            self._conflicts += self._with_all_required(self._release.places)
+        self.lacked = ()
 
     def early_conflicts(self, former: Mapping[str, Mapping[str, Schema]]) -> list[Conflict]:
         """Before the first catalog, a node cannot keep what it lacks. So an edited release needs all of the agreed types.
 
         former: the schemas of the previous program. Release 0.5.0 may have accepted it although it lacks some.
         """
-        before = {
-            (owner, stored): each.digest
-            for owner in former
-            for stored, each in former[owner].items()
-            if stored
-        }
-        now = {name: each.attribute.schema.digest for name, each in self._release.places.items()}
-        # Those of removed objects stay agreed.
-        names = [
-            name for name in self._database.agreed if name in before and name[0] in self._release.objects
-        ]
-        if self._database.catalog or all(before[name] == now.get(name) for name in names):
+        if self._database.catalog is not None:
             return []
-        return self._with_all_required(names)
+        before = {
+            (owner, stored): former[owner][stored].digest
+            for owner, stored in self._database.agreed
+            # The types of removed objects stay agreed.
+            if owner in self._release.objects and stored != VALUES and stored in former.get(owner, {})
+        }
+        now = {name: place.attribute.schema.digest for name, place in self._release.places.items()}
+        is_unchanged = before.items() <= now.items()
+        return [] if is_unchanged else self._with_all_required(before)
 
     def _with_all_required(self, names: Container[Name]) -> list[Conflict]:
         agreed = {
@@ -119,10 +132,14 @@ class Usability:
 
     def index_filler(self, name: Name) -> Callable[[Any, bytes], bytes] | None:
         """For the copy before the first catalog, because release 0.5.0 asked for no migration. None: no row needs it."""
-        place, agreed = self._release.places[name], self._database.agreed.get(name)
-        if agreed and agreed.required and not agreed.earlier and place.indexes and self.code_of(name):
-            return _Reader(self._database, name, place, Findings(), rounds=False).filled
-        return None
+        place = self._release.places[name]
+        agreed = self._database.agreed.get(name)
+        # Decoding would drop the fields that only the earlier types have.
+        if agreed is None or agreed.required is None or agreed.earlier:
+            return None
+        if not place.indexes or not self.code_of(name):
+            return None
+        return _Reader(self._database, name, place, Findings(), rounds=False).filled
 
     def require_held(self) -> None:
         """The catalog ends, so only what the objects hold remains. Raises ConfigurationError unless that is all.
@@ -132,21 +149,24 @@ class Usability:
         if self._database.catalog is None:
             return
         for name, agreed in self._database.agreed.items():
-            if (place := self._release.places.get(name)) is None:
-                is_queue = name[1] == VALUES and name[0] in self._release.objects
-                is_lost = not is_queue and not self._release.removal_of(name)
-            else:
-                dropped = SchemaComparison(agreed.schema, place.attribute.schema, Use.STATE).dropped
-                is_lost = any(any(fields.values()) for fields in dropped.values())
-            if is_lost:
+            if not self._holds(name, agreed):
                 raise lost_in_conversion(".".join(name))
         for conflict in self.conflicts():
             raise lost_in_conversion(f"values ({conflict.text})")
 
+    def _holds(self, name: Name, agreed: Agreed) -> bool:
+        """Whether the objects hold all data of a name, apart from what the release removes."""
+        place = self._release.places.get(name)
+        if place is not None:
+            return not SchemaComparison(agreed.schema, place.attribute.schema, Use.STATE).undeclared_drops
+        is_ready_made = name[1] == VALUES and name[0] in self._release.objects
+        return is_ready_made or self._release.removal_of(name) > 0
+
     def _of_values(self) -> Iterator[Conflict]:
         version = self._database.catalog.version if self._database.catalog else 0
         for name in self._database.observers:
-            found, label = self.findings[name], self._release.places[name].attribute.label
+            found = self.findings[name]
+            label = self._release.places[name].attribute.label
             if first := next(iter(found.rejected.items()), None):
                 yield Conflict(
                     f"this program would not keep {label}[{first[0]!r:.100}], because {first[1]}: keep the former type and "
@@ -155,51 +175,72 @@ class Usability:
             elif found.unindexed and not self._release.migrates(name[0], version):
                 yield Conflict(
                     f"{label} has an index of `{min(found.fields)}`, which stored rows lack and __post_init__ fills: add a "
-                    f"@migration({max(version + 1, self._release.catalog.version)}), which stores it"
+                    f"@migration({self._release.next_version(version)}), which stores it"
                 )
 
     def follow(self, change: CatalogChange | None = None) -> Steps[None]:
         """The database has got this change; None: it was restored."""
-        database = self._database
-        if database.catalog is None or change is None:
+        if self._database.catalog is None:
             self.findings = {}
-        if database.catalog is not None:
-            unknown = [name for name in self._release.places if name not in self.findings]
-            for name in [(change.owner, change.attribute)] if isinstance(change, NameChange) else unknown:
-                yield from self._observe(name)
+            return
+        if change is None:
+            self.findings = {}
+        if isinstance(change, NameChange):
+            names = [(change.owner, change.attribute)]
+        else:
+            names = [name for name in self._release.places if name not in self.findings]
+        for name in names:
+            yield from self._observe(name)
 
     def _observe(self, name: Name) -> Steps[None]:
-        database, place, agreed = (
-            self._database,
-            self._release.places.get(name),
-            self._database.agreed.get(name),
-        )
+        """Renew the findings of a name. If its types do not decide, read its values, now and when they are written."""
+        database = self._database
         database.observers.pop(name, None)
         known = self.findings.pop(name, None)
-        if place is None or agreed is None or not (name in database.tables or name in database.streams):
+        place = self._release.places.get(name)
+        agreed = database.agreed.get(name)
+        has_values = name in database.tables or name in database.streams
+        if place is None or agreed is None or not has_values:
             return
         comparison = SchemaComparison(agreed.schema, place.attribute.schema, Use.STATE)
         if comparison.conflicts or not place.has_form_of(agreed):
-            return
-        runs_code = self.code_of(name) not in (0, agreed.code)
-        is_observed = runs_code or comparison.rounded or narrowed(agreed.schema, place.attribute.schema)
-        found = self.findings[name] = Findings(known if is_observed else None)
-        if place.store is not None and database.views:
-            place.store.unindexed = found.fields
-        if is_observed:
-            reader = _Reader(database, name, place, found, rounds=bool(comparison.rounded))
-            yield from reader.read(None if known is None or known.rejected else ())
-            database.observers[name] = lambda keys: finish(reader.read(keys))
+            return  # The types refuse the release already.
+        rounds = bool(comparison.rounded)
+        runs_other_code = self.code_of(name) not in (0, agreed.code)
+        if runs_other_code or rounds or narrowed(agreed.schema, place.attribute.schema):
+            yield from self._read_values(name, known, rounds=rounds)
+        else:
+            self._begin_findings(name, None)
+
+    def _begin_findings(self, name: Name, known: Findings | None) -> Findings:
+        found = self.findings[name] = Findings(known)
+        store = self._release.places[name].store
+        # A copy of the database has no views, and must not change the stores of the running program.
+        if store is not None and self._database.views:
+            store.unindexed = found.fields
+        return found
+
+    def _read_values(self, name: Name, known: Findings | None, *, rounds: bool) -> Steps[None]:
+        found = self._begin_findings(name, known)
+        reader = _Reader(self._database, name, self._release.places[name], found, rounds=rounds)
+        # Accepted values stay accepted. The change may have repaired a rejected one.
+        are_accepted = known is not None and not known.rejected
+        yield from reader.read(() if are_accepted else None)
+        self._database.observers[name] = lambda keys: finish(reader.read(keys))
 
     def after(self, batches: Iterable[Batch]) -> Usability:
         """The same for the end of a log whose remaining batches these are. It applies them to a copy."""
-        later, reader = Usability(self._release, database := self._database.copy()), EffectsReader()
-        later.code_of, later.findings = self.code_of, dict(self.findings)
+        database = self._database.copy()
+        later = Usability(self._release, database)
+        later.code_of = self.code_of
+        later.findings = dict(self.findings)
         for name in self.findings:
             finish(later._observe(name))
+        reader = EffectsReader()
         for batch in batches:
             migrations = reader.of_migrations(batch)
-            for item in (*(reader.read(batch) or migrations or ()), *reader.ranges):
+            effects = reader.read(batch) or migrations or ()
+            for item in (*effects, *reader.ranges):
                 if isinstance(item, RowRange):
                     database.replace(item)
                 elif item is not None:
@@ -225,63 +266,17 @@ class Usability:
 
     def corrected(self, former: Catalog) -> Catalog:
         """The catalog of a data directory, without what its programs had and their cluster never did."""
-        logged = self.catalog
-        assert logged is not None, "the log decides"
-        # An addition without a mark holds no data until the log has it.
-        unused = (addable_objects(former) - logged.objects.keys()) & {
-            name.rpartition(".")[0]
-            for name, each in former.commands.items()
-            if program_of(each.since) <= logged.version and not each.removed
-        }
-        commands = {
-            name: each for name, each in former.commands.items() if name.rpartition(".")[0] not in unused
-        }
-        for name, each in commands.items():
-            is_kept = each.is_builtin and name.rpartition(".")[0] in logged.objects
-            if is_kept and 0 < each.removed <= logged.version:  # A new host has recorded a stale mark.
-                commands[name] = replace(each, removed=0)
-        objects = {name: each for name, each in former.objects.items() if name not in unused}
-        for name in objects.keys() & logged.objects.keys():
-            values = logged.objects[name].values
-            earlier = (each for each in objects[name].unlogged if each not in values)
-            objects[name] = replace(objects[name], values=(*earlier, *values))
-        others = {name: each for name, each in former.commands.items() if not each.is_builtin}
-        if any(changed_types(logged, replace(former, commands=others))):
-            commands = {name: each for name, each in commands.items() if each.is_builtin} | logged.commands
-            objects |= {name: each for name, each in logged.objects.items() if each.is_transactional}
-        return replace(former, commands=commands, objects=objects)
+        assert self.catalog is not None, "the log decides"
+        return corrected(former, self.catalog)
 
     def conflicts_at_start(self, former: Catalog, own: Catalog, version: int) -> list[Conflict]:
-        """`conflicts`, and those in what only the catalog of the data directory has. version: the one in force.
-
-        That is the ready-made objects, and the commands of a version that has no catalog in the log yet.
-        """
+        """`conflicts`, and those in what only the catalog of the data directory has. version: the one in force."""
         assert self.catalog is not None, "the log decides"
-        former = _with_marks_of(own, self.corrected(former), self.catalog)
-        former, own = shared_parts(former, own, program_of(version) or 1)
-        if self.catalog.version >= program_of(version):
-            former, own = _ready_made(former), _ready_made(own)
-        return [*self.conflicts(), *Upgrade(former, own, version).conflicts()]
+        return [*self.conflicts(), *directory_conflicts(former, own, self.catalog, version)]
 
     @property
     def catalog(self) -> Catalog | None:
         return self._database.catalog
-
-
-def _with_marks_of(own: Catalog, former: Catalog, logged: Catalog) -> Catalog:
-    """A queue needs no mark, so members may differ in it. Each mark is right with which a node can execute the whole log."""
-    commands = dict(former.commands)
-    for name in commands.keys() & own.commands.keys():
-        since, first = own.commands[name].since, logged.first_versions.get(name.rpartition(".")[0])
-        if first is not None and program_of(since) <= first:
-            commands[name] = replace(commands[name], since=since)
-    return replace(former, commands=commands)
-
-
-def _ready_made(catalog: Catalog) -> Catalog:
-    return replace(
-        catalog, commands={name: each for name, each in catalog.commands.items() if each.is_builtin}
-    )
 
 
 class _Reader:
@@ -290,11 +285,17 @@ class _Reader:
     def __init__(
         self, database: Database, name: Name, place: Place, found: Findings, *, rounds: bool
     ) -> None:
-        self._database, self._name, self._store, self._found = database, name, place.store, found
-        attribute, agreed = place.attribute, database.agreed[name]
+        self._database = database
+        self._name = name
+        self._store = place.store
+        self._found = found
+        attribute = place.attribute
+        agreed = database.agreed[name]
         own = values_of(attribute, attribute.schema)
-        self._codec, self._layout = RowCodec(place.hint), layout_of(place.hint)
-        self._reading, self._to_stored = reading_of(attribute, agreed), ToStored(own)
+        self._codec = RowCodec(place.hint)
+        self._layout = layout_of(place.hint)
+        self._reading = reading_of(attribute, agreed)
+        self._to_stored = ToStored(own)
         self._fitting = (
             Fitting(shared_part(values_of(attribute, agreed.schema), own), own) if rounds else None
         )
@@ -302,10 +303,14 @@ class _Reader:
 
     def read(self, keys: Iterable[Any] | None) -> Steps[None]:
         """keys: those that have changed; None: all."""
-        found, table = self._found, self._database.tables.get(self._name)
+        found = self._found
+        table = self._database.tables.get(self._name)
         if table is not None and self._store is not None and table.is_table != self._store.table.is_table:
-            whole, table, keys = table.whole(), StoredTable(Rows(), self._store.table.key_class), None
+            # One release has a table where the other has a dictionary, so they have different rows.
+            whole = table.whole()
+            table = StoredTable(Rows(), self._store.table.key_class)
             table.load(whole)
+            keys = None
         if keys is None:
             found.rejected.clear()
             found.unindexed.clear()
@@ -326,7 +331,8 @@ class _Reader:
         return row
 
     def _events(self, latest: Iterable[int] | None) -> Iterator[tuple[int, bytes | None]]:
-        stream, rejected = self._database.streams[self._name], self._found.rejected
+        stream = self._database.streams[self._name]
+        rejected = self._found.rejected
         while rejected and (first := next(iter(rejected))) <= stream.history.dropped:
             yield first, None
         if latest is None:
@@ -339,7 +345,8 @@ class _Reader:
         try:
             if self._store is not None and self._store.keys is not None:
                 self._store.keys.new(key)
-            value = self._codec.decode(data := stored if self._reading is None else self._reading(stored))
+            data = stored if self._reading is None else self._reading(stored)
+            value = self._codec.decode(data)
             if self._fitting is not None:
                 self._fitting(stored)
             if is_changed(self._codec.from_stored(data), value, self._layout):
@@ -350,13 +357,18 @@ class _Reader:
             return "a float would round it"
         except Exception as error:  # `__post_init__` may raise anything.
             return f"decoding rejects it with {error!r:.200}"
-        if (indexes := self._indexes) is not None:
-            both = indexes.fields_in(data), indexes.fields_in(self._to_stored(encode(value)))
-            for field, order in indexes.orders.items():
-                if len({order.pack(getattr(each, field, None)) for each in both}) > 1:
-                    self._found.unindexed[key] = None
-                    self._found.fields.add(field)
+        if self._indexes is not None:
+            self._note_unindexed(key, self._indexes, data, value)
         return None
+
+    def _note_unindexed(self, key: Any, indexes: Definitions, data: bytes, value: Any) -> None:
+        """An index is built from the stored bytes, so it would miss what decoding fills in."""
+        stored = indexes.fields_in(data)
+        decoded = indexes.fields_in(self._to_stored(encode(value)))
+        for field, order in indexes.orders.items():
+            if order.pack(getattr(stored, field, None)) != order.pack(getattr(decoded, field, None)):
+                self._found.unindexed[key] = None
+                self._found.fields.add(field)
 
 
 def _rows(table: StoredTable, keys: Iterable[Any] | None) -> Iterator[tuple[Any, bytes | None]]:

@@ -13,12 +13,12 @@ import msgspec
 
 from ...core.version_numbers import program_of
 from ...errors import ConfigurationError
-from ...schema.additions import Surplus
+from ...schema.additions import Additions
 from ...schema.catalog import Catalog, ObjectTypes
 from ...schema.compatibility import Difference, SchemaComparison, Use
 from ...schema.conflicts import Conflict, Missing
 from ...schema.defaults import are_equal
-from ...schema.schema import Compound, Record, Schema
+from ...schema.schema import Compound, Field, Record, Schema
 from ...schema.translation import Rewriter, ToStored, is_default
 from ...schema.upgrade import Upgrade
 from ...schema.wide_values import exceeds_floats
@@ -28,6 +28,7 @@ from ..classes.replicated import Replicated, is_plain
 from ..values.attributes import PART, Attribute, read_part, state_of
 from ..values.unset_fields import has_added_fields
 from .contents import Edits, attribute_gone, has_data
+from .gone_attributes import gone_attribute, probable_successors
 from .headers import MARKER, header_part
 
 _PREFIX: Final = "$"
@@ -83,42 +84,87 @@ def checked(
 
     Raises ConfigurationError if a stored value would be lost or change its meaning.
     """
-    former, version = assumed, own.version
-    adapters = dict(_adapters(former, objects, version, version + 1))
+    check = _SnapshotCheck(objects, own, assumed, own.version, edits)
     for part in parts:
         name, stored, value = read_part(part)
         if stored.startswith(_PREFIX):
-            is_transactional = any(each.is_transactional for each in own.objects.values())
-            may_add = is_transactional and not any(map(is_plain, objects.values()))
-            former, version = _compatible_catalog(stored, own, may_add=may_add)
-            edits.version, next_version = version, max(version + 1, own.version)
-            adapters = dict(
-                _adapters(former, objects, version, next_version, is_later=former.version > own.version)
+            former, version = _compatible_catalog(stored, own, may_add=_may_have_logged_catalog(objects, own))
+            check = _SnapshotCheck(
+                objects, own, former, version, edits, is_later=former.version > own.version
             )
-            edits.unchanged.update(_unchanged(former, objects))
-            edits.unmarked_conversions.extend(
-                each.text for each in _unmarked_conversions(former, objects, version, next_version)
-            )
-        elif adapter := adapters.get((name, stored)):
-            if adapter.has_added_fields:
-                edits.extended.add((name, adapter.attribute))
+            check.note_schemas()
+        elif (name, stored) in check.adapters:
+            yield _ENCODE((name, stored, msgspec.Raw(check.adapted(name, stored, bytes(value)))))
+        elif check.keeps(name, stored, value):
+            yield part
+
+
+def _may_have_logged_catalog(objects: Mapping[str, Replicated], own: Catalog) -> bool:
+    is_transactional = any(each.is_transactional for each in own.objects.values())
+    return is_transactional and not any(map(is_plain, objects.values()))
+
+
+class _SnapshotCheck:
+    """Checks the parts that one catalog describes. Each method raises ConfigurationError if data would be lost.
+
+    former: that catalog. version: the one that was in force. is_later: see `_Adapter`.
+    """
+
+    def __init__(
+        self,
+        objects: Mapping[str, Replicated],
+        own: Catalog,
+        former: Catalog,
+        version: int,
+        edits: Edits,
+        *,
+        is_later: bool = False,
+    ) -> None:
+        self._objects: Final = objects
+        self._own: Final = own
+        self._former: Final = former
+        self._version: Final = version
+        self._next_version: Final = max(version + 1, own.version)
+        self._edits: Final = edits
+        self.adapters: Final = dict(
+            _adapters(former, objects, version, self._next_version, is_later=is_later)
+        )
+
+    def note_schemas(self) -> None:
+        """Put into `edits` what the schemas alone show."""
+        self._edits.version = self._version
+        self._edits.unchanged.update(_unchanged(self._former, self._objects))
+        conversions = _unmarked_conversions(self._former, self._objects, self._version, self._next_version)
+        self._edits.unmarked_conversions.extend(each.text for each in conversions)
+
+    def adapted(self, name: str, stored: str, value: bytes) -> bytes:
+        """The value of a part whose attribute has another type now."""
+        adapter = self.adapters[name, stored]
+        if adapter.has_added_fields:
+            self._edits.extended.add((name, adapter.attribute))
+        adapter.is_agreed = (name, stored) in self._edits.headers.agreed
+        if adapter.is_agreed:
             # Only members that execute a command themselves can have values that no other member needs.
-            adapter.is_later &= (name, stored) not in edits.headers.agreed
-            adapter.is_agreed = (name, stored) in edits.headers.agreed
-            adapted = adapter.adapt(bytes(value))
-            if adapter.is_agreed:
-                adapted = bytes(value)
-            elif adapted != bytes(value):
-                edits.rewritten.add((name, stored))
-            yield _ENCODE((name, stored, msgspec.Raw(adapted)))
-        elif name not in objects or not _is_gone(objects[name], stored, former):
-            yield part
-        elif _may_be_renamed(objects[name], stored, value, former, own):
-            raise attribute_gone(type(objects[name]).__name__, stored, max(version + 1, own.version))
-        elif not _is_discarded(objects[name], stored, value, former):
-            if (name, stored) in edits.headers.agreed and has_data(value):
-                raise attribute_gone(type(objects[name]).__name__, stored, max(version + 1, own.version))
-            yield part
+            adapter.is_later = False
+            adapter.adapt(value)  # Only as a check, because all members keep the same bytes.
+            return value
+        adapted = adapter.adapt(value)
+        if adapted != value:
+            self._edits.rewritten.add((name, stored))
+        return adapted
+
+    def keeps(self, name: str, stored: str, value: msgspec.Raw) -> bool:
+        """Whether the restore gets a part that has no adapter. False: its attribute is gone, and nothing is lost with it."""
+        replica = self._objects.get(name)
+        if replica is None or not _is_gone(replica, stored, self._former):
+            return True
+        if _may_be_renamed(replica, stored, value, self._former, self._own):
+            raise attribute_gone(type(replica).__name__, stored, self._next_version)
+        if _is_discarded(replica, stored, value, self._former):
+            return False
+        if (name, stored) in self._edits.headers.agreed and has_data(value):
+            raise attribute_gone(type(replica).__name__, stored, self._next_version)
+        return True
 
 
 def conflicts_in(
@@ -134,61 +180,50 @@ def conflicts_in(
     next_version: the version for the declarations.
     """
     found: dict[Conflict, None] = {}
-    former, version = assumed, own.version
-    adapters: dict[tuple[str, str], _Adapter | None] = {}
-    renamed: dict[tuple[str, str], Attribute] | None = None
+    former = assumed
+    version = own.version
+    adapters: dict[tuple[str, str], _Adapter] = {}
+    successors: dict[str, dict[str, Attribute]] = {}
     for part in parts:
-        name, stored, value = ("", "", msgspec.Raw()) if part == MARKER else PART.decode(part)
+        if part == MARKER:
+            continue
+        name, stored, value = PART.decode(part)
         if stored.startswith(_PREFIX):
             former, version = _catalog_in(stored)
             found |= dict.fromkeys(_unmarked_conversions(former, objects, version, next_version))
-        if name not in objects or name not in former.objects or stored not in former.objects[name].attributes:
+        schema = former.objects.get(name, ObjectTypes()).attributes.get(stored)
+        if name not in objects or schema is None:
             continue
-        replica, schema = objects[name], former.objects[name].attributes[stored]
-        renamed = dict(_probable_renames(former, objects)) if renamed is None else renamed
-        attribute = state_of(type(replica)).stored.get(stored) or renamed.get((name, stored))
+        replica = objects[name]
+        attribute = state_of(type(replica)).stored.get(stored)
         if _is_gone(replica, stored, former):
-            is_lost = has_data(value) and not _is_discarded(replica, stored, value, former)
-            if is_lost or _may_be_renamed(replica, stored, value, former, own):
+            if name not in successors:
+                successors[name] = _successors(replica, former)
+            # The values are checked against the probable successor, so that one report has all declarations.
+            attribute = successors[name].get(stored)
+            if _loses_value(replica, stored, value, former, own):
                 found[gone_attribute(replica, stored, attribute, next_version)] = None
+        if attribute is None or attribute.schema == schema:
+            continue
         if (name, stored) not in adapters:
-            adapters[name, stored] = (
-                _Adapter(schema, attribute, version, next_version, found.setdefault, writer=former.version)
-                if attribute is not None and attribute.schema != schema
-                else None
+            adapters[name, stored] = _Adapter(
+                schema, attribute, version, next_version, found.setdefault, writer=former.version
             )
-        if adapter := adapters[name, stored]:
-            adapter.adapt(bytes(value))
+        adapters[name, stored].adapt(bytes(value))
     return list(found)
 
 
-def gone_attribute(
-    replica: Replicated, stored: str, successor: Attribute | None, next_version: int
-) -> Conflict:
-    """successor: the attribute that it has probably become."""
-    kind, name = type(replica).__name__, object_name(replica)
-    choices, missing = f"removed={ {stored: next_version} }", Missing("class", name, "removed", stored)
-    if successor is not None:
-        choices = f"renamed={ {successor.public: stored} } or {choices}"
-        missing = Missing("class", name, "renamed", successor.public, stored)
-    text = f"the snapshot contains {kind}.{stored}, and the class has no such attribute: write {choices} in its header"
-    return Conflict(text, (missing,))
+def _successors(replica: Replicated, former: Catalog) -> dict[str, Attribute]:
+    schemas = former.objects[object_name(replica)].attributes
+    gone = {stored: schema for stored, schema in schemas.items() if _is_gone(replica, stored, former)}
+    return probable_successors(gone, _new_attributes(replica, former))
 
 
-def _probable_renames(
-    former: Catalog, objects: Mapping[str, Replicated]
-) -> Iterator[tuple[tuple[str, str], Attribute]]:
-    """Pair the attributes that are gone with new ones: those of the same type, then those that declarations make readable."""
-    for name in former.objects.keys() & objects.keys():
-        replica, schemas = objects[name], former.objects[name].attributes
-        gone = [stored for stored in schemas if _is_gone(replica, stored, former)]
-        left = _new_attributes(replica, former)
-        for is_alike in (Schema.__eq__, _accepts_with_declarations):
-            for stored in tuple(gone):
-                if new := next((each for each in left if is_alike(each.schema, schemas[stored])), None):
-                    gone.remove(stored)
-                    left.remove(new)
-                    yield (name, stored), new
+def _loses_value(replica: Replicated, stored: str, value: msgspec.Raw, former: Catalog, own: Catalog) -> bool:
+    """Whether it matters that the attribute of this value is gone."""
+    if has_data(value) and not _is_discarded(replica, stored, value, former):
+        return True
+    return _may_be_renamed(replica, stored, value, former, own)
 
 
 def may_refuse(parts: Iterable[bytes], own: Catalog, assumed: Catalog) -> bool:
@@ -196,7 +231,8 @@ def may_refuse(parts: Iterable[bytes], own: Catalog, assumed: Catalog) -> bool:
 
     assumed: as in `checked`.
     """
-    former, version = Catalog(objects=assumed.objects), 1
+    former = Catalog(objects=assumed.objects)
+    version = 1
     names = (PART.decode(part)[1] for part in parts)
     if text := next((name for name in names if name.startswith(_PREFIX)), None):
         try:
@@ -219,7 +255,8 @@ def formerly_recursive(first_part: bytes, objects: Mapping[str, Replicated]) -> 
 
 def _is_gone(replica: Replicated, stored: str, former: Catalog) -> bool:
     """Whether this was an attribute, and the class lacks it without a declaration."""
-    state, types = state_of(type(replica)), former.objects.get(object_name(replica))
+    state = state_of(type(replica))
+    types = former.objects.get(object_name(replica))
     is_known = stored in state.stored or stored in state.removed
     return not is_known and types is not None and stored in types.attributes
 
@@ -248,10 +285,6 @@ def _is_discarded(replica: Replicated, stored: str, value: msgspec.Raw, former: 
     return not _new_attributes(replica, former) and are_equal(initial, bytes(value))
 
 
-def _accepts_with_declarations(now: Schema, former: Schema) -> bool:
-    return all(each.missing for each in SchemaComparison(former, now, Use.STATE).conflicts)
-
-
 def _accepts(now: Schema, former: Schema) -> bool:
     return SchemaComparison(former, now, Use.STATE).conflict is None
 
@@ -274,7 +307,7 @@ def _compatible_catalog(text: str, own: Catalog, *, may_add: bool = False) -> tu
     """
     former, version = _catalog_in(text)
     if may_add and any(Upgrade(former, own, version).snapshot_conflicts()):
-        own = Surplus(own, former, version or 1).rest
+        own = Additions(own, former, version or 1).rest
     for conflict in Upgrade(former, own, version).snapshot_conflicts():
         raise ConfigurationError(f"the snapshot holds data of another type: {conflict.text}")
     return former, version
@@ -365,8 +398,12 @@ class _Adapter(Rewriter):
         is_later: bool = False,
     ) -> None:
         self._writer = writer
-        self.is_later, self.is_agreed, self._version = is_later, False, version
-        self._label, self._next_version, self._report = attribute.label, next_version, report
+        self.is_later = is_later
+        self.is_agreed = False
+        self._version = version
+        self._next_version = next_version
+        self._label = attribute.label
+        self._report = report
         self._comparison = SchemaComparison(
             former, attribute.schema, Use.STATE, next_version, in_force=version
         )
@@ -374,18 +411,7 @@ class _Adapter(Rewriter):
         self.has_added_fields = bool(self._comparison.added) and has_added_fields(attribute.hint)
         self._rounding = self._comparison.rounded.get(None)
         """The change to float in the field that is being read."""
-        to_stored = ToStored(former).rewrite
-        changed = self._comparison.former_defaults
-        # The encoding of a default does not show changes of the defaults that it omits itself.
-        self._omitted = {
-            record: {
-                each.name: to_stored(each.kind, each.default)
-                for each in record.fields
-                if each.default and (record.omits_defaults or record.in_order or each in changed[record])
-            }
-            for record in former.records
-            if record in changed or (changed and record.omits_defaults)
-        }
+        self._omitted = _former_defaults(former, self._comparison.former_defaults)
         super().__init__(former)
 
     def adapt(self, data: bytes) -> bytes:
@@ -426,25 +452,47 @@ class _Adapter(Rewriter):
                 self._refuse(found)
 
     def _edit(self, record: Record, values: dict[str, bytes]) -> dict[str, bytes]:
-        dropped, outer = self._comparison.dropped.get(record, {}), self._rounding
-        for name, default in () if self.is_agreed else self._omitted.get(record, {}).items():
-            values.setdefault(name, default)
+        if not self.is_agreed:
+            for name, default in self._omitted.get(record, {}).items():
+                values.setdefault(name, default)
         for name, since in record.removed:
             if since <= self._version:
                 values.pop(name, None)
+        dropped = self._comparison.dropped.get(record, {})
+        outer_rounding = self._rounding
         for field in record.fields:
             if field.name not in values:
                 continue
-            if field.name not in dropped:
+            if field.name in dropped:
+                self._check_dropped(field, values.pop(field.name), dropped[field.name])
+            else:
                 self._rounding = self._comparison.rounded.get(field)
                 values[field.name] = self.rewrite(field.kind, values[field.name])
-                continue
-            value, loss = values[field.name], None if self.is_later else dropped[field.name]
-            del values[field.name]
-            if loss is not None and not (is_default(field, value) or are_equal(value, field.default)):
-                self._refuse(loss)
-        self._rounding = outer
+        self._rounding = outer_rounding
         return values
+
+    def _check_dropped(self, field: Field, value: bytes, loss: Difference | None) -> None:
+        """loss: see `SchemaComparison.dropped`."""
+        if loss is None or self.is_later:
+            return
+        if not (is_default(field, value) or are_equal(value, field.default)):
+            self._refuse(loss)
+
+
+def _former_defaults(former: Schema, changed: Mapping[Record, set[Field]]) -> dict[Record, dict[str, bytes]]:
+    """The stored form of the defaults that omitted fields must keep. changed: see `SchemaComparison.former_defaults`."""
+    to_stored = ToStored(former).rewrite
+    defaults: dict[Record, dict[str, bytes]] = {}
+    for record in former.records:
+        # The encoding of a default does not show changes of the defaults that it omits itself.
+        if record in changed or (changed and record.omits_defaults):
+            needs_all = record.omits_defaults or record.in_order
+            defaults[record] = {
+                field.name: to_stored(field.kind, field.default)
+                for field in record.fields
+                if field.default and (needs_all or field in changed[record])
+            }
+    return defaults
 
 
 def _is_rounded(number: int) -> bool:
