@@ -200,16 +200,20 @@ class SchemaComparison:
     def _successor(self, former: Kind, members: tuple[Kind, ...]) -> Kind | None:
         """The member of a union that decodes the values of a former type."""
         wanted = _category(self._former, former)
-        found = [new for new in members if _category(self._now, new) == wanted]
-        if isinstance(former, Compound):  # A union may have several literals or enums.
-            found.sort(key=lambda new: len(set(former.values) ^ set(_compound(new).values)))
-        if not found and wanted == "int" and not self._is_exact:
-            found = [new for new in members if _category(self._now, new) == "float"]
-        if not found and self._use is not Use.ENTRIES:
-            found = [new for new in members if _is_literal_of(former, new)]
-        if not found and self._use is Use.STATE:
-            found = [new for new in members if _is_literal_of(new, former)]
-        return found[0] if found else None
+        alike = [new for new in members if _category(self._now, new) == wanted]
+        if alike and isinstance(former, Compound):
+            # A union may have several literals or enums. The one with the most similar values decodes them.
+            return min(alike, key=lambda new: len(set(former.values) ^ set(_compound(new).values)))
+        return alike[0] if alike else next(self._other_successors(former, members), None)
+
+    def _other_successors(self, former: Kind, members: tuple[Kind, ...]) -> Iterator[Kind]:
+        """The members of another category that this use allows, the best one first."""
+        if _category(self._former, former) == "int" and not self._is_exact:
+            yield from (new for new in members if _category(self._now, new) == "float")
+        if self._use is not Use.ENTRIES:
+            yield from (new for new in members if _is_literal_of(former, new))
+        if self._use is Use.STATE:
+            yield from (new for new in members if _is_literal_of(new, former))
 
     def _member_fits(self, former: Kind, now: Kind, path: str) -> bool:
         if isinstance(former, int) and isinstance(now, int):
@@ -234,14 +238,7 @@ class SchemaComparison:
         return self._use is Use.STATE or all(any(_implies(old, new) for old in former) for new in now)
 
     def _constants_fit(self, former: Compound, now: Compound, path: str) -> bool:
-        before = {constant.name: constant for constant in former.constants}
-        for constant in now.constants:
-            old, name = before.get(constant.name, constant), f"{now.label}.{constant.name}"
-            if old.value != constant.value:
-                change = f"has {name}, which was {old.value} and is now {constant.value}"
-                raise Difference(path, change, "keep its value, and add new members at the end")
-            if self._use is Use.ENTRIES:
-                self._compare_since(old.since, constant.since, name)
+        self._compare_kept_constants(former, now, path)
         lost = list(_lost_constants(former, now, path))
         for constant, found in lost:
             if self._use is Use.STATE:
@@ -250,14 +247,32 @@ class SchemaComparison:
                 self.conflicts.append(found)
         if not set(former.values) <= set(now.values):
             return self._use is Use.STATE or bool(lost)  # A lost member is a conflict already.
-        if self._use is not Use.ENTRIES or former.values == now.values:
-            return True
-        added = {each.name: self._next_version for each in now.constants if each.value not in former.values}
-        remedy = f"write @evolved(added={added}) above {now.label}"
-        literal = "replace the Literal by an enum with the same values, and declare new members with @evolved"
-        missing = (Missing("type", now.label, "added", name) for name in added)
-        self.conflicts.append(self._changed(former, now, path, remedy if added else literal, *missing))
+        if self._use is Use.ENTRIES and former.values != now.values:
+            self.conflicts.append(self._unmarked_constants(former, now, path))
         return True
+
+    def _compare_kept_constants(self, former: Compound, now: Compound, path: str) -> None:
+        before = {constant.name: constant for constant in former.constants}
+        for constant in now.constants:
+            old = before.get(constant.name)
+            if old is None:
+                continue
+            name = f"{now.label}.{constant.name}"
+            if old.value != constant.value:
+                change = f"has {name}, which was {old.value} and is now {constant.value}"
+                raise Difference(path, change, "keep its value, and add new members at the end")
+            if self._use is Use.ENTRIES:
+                self._compare_since(old.since, constant.since, name)
+
+    def _unmarked_constants(self, former: Compound, now: Compound, path: str) -> Difference:
+        added = {each.name: self._next_version for each in now.constants if each.value not in former.values}
+        if not added:
+            remedy = (
+                "replace the Literal by an enum with the same values, and declare new members with @evolved"
+            )
+            return self._changed(former, now, path, remedy)
+        missing = (Missing("type", now.label, "added", name) for name in added)
+        return self._changed(former, now, path, f"write @evolved(added={added}) above {now.label}", *missing)
 
     def _compare_since(self, former: int, now: int, path: str) -> None:
         if max(former, self._baseline) != max(now, self._baseline):
@@ -338,13 +353,17 @@ class SchemaComparison:
                 self.conflicts.append(
                     Difference(_joined(path, field), f"is stored as {old.name!r}", remedy, missing)
                 )
+        self._compare_order(former, now, path)
+
+    def _compare_order(self, former: Record, now: Record, path: str) -> None:
         names = [field.name for field in former.fields]
+        # Only the last fields of an array can be removed, or later ones would read their data.
         if now.in_order and (reused := dict(now.removed).keys() & names[: len(now.fields)]):
             raise Difference(path, f"has another field at the position of `{min(reused)}`", "keep that field")
+        if self._use is not Use.MEMBERS:
+            return
         order = [names.index(field.name) for field in now.fields if field.name in names]
-        if self._use is Use.MEMBERS and (
-            order != sorted(order) or former.omits_defaults != now.omits_defaults
-        ):
+        if order != sorted(order) or former.omits_defaults != now.omits_defaults:
             raise Difference(
                 path, "encodes its fields in another way", "restore their order and omit_defaults"
             )

@@ -95,7 +95,7 @@ class CallMatch:
         self.result: Matching | None = None
         self.lacked: set[tuple[str, str]] = set()
         try:
-            # Without a description, a surplus of arguments is all that can be found.
+            # Without a description, only too many arguments can be found.
             if own.arguments != ANY and (theirs is None or theirs.arguments != own.arguments):
                 self._match_arguments((theirs or own).arguments, own, in_force, purpose)
             if theirs is not None and theirs.result not in (own.result, ANY):

@@ -198,9 +198,10 @@ class Schema(msgspec.Struct, frozen=True, omit_defaults=True, dict=True):
 
     def with_fields(self, fields: Mapping[int, Sequence[Field]], source: Schema) -> Schema:
         """This type, in which the records with these indexes also have fields of another one."""
-        records, shift = list(self.records), len(self.records).__add__
-        for index, further in fields.items():
-            shifted = _renumbered(Record(tuple(further)), shift)
+        records = list(self.records)
+        shift = len(self.records).__add__
+        for index, added in fields.items():
+            shifted = _renumbered(Record(tuple(added)), shift)
             records[index] = replace(records[index], fields=records[index].fields + shifted.fields)
         records += (_renumbered(each, shift) for each in source.records)
         return _reachable(self.kind, records, range(len(records)))

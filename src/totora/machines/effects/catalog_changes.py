@@ -6,7 +6,7 @@ They follow from the applied state, so all commands of the log must be applied. 
 from __future__ import annotations
 
 import enum
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Container, Iterator
 from typing import Final, NamedTuple, assert_never
 
 from msgspec.structs import replace
@@ -388,31 +388,36 @@ def skip_numbers(state: LeaderState, next_number: int, on_error: Callable[[Excep
     The attributes that this release lacks stay due too. The hook of a later one then changes only those, because it could set
     the others back.
     """
-    HERE.call.rows, HERE.call.new_command = state.rows, state.new_transaction
-    program = state.program
-    due = unskipped(program, next_number)
+    HERE.call.rows = state.rows
+    HERE.call.new_command = state.new_transaction
+    due = unskipped(state.program, next_number)
     for owner in sorted({name[0] for name in due}):
-        replica, start = program.objects[owner], len(state.changes)
-        stored = {
-            name for name, each in program.database.agreed.items() if name[0] == owner and each.has_rows
-        }
-        done = {
-            name: each.table for name, each in program.stores.items() if name in stored and name not in due
-        }
-        before = {table: state.rows[table].copy() for table in done.values()}
-        try:
-            atomic_transaction(replica).run(call_hook, (replica, "skip_numbers", next_number))
-        except Exception as error:
-            on_error(error)
-            if isinstance(error, VersionTooNew):
-                continue
-        state.rows.update(before)
-        state.changes[start:] = [
-            each
-            for each in state.changes[start:]
-            if not (isinstance(each, RowsWritten | TableCleared) and (each.owner, each.attribute) in done)
-        ]
-        names = (
-            [owner] if stored <= program.stores.keys() else [".".join(name) for name in due if name in stored]
-        )
-        state.changes += (NumbersSkipped(name, next_number) for name in names)
+        _skip_numbers_of(owner, due, state, next_number, on_error)
+
+
+def _skip_numbers_of(
+    owner: str, due: list[Name], state: LeaderState, next_number: int, on_error: Callable[[Exception], None]
+) -> None:
+    program = state.program
+    stored = {name for name, each in program.database.agreed.items() if name[0] == owner and each.has_rows}
+    done = {name: each.table for name, each in program.stores.items() if name in stored and name not in due}
+    rows_before = {table: state.rows[table].copy() for table in done.values()}
+    start = len(state.changes)
+    replica = program.objects[owner]
+    try:
+        atomic_transaction(replica).run(call_hook, (replica, "skip_numbers", next_number))
+    except VersionTooNew as error:
+        on_error(error)
+        return
+    except Exception as error:
+        on_error(error)
+    # The hook must not change the attributes that an earlier run has dealt with.
+    state.rows.update(rows_before)
+    state.changes[start:] = [each for each in state.changes[start:] if not _writes_to(done, each)]
+    has_all_attributes = stored <= program.stores.keys()
+    names = [owner] if has_all_attributes else [".".join(name) for name in due if name in stored]
+    state.changes += (NumbersSkipped(name, next_number) for name in names)
+
+
+def _writes_to(names: Container[Name], change: Change) -> bool:
+    return isinstance(change, RowsWritten | TableCleared) and (change.owner, change.attribute) in names

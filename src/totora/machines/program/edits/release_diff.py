@@ -66,8 +66,8 @@ class ReleaseDiff:
         """False: no other release runs at the same time, or this one is older than the removals."""
         return self._present.needs_marks and self._present.version >= self._version
 
-    def _added_to(self, base: Catalog, catalog: Catalog) -> set[str]:
-        return Additions(catalog, base, self._version).names
+    def _names_in(self, catalog: Catalog, *, not_in: Catalog) -> set[str]:
+        return Additions(catalog, not_in, self._version).names
 
     # -- removed names that are used again
 
@@ -122,13 +122,13 @@ class ReleaseDiff:
 
     def _missing_names(self) -> Iterator[kinds.Edit]:
         whole = self._release.catalog
-        required = self._added_to(whole, self._required)
+        required = self._names_in(self._required, not_in=whole)
         if required or self._lacks_more_than_additions():
             upgrade = Upgrade(self._required, self._without_additions(), self._version)
             yield from map(kinds.UpgradeConflict, upgrade.removal_conflicts(required))
         # Without marks, no other release runs, so an object may stay in the program under any version.
         compared = self._present if self._present.needs_marks else whole
-        for name in sorted(self._added_to(compared, self._logged) - required):
+        for name in sorted(self._names_in(self._logged, not_in=compared) - required):
             record, _, field = name.rpartition(".")
             is_removed_later = self._present.withdrawn.get(name, 0) > self._version
             if name not in self._logged.commands and self._is_class_of_values(record):
@@ -139,8 +139,8 @@ class ReleaseDiff:
 
     def _lacks_more_than_additions(self) -> bool:
         """If a record lacks a required field and has an added one, only a comparison with the whole catalog shows the loss."""
-        lacked = self._added_to(self._release.catalog, self._logged)
-        return bool(lacked and lacked - self._added_to(self._required, self._logged))
+        lacked = self._names_in(self._logged, not_in=self._release.catalog)
+        return bool(lacked and lacked - self._names_in(self._logged, not_in=self._required))
 
     def _without_additions(self) -> Catalog:
         """The catalog of the release, to compare with the required one. Types of values that have led were accepted already."""
@@ -157,7 +157,7 @@ class ReleaseDiff:
         return bool(label) and any(record.label == label for schema in schemas for record in schema.records)
 
     def _added_names(self) -> Iterator[kinds.Edit]:
-        names = self._added_to(self._logged, self._present)
+        names = self._names_in(self._present, not_in=self._logged)
         names.update(".".join(name) for name in self._new_attributes())
         yield from map(kinds.NameAdded, names)
         if self._present.version > self._version:
