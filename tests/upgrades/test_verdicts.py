@@ -252,6 +252,15 @@ def test_field_in_the_middle_of_an_array_is_no_addition():
     assert log.conflicts(shop(fields=f"{COUNT}; tip: int = 0; paid: int = 0", options=ARRAY, id="Order"))
 
 
+def test_field_that_moves_to_the_position_of_a_removed_one_is_reported_as_moved():
+    parts = {"options": ARRAY, "more": VALUES}
+    log = Log(shop(fields=f"{PAID}; tip: int = 0", **parts))
+    log.version = 2
+    log.lead(shop(fields=PAID, marks="removed={'tip': 2}", **parts), is_everywhere=True)
+    moved = shop(fields=f"{COUNT}; tax: int = 0; paid: int = 0", migrations=[2], **parts)
+    assert "`paid` was at position 2" in log.conflicts(moved)[0].text
+
+
 # -- each kind of edit
 
 ARRAY = "array_like=True"

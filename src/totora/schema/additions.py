@@ -48,8 +48,7 @@ def _extended_records(base: Schema, extended: Schema, *, is_stored: bool) -> Ite
 def _keeps_its_fields(pair: RecordPair) -> bool:
     """Whether a record still has the former fields, apart from those whose removal it declares."""
     added = pair.new_fields
-    # The fields of an array may be renamed, but not moved. A former name at a new position shows a move.
-    if any(pair.had_name(field.name) for field in added):
+    if any(map(pair.is_moved, added)):
         return False
     removed = dict(pair.now.removed)
     expected = [field for field in pair.former.fields if field.name not in removed]

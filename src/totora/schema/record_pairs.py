@@ -41,6 +41,10 @@ class RecordPair(NamedTuple):
     def new_fields(self) -> list[Field]:
         return new_fields(self.former, self.now)
 
+    def is_moved(self, new_field: Field) -> bool:
+        """Whether one of `new_fields` is a former field of an array at a later position. That is never allowed."""
+        return self.had_name(new_field.name)
+
     @property
     def stays_hashed(self) -> bool:
         return self.was_hashed and self.is_hashed

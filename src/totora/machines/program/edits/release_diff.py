@@ -15,7 +15,7 @@ from ....schema.additions import LEASES, Additions, queues_in, shared_parts
 from ....schema.catalog import VALUES, Catalog, ValueType
 from ....schema.compatibility import SchemaComparison, Use
 from ....schema.record_pairs import RecordPair
-from ....schema.schema import Field, Schema
+from ....schema.schema import Field, Record, Schema
 from ....schema.upgrade import Upgrade
 from ...classes.metadata import lifetime_of
 from ...snapshots.gone_attributes import probable_successors
@@ -310,14 +310,19 @@ def _fields_over_removed_ones(stored: tuple[ValueType, ...], now: Schema) -> Ite
     """The new fields of a type that would read the data of a removed one. stored: the former types, the current one last."""
     if not stored:
         return
-    added = {field for pair in _record_pairs(stored[-1].schema, now) for field in pair.new_fields}
+    added = {field for _, field in _added_fields(stored[-1].schema, now)}
     if not added:
         return
     for values in stored:
-        for pair in _record_pairs(values.schema, now):
-            removed = dict(pair.former.removed)
-            for field in pair.new_fields:
-                # In an array, the new fields begin at the position of the removed ones.
-                replaces_removed = bool(removed) if pair.former.in_order else field.name in removed
-                if replaces_removed and field in added:
-                    yield field
+        for record, field in _added_fields(values.schema, now):
+            removed = dict(record.removed)
+            # In an array, the new fields begin at the position of the removed ones.
+            replaces_removed = bool(removed) if record.in_order else field.name in removed
+            if replaces_removed and field in added:
+                yield field
+
+
+def _added_fields(former: Schema, now: Schema) -> Iterator[tuple[Record, Field]]:
+    """Each new field with the record that lacks it. A moved field is left out, because its own message is more exact."""
+    for pair in _record_pairs(former, now):
+        yield from ((pair.former, field) for field in pair.new_fields if not pair.is_moved(field))
