@@ -91,7 +91,6 @@ CHANGED_MEANINGS = {
     "text of a check": 'CREATE TABLE more (a CHECK (a != "x""y"))',
     "text of a generated column": 'ALTER TABLE items ADD label AS ("x")',
     "column named like a constant": "CREATE INDEX early ON items (id) WHERE name = true; ALTER TABLE items ADD true",
-    "column named like the rowid": "CREATE TABLE more (a CHECK (oid > 0)); ALTER TABLE more ADD oid",
     "column renamed to a constant": "CREATE TABLE more (a, b CHECK (b = false)); ALTER TABLE more RENAME a TO false",
     "dropped column of a constant": "CREATE TABLE more (true, b CHECK (b = true)); ALTER TABLE more DROP true",
 }
@@ -116,6 +115,10 @@ MISTAKES = {
         f"hidden table {name}": (script(sql), sqlite3.NotSupportedError)
         for name, sql in HIDDEN_TABLES.items()
     },
+    "column named like the rowid": (  # New versions of SQLite refuse this themselves.
+        script("CREATE TABLE more (a CHECK (oid > 0)); ALTER TABLE more ADD oid"),
+        sqlite3.Error,
+    ),
     "large integer": (bind_while_reading(LARGEST + 1), OverflowError),
     "list": (bind_while_reading([]), sqlite3.ProgrammingError),
     "surrogate": (bind_while_reading("\ud800"), UnicodeEncodeError),
@@ -204,7 +207,7 @@ def test_similar_statements_are_allowed(start):
         'CREATE TABLE "a""`b" ("c""`d" "TEXT" DEFAULT "none" CHECK ("c""`d" != \'"\'), e DEFAULT TRUE)',
         'CREATE INDEX "by name" ON "items" ("name" COLLATE "nocase") WHERE "price" > 0',
         script(
-            "ALTER TABLE items ADD oid; ALTER TABLE items ADD more; ALTER TABLE items RENAME oid TO number"
+            "ALTER TABLE items ADD true; ALTER TABLE items ADD more; ALTER TABLE items RENAME true TO number"
         ),
         "CREATE VIRTUAL TABLE notes USING fts5(content, tokenize = 'porter', prefix = 2)",
         script("ALTER TABLE words RENAME TO texts; INSERT INTO texts VALUES ('a'); DROP TABLE texts"),
