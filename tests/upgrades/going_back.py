@@ -13,7 +13,7 @@ from totora.cli.records.importing import Choices, Import
 from totora.cli.records.plan import new_plan
 from totora.cli.support.exits import Failed
 
-WAYS = {"commands run once": None, '`execute_on="all"`': "all", "plain class": None}
+WAYS = {"the leader executes commands": None, '`execute_on="all"`': "all", "plain class": None}
 """The setting `execute_on` for each way of execution."""
 
 
