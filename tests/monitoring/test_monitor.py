@@ -118,7 +118,9 @@ def test_prometheus_can_read_both_formats() -> None:
     run(scenario())
 
 
-def test_node_stays_ready_without_a_majority(tmp_path: Path) -> None:
+def test_node_stays_ready_until_it_has_long_been_cut_off(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     async def scenario() -> None:
         async with cluster(3, tmp_path) as members:
             node, counter = members[0]
@@ -128,7 +130,13 @@ def test_node_stays_ready_without_a_majority(tmp_path: Path) -> None:
                     assert status == 503  # The probe waits only briefly for the leader.
                 for other, _ in members[1:]:
                     await other.stop()
+                monkeypatch.setattr("totora.monitoring.health.CUT_OFF_S", 4 * HANG_S)
+                await eventually("it has no leader", lambda: node.status().leader is None)
                 assert (await get(address, "/readyz")).status == 200
+                monkeypatch.setattr("totora.monitoring.health.CUT_OFF_S", 0.1)
+                monkeypatch.setattr("totora.monitoring.health.CUT_OFF_ELECTIONS", 0)
+                response = await get(address, "/readyz")
+                assert (response.status, b"has known no leader" in response.data) == (503, True)
                 assert (await get(address, "/livez")).status == 200
                 await node.stop()
                 assert (await get(address, "/readyz")).status == 503

@@ -15,13 +15,17 @@ POLL_INTERVAL_S: Final = 0.01
 ASK_S: Final = 0.5
 """How long the leader may take to answer. Without an answer, the previous one counts."""
 
+CUT_OFF_S: Final = 15.0
+CUT_OFF_ELECTIONS: Final = 3
+"""A node is cut off if it has known no leader for this time, and for this many of its longest election timeouts."""
+
 
 class Readiness:
     """Whether a node has executed everything that the leader had committed when it last answered.
 
-    A node stays ready during an election, and while it cannot reach the others. After a start, it becomes ready once a leader has
-    answered and the node has caught up. It is not ready while its state is being verified, or differs from a majority, nor
-    while it knows that its code disagrees, nor once it knows that it was removed from the cluster.
+    A node stays ready during an election, or all hosts would drop out at once. After a start, it becomes ready once a leader has
+    answered and the node has caught up. It is not ready while it is cut off, while its state is being verified or differs from a
+    majority, while it knows that its code disagrees, nor once it knows that it was removed from the cluster.
 
     ask_s: how long the leader may take to answer.
     """
@@ -41,12 +45,21 @@ class Readiness:
         except RaftError as error:
             if self._index is None:
                 return f"no leader has answered since the start: {error}"
+            if (why := self._why_cut_off()) is not None:
+                return why
         assert self._index is not None
         for _ in range(round(ASK_S / POLL_INTERVAL_S)):  # An idle follower executes entries a little later.
             if self._problem() is None:
                 return None
             await asyncio.sleep(POLL_INTERVAL_S)
         return self._problem()
+
+    def _why_cut_off(self) -> str | None:
+        """Such a node must not count as available, or a disruption budget would let a second one stop."""
+        leaderless_s = self._node._leaderless_s
+        if leaderless_s < max(CUT_OFF_S, CUT_OFF_ELECTIONS * self._node._settings.election_max_s):
+            return None
+        return f"it has known no leader for {leaderless_s:.0f} s: {self._node.status().why}"
 
     def _problem(self) -> str | None:
         status = self._node.status()

@@ -26,6 +26,7 @@ class Responder:
 
     send: sends a message to any member, also to this node itself.
     accepted: called with the request ID, the first index, the term and the count when entries of this node itself are committed.
+    overloaded: counts the requests that were refused for that reason. Their senders try again until their timeouts.
     """
 
     def __init__(
@@ -40,6 +41,7 @@ class Responder:
         self._handler = handler
         self._send = send
         self._accepted = accepted
+        self.overloaded = 0
 
     def accept(self, key: RequestKey, first_index: LogIndex, last_index: LogIndex, term: Term) -> None:
         """The entries of this request are committed."""
@@ -58,6 +60,7 @@ class Responder:
         last: tuple[int, int] = (0, 0),
     ) -> None:
         """The entries of this request are not appended. For the arguments, see `ProposeRejected`."""
+        self.overloaded += reason == "overloaded"
         self._reply(key, m.ProposeRejected(*self._signed(key), reason, appended, *last))
 
     def give_up(self, relays: Iterable[ForwardedRequest]) -> None:
@@ -72,6 +75,7 @@ class Responder:
             case fx.ReadReady():
                 self._reply(key, m.ReadAccepted(*signed, effect.read_index))
             case fx.ReadRefused():
+                self.overloaded += effect.overloaded
                 reason: Final = "overloaded" if effect.overloaded else "not_leader"
                 self._reply(key, m.ReadRejected(*signed, reason))
             case fx.TransferRefused():

@@ -20,7 +20,7 @@ BUGS: Final = (
     _bug(
         "call_begins_after_its_deadline",
         "No call begins after the deadline of its caller.",
-        (Deadlines.is_late, "return timeout_ns", "return False and timeout_ns"),
+        (Deadlines.is_late, "is_late = timeout_ns", "is_late = False and timeout_ns"),
         "service returns within one time limit",
         "test_expired_calls_do_not_begin_and_keep_their_keys_free",
     ),

@@ -90,6 +90,7 @@ def diagnose(found: Statuses, nodes: Mapping[NodeId, Address] | None = None) -> 
     lines += _unreachable(found)
     for status in answered:
         lines += _problems_of(status)
+    lines += _missing_links(answered)
     if leader is not None:
         lines += _stopped_voters(found, leader)
         lines += _unfinished_replacement(leader, nodes or {})
@@ -133,6 +134,11 @@ def _problems_of(status: NodeStatus) -> Iterator[str]:
         if difference not in (status.diverged or ""):
             yield describe_unacknowledged(status.id, difference)
     yield from status.stuck
+    yield from status.faults
+    if status.program_problem is not None:
+        yield _about([status.id], status.program_problem)
+    if (unapplied := status.commit_index - status.applied_index) > BEHIND:
+        yield f"node {status.id} has {unapplied:,} committed entries left to execute"
     yield from (line for line in status.slow if not _FINISHED_CALL.match(line))
     for peer in status.peers:
         if peer.refused:
@@ -145,8 +151,24 @@ def _problems_of(status: NodeStatus) -> Iterator[str]:
         yield f"node {status.id} keeps its log in memory only"
 
 
+def _missing_links(answered: list[NodeStatus]) -> Iterator[str]:
+    """Members that work but cannot reach each other. Two followers notice that only when the leader stops."""
+    working = {status.id: status for status in answered if status.why is None}
+    pairs = {
+        (min(status.id, peer.id), max(status.id, peer.id))
+        for status in working.values()
+        for peer in status.peers
+        if peer.id in working and not peer.linked and not peer.refused and peer.member != "leaving"
+    }
+    for one, other in sorted(pairs):
+        yield f"nodes {one} and {other} are not connected: check the network between them"
+
+
 def describe_calls(found: Statuses) -> Iterator[str]:
-    """The waiting calls, and the slow ones that have ended. Neither is a problem by itself."""
+    """The oldest taken job, the waiting calls, and the slow ones that have ended. None is a problem by itself."""
+    age_s = max((status.oldest_taken_job_s for status in _answered(found)), default=0.0)
+    if age_s >= 1:
+        yield f"the oldest job that is not done was taken {age_s:,.0f} s ago"
     for status in _answered(found):
         if count := status.waiting_calls:
             yield f"node {status.id} has {count:,} running or waiting {'call' if count == 1 else 'calls'}"

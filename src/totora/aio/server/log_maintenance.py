@@ -26,6 +26,11 @@ class LogMaintenance:
         self._is_short = False
         self._again_ns = 0
 
+    @property
+    def is_short(self) -> bool:
+        """Whether the last attempt has lacked disk space or a file descriptor."""
+        return self._is_short
+
     def stop(self) -> None:
         """The log will be closed."""
         self._stopped = True

@@ -65,6 +65,7 @@ class MachineRuntime:
         self.executor: Executor | None = None
         self.timers: TimerRunner | None = None
         self.admission: Admission | None = None
+        self.application: Application | None = None
 
     def _new_context(self, local: LocalMachine, around: Surroundings) -> Context:
         applier = Applier(local, around, self._node.settings)
@@ -152,7 +153,7 @@ class ObjectsRuntime(MachineRuntime):
             self.admission = Admission(context, objects.program, links.releases, links.peers)
             self.admission.puts.add_former_types(stored)
         self._needed_version = objects.needed_version
-        self._application = Application(objects, context.progress, context.clock)
+        self._application = self.application = Application(objects, context.progress, context.clock)
 
     def _add_types(self, values: dict[str, Schema]) -> None:
         """Workers need a type before its first job, so it cannot wait for the next tick."""

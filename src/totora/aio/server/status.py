@@ -13,6 +13,7 @@ from ...storage.snapshots import SnapshotFiles
 from ...types import NodeId, NodeStatus, PeerStatus, UpgradeStatus, format_address
 from ..api.members import lease_s_of, role_of
 from .health.delays import Delays
+from .health.faults import Faults
 from .peers import Dispute
 from .replica.opening import Opened
 from .replica.replica import Replica
@@ -79,6 +80,15 @@ def describe(
     if replica is not None:
         status = _with_history(status, opened.snapshots, replica)
     return _with_delays(status if replica is None else _with_state(status, replica), delays)
+
+
+def with_faults(status: NodeStatus, faults: Faults) -> NodeStatus:
+    return msgspec.structs.replace(
+        status,
+        faults=tuple(f"node {status.id} {fault.words}" for fault in faults.found()),
+        program_problem=None if faults.program is None else faults.program.problem,
+        oldest_taken_job_s=faults.oldest_taken_job_s,
+    )
 
 
 def _with_history(status: NodeStatus, files: SnapshotFiles, replica: Replica) -> NodeStatus:

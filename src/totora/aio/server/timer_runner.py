@@ -96,6 +96,13 @@ class TimerRunner:
             return None
         return self.timers.time_at(raft.role.utc_ns(now), age_ns, raft.log.summary.rules)
 
+    def delay_ns(self) -> int:
+        """For how long the earliest timer has been due; 0: none is, or this node does not lead."""
+        if self.context.progress.is_restoring or (due_ns := self.timers.earliest()) is None:
+            return 0
+        now_ns = self.now_ns()
+        return 0 if now_ns is None else max(0, now_ns - due_ns)
+
     def query_time_ns(self) -> int:
         """The time for a query: on any node, and never before that of an applied command. Any thread may call this."""
         role, clocks = self.context.raft.role, self.context.engine.clocks

@@ -16,6 +16,11 @@ EVENTS: Final[Mapping[str, str]] = {
     "agreed": "starts a cluster with nodes {nodes}: all of them agreed",
     "joining": "joins the existing cluster: {why}",
     "started": "listens on {address}; its log ends at entry {last_index:,}; start {incarnation} of its data directory",
+    "own_name_is_loopback": (
+        "listens on {name}, which is the loopback address {address} on this host, so the other nodes cannot connect to it: "
+        "correct /etc/hosts, or pass `bind` (--bind)"
+    ),
+    "program_failed": "keeps running without its command, and starts it again in {pause_s:g} s: {cause}",
     "volatile": "keeps its log in memory only: set data_dir (--data) to keep it on disk",
     "members": "is in a cluster with voters {voters}",
     "removed": "was removed from the cluster: {remedy}",

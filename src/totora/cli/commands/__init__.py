@@ -97,7 +97,8 @@ totora backup FILE                   copy everything committed to a file
 
 _ENDING: Final = """\b
 Exit code: 0 success; 1 failure, with the reason on stderr in one line;
-           2 bad usage; 130 after Ctrl-C; 143 after SIGTERM (a node: 0)."""
+           2 bad usage; 130 after Ctrl-C; 143 after SIGTERM (a node: 0);
+           78 a node with --supervised has a wrong configuration."""
 
 
 class _LazyCommands(Commands):

@@ -10,6 +10,7 @@ import click
 
 from ...aio.api.discovery_names import Discovery
 from ...aio.node import Node
+from ...aio.server.health.program import ProgramState
 from ...aio.system.descriptors import raise_limit
 from ...config import Settings
 from ...errors import ConfigurationError
@@ -23,10 +24,10 @@ from ..support.listeners import ListenerOptions
 from ..support.log_printer import LogPrinter
 from ..support.node_options import NodeOptions, etcd_options, node_options
 from ..support.node_running import exiting_on_signal, reporting, until_stopped
-from ..support.option_groups import GroupedCommand
 from ..support.options import Security, require_encryption
 from ..support.running import run
 from ..support.served_objects import served_objects
+from ..support.supervised import NodeCommand, note_start
 
 _Server: TypeAlias = AbstractAsyncContextManager[object]
 """Opens an additional port of a node."""
@@ -49,7 +50,7 @@ peer, term, leader, address and cause.
 """
 
 
-@click.command(cls=GroupedCommand, help=_RUNS + DISCOVERY_AND_JSON_HELP)
+@click.command(cls=NodeCommand, help=_RUNS + DISCOVERY_AND_JSON_HELP)
 @node_options
 def node(**values: Any) -> None:
     """See `_RUNS`."""
@@ -58,7 +59,7 @@ def node(**values: Any) -> None:
         run_node(options, None, Settings())
 
 
-@click.command(cls=GroupedCommand, help=_RUNS + _SERVES + DISCOVERY_AND_JSON_HELP)
+@click.command(cls=NodeCommand, help=_RUNS + _SERVES + DISCOVERY_AND_JSON_HELP)
 @node_options
 @etcd_options
 @click.option(
@@ -84,6 +85,7 @@ def run_node(
     defaults: Settings,
     companion: Callable[[Node[Any]], Coroutine[Any, Any, int]] | None = None,
     *,
+    program: ProgramState | None = None,
     combine: Callable[[Sequence[Replicated | Handle]], Objects] = Objects,
     ports: Callable[[], Ports] | None = None,
 ) -> NoReturn:
@@ -91,6 +93,7 @@ def run_node(
 
     objects: None: a log of text.
     companion: runs while the node does. If it returns an exit code, the node stops.
+    program: the state of the companion, which the node publishes.
     combine: makes the state machine of the objects.
     """
     id, members = options.members()
@@ -119,10 +122,16 @@ def run_node(
             settings=settings,
         )
         # Liveness probes need an answer while the node looks for the others or opens its log.
-        async with monitor(node), node, etcd_server:
-            return await (
-                until_stopped(node) if companion is None else first_of(until_stopped(node), companion(node))
-            )
+        async with monitor(node), node:
+            if (
+                program is not None
+            ):  # Before the next `await`, so that no probe finds the host ready without it.
+                node._report_program(program)
+            async with etcd_server:
+                note_start()
+                if companion is None:
+                    return await until_stopped(node)
+                return await first_of(until_stopped(node), companion(node))
 
     with reporting(LogPrinter(id, options.as_json)), exiting_on_signal():
         raise SystemExit(run(running, "in order"))

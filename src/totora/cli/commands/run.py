@@ -25,10 +25,11 @@ from ..support.children import run_server
 from ..support.inherited import inherited
 from ..support.node_options import NodeOptions, etcd_options, node_options
 from ..support.node_running import exiting_on_signal
-from ..support.option_groups import GroupedCommand
 from ..support.options import Seconds
 from ..support.reloader import DevDirectory, run_with_reloads
-from ..support.server_start import addresses_for_clients, until_ready
+from ..support.server_start import addresses_for_clients
+from ..support.server_watch import ServerWatch
+from ..support.supervised import NodeCommand
 from ..support.user_code import import_service
 from .node import DISCOVERY_AND_JSON_HELP, run_node
 
@@ -40,7 +41,10 @@ totora run shop.state:service --id 1 --data data -- gunicorn shop.wsgi
 
 COMMAND starts when the node is a member of a cluster with a leader, and has caught up. Until then, the log says what it
 waits for. COMMAND ends before the node. It gets all members and the certificates in TOTORA_* variables, and the signals
-TERM, INT, HUP, QUIT, USR1 and USR2. Its exit code is that of totora run. If the node fails, COMMAND is stopped.
+TERM, INT, HUP, QUIT, USR1 and USR2. If the node fails, COMMAND is stopped.
+
+If COMMAND ends, so does totora run, with its exit code. In production, add --supervised: the node then keeps its vote, and
+starts COMMAND again after a pause. The host is not ready until COMMAND has run for the time of --settle.
 
 Options override the arguments of the Service, which override variables. This also applies in COMMAND.
 """
@@ -66,7 +70,7 @@ def _load(context: click.Context, parameter: click.Parameter, name: str) -> Serv
     return imported
 
 
-@click.command(cls=GroupedCommand, help=_HELP + DISCOVERY_AND_JSON_HELP)
+@click.command(cls=NodeCommand, help=_HELP + DISCOVERY_AND_JSON_HELP)
 @click.argument("service", metavar="MODULE:NAME", callback=_load)
 @click.argument("command", nargs=-1, metavar="[-- COMMAND...]", type=click.UNPROCESSED)
 @click.option(
@@ -86,9 +90,20 @@ def _load(context: click.Context, parameter: click.Parameter, name: str) -> Serv
     show_default=True,
     help="How long COMMAND may take to end after SIGTERM before it is killed.",
 )
+@click.option(
+    "--settle",
+    "settle_s",
+    type=Seconds(),
+    metavar="SECONDS",
+    default=10.0,
+    show_default=True,
+    help="How long COMMAND must run before the host is ready. Choose more than it needs to load your project.",
+)
 @node_options
 @etcd_options
-def run(service: Service | None, command: Sequence[str], dev: bool, grace_s: float, **values: Any) -> None:
+def run(
+    service: Service | None, command: Sequence[str], dev: bool, grace_s: float, settle_s: float, **values: Any
+) -> None:
     """See `_HELP`."""
     options = NodeOptions(**values)
     if service is None:
@@ -97,16 +112,18 @@ def run(service: Service | None, command: Sequence[str], dev: bool, grace_s: flo
         _run_dev_node(service, options, directory)
     elif options.data is None:
         raise click.UsageError("give --data DIRECTORY, or --dev for a temporary node")
+    elif command:
+        run_command = partial(_run_command, service, command, grace_s, options)
+        server = ServerWatch(run_command, settle_s, restarts=options.supervised)
+        run_node(options, service.objects, service.settings, server, program=server.state)
     else:
-        server = partial(_run_command, service, command, grace_s, options) if command else None
-        run_node(options, service.objects, service.settings, server)
+        run_node(options, service.objects, service.settings)
 
 
 async def _run_command(
     service: Service, command: Sequence[str], grace_s: float, options: NodeOptions, node: Node[Any]
 ) -> int:
-    """Run the command as a client of the cluster, as soon as the cluster can answer it."""
-    await until_ready(node)
+    """Run the command as a client of the cluster."""
     _, listed = options.members()
     nodes = addresses_for_clients(node.membership(), listed if isinstance(listed, dict) else {})
     config = ClusterConfig(nodes, insecure_plaintext=options.security.insecure_plaintext)

@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
+import asyncio
 import shutil
 import sys
 import textwrap
+import time
 from collections.abc import Mapping, Sequence
-from typing import Final
+from typing import Any, Final
 
 import click
 import msgspec
 
+from ...aio.client import Client
 from ...aio.remote.diagnosis import (
     Statuses,
     describe_additions,
@@ -23,10 +26,12 @@ from ...aio.remote.diagnosis import (
     summarize,
     why_unreachable,
 )
+from ...aio.remote.stopping import why_not_stop
 from ...errors import RaftError
 from ...types import Address, NodeId, NodeStatus, format_address
 from ..support.cluster_options import ClusterOptions, cluster_options
 from ..support.exits import Failed
+from ..support.options import INDEX
 from ..support.running import ask
 from ..support.text import escape, is_colorful, table, to_json
 
@@ -52,12 +57,22 @@ STYLES: Final[Mapping[str, str]] = {
     "unreachable": "31",
 }
 
+ASK_AGAIN_S: Final = 0.2
+
 
 @click.command()
 @click.option("--explain", is_flag=True, help="Describe the cluster and its problems in sentences.")
 @click.option("--check", is_flag=True, help="Exit with 1 if the status names a problem.")
+@click.option(
+    "--can-stop",
+    "stopping",
+    type=INDEX,
+    metavar="ID",
+    help="Check only that the other voters can carry the cluster without this node, and exit with 1 otherwise. "
+    "They get the time of --timeout to catch up.",
+)
 @cluster_options(2.0, "Timeout for the answer of each node.")
-def status(options: ClusterOptions, explain: bool, check: bool) -> None:
+def status(options: ClusterOptions, explain: bool, check: bool, stopping: NodeId | None) -> None:
     """Print the role, term, and last, commit and applied index of each node, and below them the problems of the cluster, for
     example why it has no leader. If there are snapshots, also the last entry in the newest one and the first entry that is kept.
     With a hold or after an upgrade, also the version of each node, the one in force, and whether going back is possible.
@@ -67,11 +82,18 @@ def status(options: ClusterOptions, explain: bool, check: bool) -> None:
 
     --json: an object for each node, with id, address and either error or role, term, leader, last_index, commit_index,
     applied_index, durable_index, cluster_id, store_id, incarnation, volatile, peers, why, slow, member, upgrade, diverged,
-    stuck, waiting_calls, abandoned_threads, release, lacks,
+    stuck, waiting_calls, abandoned_threads, release, lacks, faults, program_problem, oldest_taken_job_s,
     unacknowledged, first_index (the first entry that is kept) and snapshot_index (the last entry in the newest snapshot; 0: there
     is none), history_index, history_time_s, and spare_voters (the failures that the cluster survives). With --explain
     one object with sentences.
     """
+    if stopping is not None:
+        if explain or check or options.as_json:
+            raise click.UsageError(
+                "--can-stop answers with its exit code: omit --explain, --check and --json"
+            )
+        _check_stop(options, stopping)
+        return
     nodes, as_json = options.nodes, options.as_json
     found: Statuses = ask(options, lambda client: client.statuses(timeout_s=options.timeout_s))
     if explain:
@@ -91,6 +113,27 @@ def status(options: ClusterOptions, explain: bool, check: bool) -> None:
         raise Failed("no node answers")
     if check and (problems := diagnose(found, nodes)):
         raise Failed(problems[0] if len(problems) == 1 else f"{len(problems)} problems, first: {problems[0]}")
+
+
+def _check_stop(options: ClusterOptions, id: NodeId) -> None:
+    """Raises Failed if the cluster needs this node."""
+    why = ask(options, lambda client: _why_not_stop(client, id, options.timeout_s))
+    if why is not None:
+        raise Failed(f"do not stop node {id}: {why}")
+    print(f"node {id} can be stopped")
+
+
+async def _why_not_stop(client: Client[Any], id: NodeId, timeout_s: float) -> str | None:
+    """Followers are always a little behind a busy leader. So they must reach what was committed at the first answers."""
+    found: Statuses = await client.statuses(timeout_s=timeout_s)
+    commit_index = max(
+        (each.commit_index for each in found.values() if isinstance(each, NodeStatus)), default=0
+    )
+    deadline_s = time.monotonic() + timeout_s
+    while (why := why_not_stop(id, found, commit_index)) is not None and time.monotonic() < deadline_s:
+        await asyncio.sleep(ASK_AGAIN_S)
+        found = await client.statuses(timeout_s=timeout_s)
+    return why
 
 
 def _sentences(found: Statuses, nodes: Mapping[NodeId, Address]) -> list[str]:

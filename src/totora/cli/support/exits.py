@@ -8,7 +8,7 @@ from __future__ import annotations
 import os
 import signal
 import sys
-from typing import Any, NoReturn, TextIO
+from typing import Any, Final, NoReturn, TextIO
 
 import click
 
@@ -16,9 +16,16 @@ from ...errors import RaftError
 from . import ctrl_c
 from .text import escape, why
 
+MISCONFIGURED: Final = 78
+"""EX_CONFIG of sysexits.h. Unlike 1 and 2, it is not what a crashing library exits with."""
+
 
 class Failed(Exception):
     """The command failed. The message is the reason, in one line."""
+
+
+class Misconfigured(Failed):
+    """A node with --supervised cannot start until an operator acts. The exit code is `MISCONFIGURED`."""
 
 
 class Unusable(Failed):
@@ -57,8 +64,14 @@ class Commands(click.Group):
                 sys.stdout.flush()
             except OSError:
                 discard(sys.stdout)
-            ctx.exit(2 if isinstance(error, Unusable) else 1)
+            ctx.exit(_code_of(error))
         return result
+
+
+def _code_of(error: Exception) -> int:
+    if isinstance(error, Misconfigured):
+        return MISCONFIGURED
+    return 2 if isinstance(error, Unusable) else 1
 
 
 def _named(ctx: click.Context, what: str) -> str:

@@ -55,6 +55,7 @@ class NodeOptions:
     hold: bool = False
     migration_timeout: float | None = None
     command_timeout: float | None = None
+    supervised: bool = False
 
     def members(self) -> tuple[NodeId, dict[NodeId, Address] | Discovery]:
         """The ID of this node, and how it finds the others. Raises UsageError."""
@@ -103,6 +104,12 @@ def node_options(command: Callable[..., None]) -> Callable[..., None]:
                 help="Data directory, created if necessary. Without it, node and serve keep the log only in memory.",
             ),
             bind_option,
+            click.option(
+                "--supervised",
+                is_flag=True,
+                help="For service managers: exit with 78 if the configuration is wrong, so that another start cannot help. "
+                "With totora run, also keep the node running if COMMAND ends, and start COMMAND again.",
+            ),
             click.option(
                 "--transport",
                 type=click.Choice(["tcp", "udp"]),

@@ -8,7 +8,7 @@ import os
 import signal
 import time
 from collections.abc import Mapping
-from contextlib import suppress
+from contextlib import AbstractContextManager, suppress
 from typing import Any, Final
 
 from ...aio.node import Node
@@ -31,24 +31,26 @@ REPEAT_S: Final = 5.0
 """The shortest time between two lines about the wait. A reason that stays the same is logged once."""
 
 
+def ignoring_server_signals() -> AbstractContextManager[None]:
+    """These signals ask a server to reload or to reopen its logs. They must not end the node while no server runs."""
+    is_at_terminal = any(map(os.isatty, range(3)))  # There, SIGHUP means that the user has left.
+    numbers = [signal.SIGUSR1, signal.SIGUSR2, *([] if is_at_terminal else [signal.SIGHUP])]
+    return handling_signals(numbers, lambda _: None)
+
+
 async def until_ready(node: Node[Any]) -> None:
     """Wait until the cluster can answer a client of this node, and log the reason meanwhile."""
     readiness, logged, next_line_s = Readiness(node, ASK_S), None, time.monotonic() + SILENT_S
-    # These signals ask a server to reload or to reopen its logs. At a terminal, SIGHUP means that the user has left.
-    for_server = [signal.SIGUSR1, signal.SIGUSR2, *([] if any(map(os.isatty, range(3))) else [signal.SIGHUP])]
-    with handling_signals(for_server, lambda _: None):
-        while (problem := await readiness.check()) is not None:
-            status = node.status()
-            is_suspect = (
-                status.quarantined or status.unusable or (status.code_disagrees and not status.verifying)
-            )
-            if is_suspect and status.leader is not None:
-                return  # That lasts until an operator acts, and clients are served meanwhile.
-            why = f"{status.why or problem}; the command starts when this node is ready"
-            if why != logged and time.monotonic() >= next_line_s:
-                log_event(logging.INFO, "waiting", {"node": status.id, "why": why})
-                logged, next_line_s = why, time.monotonic() + REPEAT_S
-            await asyncio.sleep(RETRY_S)
+    while (problem := await readiness.check()) is not None:
+        status = node.status()
+        is_suspect = status.quarantined or status.unusable or (status.code_disagrees and not status.verifying)
+        if is_suspect and status.leader is not None:
+            return  # That lasts until an operator acts, and clients are served meanwhile.
+        why = f"{status.why or problem}; the command starts when this node is ready"
+        if why != logged and time.monotonic() >= next_line_s:
+            log_event(logging.INFO, "waiting", {"node": status.id, "why": why})
+            logged, next_line_s = why, time.monotonic() + REPEAT_S
+        await asyncio.sleep(RETRY_S)
 
 
 def addresses_for_clients(membership: Membership, listed: Mapping[NodeId, Address]) -> dict[NodeId, Address]:

@@ -23,6 +23,7 @@ class CallGate:
 
     wake: runs a slice soon. expedite: gets an entry that a caller waits for.
     refusal: why calls are refused; None: they are not.
+    refused_calls: counts the calls for which `admit` has raised Overloaded.
     """
 
     def __init__(
@@ -37,6 +38,7 @@ class CallGate:
         self._local, self._progress, self.calls, self.queries = local, progress, calls, queries
         self._threaded, self._wake, self._expedite = queries.threaded, wake, expedite
         self.refusal: str | None = None
+        self.refused_calls = 0
         self._is_held = False
         self.unusable: str | None = None
         """Why this release cannot use the state. The node refuses calls then, but goes on applying entries."""
@@ -82,6 +84,7 @@ class CallGate:
         if self.refusal is not None:
             raise Unavailable(self.refusal)
         if self.calls.count >= PENDING_CALLS_MAX:
+            self.refused_calls += 1
             raise Overloaded(PENDING_CALLS_MAX, "commands and queries")
 
     def await_results(self, index: LogIndex, count: int, deadline_ns: int, deliver: Deliver) -> None:

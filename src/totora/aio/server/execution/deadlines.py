@@ -20,10 +20,12 @@ class Deadlines:
     """No call is late in the first half of its time, whatever was measured.
 
     latest: the session and the number of the call that was queued last. Refusing it on an estimate would help no other one.
+    late_calls: counts the calls that must not begin.
     """
 
     def __init__(self) -> None:
         self.latest: tuple[int, int] = 0, 0
+        self.late_calls = 0
         self._durations: Final[dict[str, tuple[int, int, int]]] = {}
         """By the name of a command: the durations of its last two executions, and the end of the last one."""
 
@@ -40,4 +42,6 @@ class Deadlines:
         needed_ns = min(ANSWER_NS, waited_ns // 2)
         if now - ended_ns < VALID_NS and (proposal.session, sequence) != self.latest:
             needed_ns += min(former_ns, last_ns)  # One slow execution says little about the next.
-        return timeout_ns - waited_ns <= min(needed_ns, waited_ns)
+        is_late = timeout_ns - waited_ns <= min(needed_ns, waited_ns)
+        self.late_calls += is_late
+        return is_late

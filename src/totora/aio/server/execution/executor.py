@@ -128,6 +128,11 @@ class Executor:
         """The number of calls that are not appended yet, including the one that runs."""
         return self._waiting.calls
 
+    @property
+    def late_calls(self) -> int:
+        """The number of calls that have failed with Overloaded, because they could not be answered in time."""
+        return self._deadlines.late_calls
+
     def unappended(self) -> list[Proposed]:
         return [each.proposal for each in self._parts] + [each.rest for each in (*self._taken, *self._queued)]
 

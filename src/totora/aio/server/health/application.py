@@ -7,11 +7,11 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Callable, Iterator
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from ....errors import NotYet
 from ....machines.builtin.dead_letters import DeadLetters
-from ....machines.builtin.queues import Queue
+from ....machines.builtin.queues import Jobs, Queue
 from ....machines.classes.call_types import CallType
 from ....machines.classes.tables.store import stores_of
 from ....machines.objects import Objects
@@ -20,6 +20,7 @@ from ....types import LogIndex
 from ..apply.progress import Progress
 from .measures import BOUNDS_S, Histogram
 from .metrics import Metric, Sample, buckets
+from .taken_times import TakenTimes
 from .waiting_times import WaitingTimes
 
 _BOUNDS_NS: Final = tuple(round(bound_s * 1e9) for bound_s in BOUNDS_S)
@@ -48,6 +49,20 @@ class _Calls:
         return histogram
 
 
+class QueueState(NamedTuple):
+    """A queue at one moment.
+
+    waiting_s, taken_s: the age of its oldest job that waits, and of the oldest one that is taken; 0: there is none.
+    dead_letters: None: the queue delivers its jobs without a limit.
+    """
+
+    name: str
+    jobs: Jobs
+    waiting_s: float
+    taken_s: float
+    dead_letters: int | None
+
+
 class Application:
     """Measures each call where it is executed, so it need not know in which thread, for whom, or on how many nodes."""
 
@@ -59,6 +74,7 @@ class Application:
             for name, each in objects.program.release.objects.items()
             if isinstance(each, Queue)
         }
+        self._taken: Final = {name: TakenTimes() for name in self._waiting}
         objects.wrap_calls(self._measured)
 
     def _measured(self, kind: CallType) -> Callable[..., Any]:
@@ -87,6 +103,31 @@ class Application:
         for queue, ready, returned in self._waiting.values():
             ready.note(queue.fifos[0], self._clock)
             returned.note(queue.fifos[1], self._clock)
+
+    def note_taken_jobs(self) -> None:
+        """Call this regularly. The age of a job counts from the first call that finds it taken."""
+        if self._progress.is_restoring:
+            return
+        for name, (queue, *_) in self._waiting.items():
+            self._taken[name].note(queue.taken, self._clock.now_ns())
+
+    def queues(self) -> Iterator[QueueState]:
+        """All queues. There are none while another thread restores them."""
+        if self._progress.is_restoring:
+            return
+        now_ns = self._clock.now_ns()
+        for name, (queue, *times) in self._waiting.items():
+            waiting_ns = max(
+                each.longest_ns(fifo, now_ns) for each, fifo in zip(times, queue.fifos, strict=True)
+            )
+            dead = queue.dead_letters
+            yield QueueState(
+                name,
+                Queue.count.function(queue),
+                waiting_s=waiting_ns / 1e9,
+                taken_s=self._taken[name].longest_ns(queue.taken, now_ns) / 1e9,
+                dead_letters=len(dead.letters) if isinstance(dead, DeadLetters) else None,
+            )
 
     def stop(self) -> None:
         """The node stops. Another one may get its objects."""
@@ -131,16 +172,17 @@ class Application:
     def _of_queues(self) -> Iterator[Metric]:
         jobs: list[Sample] = []
         dead: list[Sample] = []
-        ages: list[Sample] = []
-        now_ns = self._clock.now_ns()
-        for name, (queue, *times) in self._waiting.items():
-            labels, count = {"queue": name}, Queue.count.function(queue)
+        waiting_ages: list[Sample] = []
+        taken_ages: list[Sample] = []
+        for queue in self.queues():
+            labels = {"queue": queue.name}
+            count = queue.jobs
             states = {"waiting": count.waiting, "taken": count.taken, "delayed": count.delayed}
             jobs += (Sample(value, labels | {"state": state}) for state, value in states.items())
-            if isinstance(queue.dead_letters, DeadLetters):
-                dead.append(Sample(len(queue.dead_letters.letters), labels))
-            age_ns = max(each.longest_ns(fifo, now_ns) for each, fifo in zip(times, queue.fifos, strict=True))
-            ages.append(Sample(age_ns / 1e9, labels))
+            if queue.dead_letters is not None:
+                dead.append(Sample(queue.dead_letters, labels))
+            waiting_ages.append(Sample(queue.waiting_s, labels))
+            taken_ages.append(Sample(queue.taken_s, labels))
         yield Metric(
             "totora_jobs", "gauge", "Jobs in a queue that wait, are taken, or are delayed.", tuple(jobs)
         )
@@ -149,7 +191,13 @@ class Application:
             "totora_oldest_job_age_seconds",
             "gauge",
             "The longest time that a job has been waiting for a worker, at most since this node loaded its state.",
-            tuple(ages),
+            tuple(waiting_ages),
+        )
+        yield Metric(
+            "totora_oldest_taken_job_age_seconds",
+            "gauge",
+            "The longest time that a worker has had a job that is not done, at most since this node has started.",
+            tuple(taken_ages),
         )
 
     def _of_tables(self) -> Metric:

@@ -87,6 +87,7 @@ class Measures:
         self.leader_changes = self.leaders_found = 0
         self._has_leader = False
         self._leader_since_ns = clock.now_ns()
+        self._leader_lost_ns = clock.now_ns()
         self._leader: NodeId | None = None
         self.next_ns = 0
         """The next write after this time is measured."""
@@ -100,6 +101,11 @@ class Measures:
     def leader_age_s(self) -> float:
         """For how many seconds there has been the current leader, as far as this node knows."""
         return (self._clock.now_ns() - self._leader_since_ns) / 1e9
+
+    @property
+    def leaderless_s(self) -> float:
+        """For how many seconds this node has known no leader; 0: it knows one."""
+        return 0.0 if self._has_leader else (self._clock.now_ns() - self._leader_lost_ns) / 1e9
 
     def begin_write(self, now_ns: int, last_index: LogIndex, *, leads: bool) -> None:
         """Measure a write, and on a leader also the commit of its last entry. One commit is measured at a time."""
@@ -120,6 +126,8 @@ class Measures:
         self.commit_index = FAR_NS  # A new leader may replace the entries.
         if leader is not None and (leader != self._leader or not self._has_leader):
             self.leaders_found += 1
+        if leader is None and self._has_leader:
+            self._leader_lost_ns = self._clock.now_ns()
         self._has_leader = leader is not None
         if leader is not None and leader != self._leader:
             self.leader_changes += 1

@@ -41,6 +41,27 @@ class Metric(NamedTuple):
     samples: tuple[Sample, ...]
 
 
+class RisingCounters:
+    """Keeps counters from falling, which Prometheus would take for a restart, and then for a burst of their whole value.
+
+    For example, the applied index goes back when a node is repaired.
+    """
+
+    def __init__(self) -> None:
+        self._highest: Final[dict[tuple[str, ...], float]] = {}
+
+    def keep(self, metric: Metric) -> Metric:
+        """The metric, with the highest value so far in each sample of a counter."""
+        if metric.kind != "counter":
+            return metric
+        return metric._replace(samples=tuple(self._keep(metric.name, sample) for sample in metric.samples))
+
+    def _keep(self, name: str, sample: Sample) -> Sample:
+        series = name, *sample.labels.values()
+        self._highest[series] = max(sample.value, self._highest.get(series, 0))
+        return sample._replace(value=self._highest[series])
+
+
 _ROLES: Final = ("follower", "pre-candidate", "candidate", "leader")
 
 
@@ -122,7 +143,24 @@ def _node(status: NodeStatus, measures: Measures) -> Iterator[Metric]:
         status.quarantined,
     )
     yield gauge("totora_directory_lost", "Whether the data directory was deleted.", status.directory_lost)
+    yield gauge(
+        "totora_release_unusable",
+        "Whether the release of the node cannot use the stored data.",
+        status.unusable is not None,
+    )
+    yield gauge("totora_stuck_calls", "Calls that block others, and abandoned threads.", len(status.stuck))
+    yield Metric(
+        "totora_set_aside",
+        "gauge",
+        "Timers and jobs that wait for another release.",
+        (Sample(status.timers_set_aside, {"kind": "timer"}), Sample(status.jobs_set_aside, {"kind": "job"})),
+    )
     if (upgrade := status.upgrade) is not None:
+        yield gauge(
+            "totora_upgrade_blocked",
+            "Whether a version cannot come into force, because the members differ in their releases or states.",
+            upgrade.obstacle is not None or any(peer.disputed_version for peer in status.peers),
+        )
         yield gauge(
             "totora_upgrade_pending",
             "Whether the node knows a version or rules that are not in force.",
@@ -203,7 +241,8 @@ def _queues(engine: Engine, gate: CallGate | None) -> Iterator[Metric]:
         tuple(
             Sample(count, {"request": request, "error": error}, "_total")
             for request, errors in failures.items()
-            for error, count in sorted(errors.items())
+            # A rate misses the first errors of a series that has not been 0 before them.
+            for error, count in sorted({"Overloaded": 0, **errors}.items())
         ),
     )
 
@@ -215,6 +254,12 @@ def _peers(status: NodeStatus, links: PeerLinks) -> Iterator[Metric]:
         "gauge",
         "Whether the node is connected to a member.",
         tuple(Sample(peer.linked, labels) for labels, peer in peers),
+    )
+    yield Metric(
+        "totora_peer_leaving",
+        "gauge",
+        "Whether a member is being removed, so that it need not be connected or up to date.",
+        tuple(Sample(peer.member == "leaving", labels) for labels, peer in peers),
     )
     yield Metric(
         "totora_peer_missing_entries",

@@ -104,6 +104,7 @@ class Checkpoints:
         self._version = program_of(context.local.time.version)
         self._is_waiting = False
         self._warning_limit = RateLimiter(WARN_EVERY_NS)
+        self._failure: str | None = None
         self._lossy_index: LogIndex = 0
         """The state after this entry could not be saved exactly, so it is not tried again."""
         self._cleared_index: LogIndex = 0
@@ -120,6 +121,11 @@ class Checkpoints:
     def index(self) -> LogIndex:
         """The last entry whose effect is saved."""
         return max(self._context.snapshot_index, index_of(self.newest))
+
+    @property
+    def failure(self) -> str | None:
+        """Why the latest checkpoint has failed; None: it has not, or nothing is left to save."""
+        return self._failure if self._failure is not None and self.has_changes else None
 
     def is_outdated(self, snapshot: Snapshot) -> bool:
         """Whether this program may be unable to restore this snapshot, and a new one can replace it."""
@@ -266,6 +272,7 @@ class Checkpoints:
         )
 
     def _taken(self, index: LogIndex, job: SaveJob) -> None:
+        self._failure = None if self.awaits_removal else job.failure
         if job.snapshot is not None:
             self.newest = job.snapshot
             self._recent_indexes.append(index)

@@ -21,10 +21,11 @@ from ....core.rules import Rule
 from ....core.summary import LogSummary, Snapshot
 from ....errors import Overloaded, ProtocolError, RaftError, SnapshotFailed, StorageError
 from ....storage.snapshots import Incoming
-from ....types import NodeId
+from ....types import LogIndex, NodeId
 from ..apply.progress import ignore
 from .node_context import NodeContext
 from .replica import Replica
+from .restoring import index_of
 from .saver import SaveJob, StateSaver
 
 KEPT: Final = 2
@@ -46,6 +47,16 @@ class Snapshots:
         self._incoming: Incoming | None = None
         self._pieces = 0
         self._checking: set[Snapshot] = set()
+        self._failed: tuple[LogIndex, str] | None = None
+        """The last entry of the latest snapshot that has failed, and the cause."""
+
+    @property
+    def failure(self) -> str | None:
+        """Why the latest snapshot has failed; None: none has, or the node has got one since that is as new."""
+        if self._failed is None:
+            return None
+        index, cause = self._failed
+        return cause if index_of(self._engine.raft.snapshot) < index else None
 
     # -- taking one
 
@@ -88,6 +99,9 @@ class Snapshots:
         if self._taking is not at:
             return
         if (snapshot := job.snapshot) is None:
+            is_expected = self._replica is not None and self._replica.checkpoints.awaits_removal
+            if job.failure is not None and not is_expected:
+                self._failed = at.index, job.failure
             self._give_up(at, job.failure or "the state is being verified or repaired")
             return
         self._taking = None

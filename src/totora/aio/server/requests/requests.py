@@ -42,7 +42,15 @@ from ....types import (
     Term,
     UpgradeStatus,
 )
-from ....wire.client import AskMachine, BackupStarted, ClientMessage, CommandsDone, VersionAnswer, failure
+from ....wire.client import (
+    AskMachine,
+    BackupStarted,
+    ClientMessage,
+    CommandsDone,
+    RequestFailed,
+    VersionAnswer,
+    failure,
+)
 from ....wire.results import encode_for_client
 from ...api.backend import RENEWAL_RESULT_NS, Deliver
 from ...api.commits import Watchers
@@ -136,6 +144,8 @@ class Requests:
         self._watchers = watchers
         self._flusher: Final = Flusher(clock, self._reads, partial(lifecycle.guard, engine.flush))
         self._queries_bytes = 0
+        self.refused_replies = 0
+        """The number of requests of clients that `reply` has answered with Overloaded."""
         self.running_queries: Final = RunningQueries(clock)
 
     # -- of this process
@@ -646,6 +656,8 @@ class Requests:
         return self._engine.outside()
 
     def reply(self, client: Client, message: ClientMessage) -> None:
+        if type(message) is RequestFailed and message.error == "overloaded":
+            self.refused_replies += message.count
         self._links.send_client(client, message)
 
     # -- both

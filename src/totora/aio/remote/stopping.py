@@ -1,0 +1,69 @@
+"""Whether a member may be stopped, because the others can carry the cluster without it."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from ...errors import RaftError
+from ...types import LogIndex, NodeId, NodeStatus
+from .diagnosis import Statuses, leader_of, why_unreachable
+
+
+def why_not_stop(id: NodeId, found: Statuses, commit_index: LogIndex) -> str | None:
+    """Why the cluster needs node `id` now; None: it does not.
+
+    commit_index: what the others must have applied. Read it before `found`, so that they can reach it under steady load.
+    """
+    leader = leader_of(found)
+    if leader is None:
+        return "no leader answers"
+    roles = {leader.id: leader.member} | {peer.id: peer.member for peer in leader.peers}
+    if id not in roles:
+        return f"node {id} is not a member"
+    if "joining" in roles.values():
+        return "the voters are changing"
+    voters = sorted(each for each, role in roles.items() if role == "voter")
+    own = found.get(id)
+    # If its own command is down, stopping it loses no web server. So a release that has failed everywhere can be replaced.
+    needs_programs = isinstance(own, NodeStatus) and own.program_problem is None
+    able: dict[NodeId, NodeStatus] = {}
+    reasons: list[str] = []
+    for voter in voters:
+        if voter == id:
+            continue
+        status = found.get(voter)
+        if status is None:
+            reasons.append(f"node {voter} is not in --nodes")
+        elif isinstance(status, RaftError):
+            reasons.append(f"node {voter}: {why_unreachable(status)}")
+        elif why := _why_unable(voter, status, leader, commit_index, needs_program=needs_programs):
+            reasons.append(f"node {voter}: {why}")
+        else:
+            able[voter] = status
+    majority = len(voters) // 2 + 1
+    if len(able) < majority:
+        return "; ".join([f"{len(able)} of the {majority} voters of a majority would remain", *reasons])
+    if _largest_group(able) < majority:
+        return "the other voters are not connected to each other"
+    return None
+
+
+def _why_unable(
+    id: NodeId, status: NodeStatus, leader: NodeStatus, commit_index: LogIndex, *, needs_program: bool
+) -> str | None:
+    """Why the voter `id` could not take over the work of another one. status: the answer from its address."""
+    if status.id != id or status.cluster_id != leader.cluster_id:
+        return "another node answers at its address"
+    if status.leader != leader.id:
+        return status.why or f"it does not follow node {leader.id}"
+    if status.unusable or status.quarantined or status.verifying:
+        return status.unusable or status.diverged or "its state is being compared with that of the others"
+    missing = commit_index - min(status.applied_index, status.durable_index)
+    if missing > 0:
+        return f"it is {missing:,} {'entry' if missing == 1 else 'entries'} behind"
+    return status.program_problem if needs_program else None
+
+
+def _largest_group(able: Mapping[NodeId, NodeStatus]) -> int:
+    """The most votes that one of these nodes can get from the others and itself."""
+    return max(1 + sum(peer.linked and peer.id in able for peer in each.peers) for each in able.values())

@@ -1,0 +1,202 @@
+"""`Faults`: the conditions of a node that need an operator, although the node keeps running.
+
+The status and the metric `totora_fault` are both made from `Faults.found`. So `totora status --check` and the alerts agree.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping
+from typing import Final, Literal, NamedTuple, TypeAlias, get_args
+
+from ..execution.executor import Executor
+from ..replica.node_context import NodeContext
+from ..replica.replica import Replica
+from ..replica.snapshots import Snapshots
+from .application import Application
+from .delays import SECOND_NS
+from .measures import Measures
+from .metrics import Metric, Sample, counter, gauge
+from .program import ProgramState
+from .recent import RecentCount
+
+Kind: TypeAlias = Literal[
+    "refusals",
+    "snapshot",
+    "checkpoint",
+    "disk_space",
+    "elections",
+    "late_timers",
+    "waiting_job",
+    "taken_job",
+    "dead_letters",
+    "program_restarts",
+]
+"""The values of the label `fault`."""
+
+REFUSALS_SHOWN_NS: Final = 60 * SECOND_NS
+"""A refusal is a fault for this time, so that a check which runs once a minute sees it."""
+
+REPEATS_NS: Final = 600 * SECOND_NS
+"""Changes of the leader and failures of the command are counted over this time."""
+
+PROGRAM_FAILURES_MAX: Final = 2
+TIMER_DELAY_NS_MAX: Final = 60 * SECOND_NS
+"""It is above the default time limit of a command, which delays timers without any fault of theirs."""
+
+
+class Fault(NamedTuple):
+    """words: the end of a sentence that begins with the node."""
+
+    kind: Kind
+    words: str
+
+
+class Sources(NamedTuple):
+    """The parts of a node that know of faults. Those of a state machine are None if it has no such part.
+
+    refused_replies: returns the number of queries and other reads of clients that were answered with Overloaded.
+    timer_delay_ns: returns for how long the earliest timer has been due. Only the leader knows that.
+    is_short_of_space: see `LogMaintenance.is_short`.
+    """
+
+    measures: Measures
+    snapshots: Snapshots
+    refused_replies: Callable[[], int]
+    timer_delay_ns: Callable[[], int]
+    is_short_of_space: Callable[[], bool]
+    replica: Replica | None
+    executor: Executor | None
+    application: Application | None
+
+
+class Faults:
+    """Only `tick` changes anything, so any thread may call the other methods.
+
+    program: None: the node runs without a command of `totora run`.
+    """
+
+    def __init__(self, node: NodeContext, sources: Sources) -> None:
+        self._engine = node.engine
+        self._clock = node.ports.clock
+        self._settings = node.settings
+        self._sources = sources
+        self.program: ProgramState | None = None
+        self._refusals = RecentCount(REFUSALS_SHOWN_NS)
+        self._leader_changes = RecentCount(REPEATS_NS)
+        self._program_failures = RecentCount(REPEATS_NS)
+        self._timer_delay_ns = 0
+        self._next_sample_ns = 0
+
+    def tick(self) -> None:
+        """Sample what only the event loop may read, or what depends on the past. That happens once a second."""
+        now_ns = self._clock.now_ns()
+        if now_ns < self._next_sample_ns:
+            return
+        self._next_sample_ns = now_ns + SECOND_NS
+        self._refusals.note(sum(self._refusals_by_reason().values()), now_ns)
+        self._leader_changes.note(self._later_leaders(), now_ns)
+        if self.program is not None:
+            self._program_failures.note(self.program.failures, now_ns)
+        self._timer_delay_ns = self._sources.timer_delay_ns()
+        if self._sources.application is not None:
+            self._sources.application.note_taken_jobs()
+
+    @property
+    def oldest_taken_job_s(self) -> float:
+        """The age of the oldest job of any queue that is taken but not done; 0: there is none."""
+        if (application := self._sources.application) is None:
+            return 0.0
+        return max((queue.taken_s for queue in application.queues()), default=0.0)
+
+    def found(self) -> Iterator[Fault]:
+        """The faults that exist now."""
+        yield from self._of_storage()
+        yield from self._of_load()
+        yield from self._of_queues()
+        yield from self._of_repeated_ends()
+
+    def _of_storage(self) -> Iterator[Fault]:
+        sources = self._sources
+        if (why := sources.snapshots.failure) is not None:
+            remedy = "remove the cause, and run `totora snapshot`"
+            yield Fault("snapshot", f"could not take a snapshot, so its log grows: {why}; {remedy}")
+        if sources.replica is not None and (why := sources.replica.checkpoints.failure) is not None:
+            yield Fault("checkpoint", f"cannot save its state: {why}")
+        if sources.is_short_of_space():
+            yield Fault("disk_space", "lacks disk space or file descriptors for its log, and will stop")
+
+    def _of_load(self) -> Iterator[Fault]:
+        if self._refusals.rise(sum(self._refusals_by_reason().values())):
+            remedy = "send fewer at a time, or make the commands faster"
+            yield Fault("refusals", f"has refused requests with Overloaded in the last minute: {remedy}")
+        if (delay_ns := self._timer_delay_ns) > TIMER_DELAY_NS_MAX:
+            yield Fault("late_timers", f"has a timer that has been due for {delay_ns / 1e9:,.0f} s")
+
+    def _of_queues(self) -> Iterator[Fault]:
+        application = self._sources.application
+        # All nodes have the same queues. The status would repeat each sentence for each of them.
+        if application is None or self._engine.raft.role_name != "leader":
+            return
+        for queue in application.queues():
+            where = f"in the queue {queue.name}"
+            if queue.waiting_s > self._settings.stuck_job_s:
+                age = f"has waited for {queue.waiting_s:,.0f} s"
+                yield Fault("waiting_job", f"has a job {where} that {age}: start a worker, or more of them")
+            if queue.taken_s > self._settings.stuck_job_s:
+                age = f"has been taken for {queue.taken_s:,.0f} s"
+                remedy = "restart its worker, or raise stuck_job_s"
+                yield Fault("taken_job", f"has a job {where} that {age}: {remedy}")
+            if queue.dead_letters:
+                remedy = "`requeue` or `remove` them"
+                yield Fault("dead_letters", f"has dead letters {where} ({queue.dead_letters:,}): {remedy}")
+
+    def _of_repeated_ends(self) -> Iterator[Fault]:
+        # A rolling deploy may change the leader once for each member, and once more for the new release.
+        usual = len(self._engine.raft.configuration.members) + 1
+        if (changes := self._leader_changes.rise(self._later_leaders())) > usual:
+            yield Fault("elections", f"has seen {changes} changes of the leader in ten minutes")
+        if self.program is None:
+            return
+        if (failures := self._program_failures.rise(self.program.failures)) > PROGRAM_FAILURES_MAX:
+            yield Fault("program_restarts", f"has lost its command {failures} times in ten minutes")
+
+    def _later_leaders(self) -> int:
+        """The first leader after the start is no change."""
+        return max(0, self._sources.measures.leader_changes - 1)
+
+    def _refusals_by_reason(self) -> Mapping[str, int]:
+        engine = self._engine
+        sources = self._sources
+        gate = None if sources.replica is None else sources.replica.context.gate
+        return {
+            "deadline": 0 if sources.executor is None else sources.executor.late_calls,
+            "leader_queue": engine.refused_as_overloaded,
+            "results_queue": 0 if gate is None else gate.refused_calls,
+            "node_queue": engine.proposals.failures["Overloaded"] + engine.reads.failures["Overloaded"],
+            "client_read": sources.refused_replies(),
+        }
+
+    def metrics(self) -> Iterator[Metric]:
+        kinds = {fault.kind for fault in self.found()}
+        yield Metric(
+            "totora_fault",
+            "gauge",
+            "Whether the node has this fault, which `totora status` describes.",
+            tuple(Sample(kind in kinds, {"fault": kind}) for kind in get_args(Kind)),
+        )
+        refusals = self._refusals_by_reason()
+        yield Metric(
+            "totora_refused_requests",
+            "counter",
+            "Requests of clients and of this process that were refused because of an overload.",
+            tuple(Sample(count, {"reason": reason}, "_total") for reason, count in refusals.items()),
+        )
+        yield gauge(
+            "totora_timer_delay_seconds",
+            "For how long the earliest timer has been due. Only the leader knows it.",
+            self._timer_delay_ns / 1e9,
+        )
+        if (program := self.program) is not None:
+            is_up = program.problem is None
+            yield gauge("totora_program_up", "Whether the command has started and stayed up.", is_up)
+            yield counter("totora_program_failures", "How often the command has ended.", program.failures)

@@ -1,0 +1,38 @@
+"""Warns about a node that listens on loopback by mistake.
+
+Debian and Ubuntu list the name of a host in /etc/hosts with the address 127.0.1.1. A node that listens on that name can reach the
+others, but they cannot reach it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+from collections.abc import Callable, Sequence
+
+from ...config import is_loopback
+from ...types import Address
+from .resolving import is_name, look_up
+
+
+async def warn_if_loopback(own: Address, others: Sequence[Address], warn: Callable[[str], None]) -> None:
+    """Call `warn` with the address if `own` has a name that resolves only to loopback, and another node is elsewhere."""
+    if not own[0] or not is_name(own[0]):  # An address or "all interfaces" was chosen on purpose.
+        return
+    if not others:
+        return
+    own_hosts = await _hosts_of(own)
+    if not own_hosts or not all(map(is_loopback, own_hosts)):
+        return
+    for hosts in await asyncio.gather(*map(_hosts_of, others)):
+        if not all(map(is_loopback, hosts)):
+            warn(own_hosts[0])
+            return
+
+
+async def _hosts_of(address: Address) -> list[str]:
+    """The IP addresses. A name that does not resolve has none; the attempt to listen or connect reports that."""
+    try:
+        return [str(sockaddr[0]) for *_, sockaddr in await look_up(address, socket.SOCK_STREAM)]
+    except OSError:
+        return []

@@ -1,0 +1,84 @@
+"""`ServerWatch`: runs the command of `totora run`, and tells its node whether the command works."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import signal
+from collections.abc import Awaitable, Callable
+from typing import Any, Final
+
+from ...aio.node import Node
+from ...aio.server.health.program import ProgramState
+from ...aio.system.log_messages import log_event
+from . import ctrl_c
+from .exits import Failed
+from .server_start import ignoring_server_signals, until_ready
+from .text import why
+
+PAUSE_S_MIN: Final = 1.0
+PAUSE_S_MAX: Final = 30.0
+"""The pause before the next start doubles while the command does not stay up."""
+
+
+class ServerWatch:
+    """One command beside one node.
+
+    run: runs the command to its end, and returns its exit code.
+    settle_s: the command works once it has run for this time. A wrong import ends a web server only after its start.
+    restarts: the node outlives the command, so that a broken release costs the cluster no voter.
+    """
+
+    def __init__(
+        self, run: Callable[[Node[Any]], Awaitable[int]], settle_s: float, *, restarts: bool
+    ) -> None:
+        self._run = run
+        self._settle_s = settle_s
+        self._restarts = restarts
+        self._pause_s = PAUSE_S_MIN
+        self.state: Final = ProgramState()
+
+    async def __call__(self, node: Node[Any]) -> int:
+        """Returns the exit code of the command when totora should end. Raises Failed, OSError."""
+        with ignoring_server_signals():
+            while True:
+                await until_ready(node)
+                try:
+                    code = await self._run_once(node)
+                except (Failed, OSError) as error:
+                    if self._is_last_run():
+                        raise
+                    cause = why(error)
+                else:
+                    if self._is_last_run():
+                        return code
+                    cause = f"it ended with the exit code {code}"
+                await self._pause(node, cause)
+
+    async def _run_once(self, node: Node[Any]) -> int:
+        if not self.state.failures:  # Otherwise the last failure tells an operator more.
+            self.state.problem = f"its command has not run for {self._settle_s:g} s yet (--settle)"
+        settling = asyncio.get_running_loop().call_later(self._settle_s, self._settled)
+        try:
+            return await self._run(node)
+        finally:
+            settling.cancel()
+            self.state.problem = "its command has ended"
+
+    def _settled(self) -> None:
+        self.state.problem = None
+        self._pause_s = PAUSE_S_MIN
+
+    def _is_last_run(self) -> bool:
+        """While the command runs, the signals that stop totora are only passed on to it."""
+        was_asked_to_stop = not ctrl_c.received.isdisjoint((signal.SIGTERM, signal.SIGINT))
+        return was_asked_to_stop or not self._restarts
+
+    async def _pause(self, node: Node[Any], cause: str) -> None:
+        pause_s = self._pause_s
+        self._pause_s = min(2 * pause_s, PAUSE_S_MAX)
+        self.state.failures += 1
+        self.state.problem = f"its command has failed, and has not stayed up since: {cause}"
+        fields = {"node": node.status().id, "cause": cause, "pause_s": pause_s}
+        log_event(logging.ERROR, "program_failed", fields)
+        await asyncio.sleep(pause_s)

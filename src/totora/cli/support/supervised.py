@@ -1,0 +1,76 @@
+"""`--supervised`: tells a service manager by the exit code whether another start can help."""
+
+from __future__ import annotations
+
+import ssl
+from collections.abc import Generator, Iterator
+from contextlib import contextmanager
+from typing import Any, Final
+
+import click
+
+from ...errors import ConfigurationError, RaftError
+from .exits import MISCONFIGURED, Failed, Misconfigured
+from .option_groups import GroupedCommand
+from .text import why
+
+OPTION: Final = "--supervised"
+
+_HAS_STARTED: Final = "totora.has_started"
+
+_WRONG_FILE: Final = FileNotFoundError, NotADirectoryError, IsADirectoryError, PermissionError, ssl.SSLError
+_WRONG_PROGRAM: Final = ConfigurationError, ImportError, SyntaxError
+
+
+class NodeCommand(GroupedCommand):
+    """A command that runs a node. With --supervised, it exits with `MISCONFIGURED` if every later start would fail too."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        # An unknown option ends the parsing before any value is known. Words after -- belong to another program.
+        own = args[: args.index("--")] if "--" in args else args
+        with _reporting_mistakes(ctx, is_supervised=OPTION in own):
+            return super().parse_args(ctx, args)
+
+    def invoke(self, ctx: click.Context) -> Any:
+        with _reporting_mistakes(ctx, is_supervised=ctx.params["supervised"]):
+            return super().invoke(ctx)
+
+
+def note_start() -> None:
+    """The node has started, so its configuration works. Whatever ends it later is worth another start."""
+    click.get_current_context().meta[_HAS_STARTED] = True
+
+
+@contextmanager
+def _reporting_mistakes(context: click.Context, *, is_supervised: bool) -> Generator[None]:
+    try:
+        yield
+    except click.UsageError as error:
+        if is_supervised:
+            vars(error)["exit_code"] = MISCONFIGURED  # click declares it as a variable of the class.
+        raise
+    except (Failed, RaftError, OSError) as error:
+        if is_supervised and _HAS_STARTED not in context.meta and is_permanent(error):
+            raise Misconfigured(why(error)) from error
+        raise
+
+
+def is_permanent(error: BaseException) -> bool:
+    """Whether only an operator can remove this error of a start. In doubt it is not, because a further start costs little."""
+    chain = list(_chain(error))
+    # For example, a name does not resolve yet, or the previous process still has the port or the directory.
+    if any(isinstance(each, OSError | MemoryError) and not isinstance(each, _WRONG_FILE) for each in chain):
+        return False
+    if isinstance(error, Failed):
+        # Its cause may come from the import of the user's module, which can wait for a database or a file.
+        return error.__cause__ is None or isinstance(error.__cause__, _WRONG_PROGRAM)
+    return isinstance(error, (ConfigurationError, *_WRONG_FILE))
+
+
+def _chain(error: BaseException | None) -> Iterator[BaseException]:
+    """The error, and those that have led to it."""
+    seen: set[int] = set()
+    while error is not None and id(error) not in seen:
+        seen.add(id(error))
+        yield error
+        error = error.__cause__ or error.__context__
