@@ -1,4 +1,5 @@
 # Three nodes. Replace the image, then: kubectl apply -f deploy/kubernetes.yaml
+# After a later change, also run deploy/kubernetes-update.sh.
 apiVersion: v1
 kind: Service
 metadata:
@@ -6,7 +7,8 @@ metadata:
   labels: {app: raft}
 spec:
   clusterIP: None
-  publishNotReadyAddresses: true     # nodes must find each other before they are ready
+  # Otherwise DNS lists only ready pods, but nodes must find each other to become ready.
+  publishNotReadyAddresses: true
   selector: {app: raft}
   ports:
     - {name: raft, port: 7000}
@@ -17,7 +19,9 @@ kind: PodDisruptionBudget
 metadata:
   name: raft
 spec:
-  maxUnavailable: 1                  # a majority keeps running while hosts are drained
+  # A pod that is not ready counts as unavailable. The budget limits evictions, as by
+  # kubectl drain. It limits neither kubectl delete nor the rolling updates of Kubernetes.
+  maxUnavailable: 1
   selector:
     matchLabels: {app: raft}
 ---
@@ -28,15 +32,20 @@ metadata:
 spec:
   serviceName: raft
   replicas: 3
+  # OrderedReady creates a pod only when the previous one is ready. But no node is ready
+  # alone, neither at the first start nor after an outage.
   podManagementPolicy: Parallel
-  minReadySeconds: 40                # names may lead to the former pod for 30 s
+  # With Parallel, RollingUpdate deletes raft-2 even if raft-0 is down. With OnDelete, the
+  # controller deletes no pod, and creates a missing one from the newest template.
+  updateStrategy: {type: OnDelete}
   selector:
     matchLabels: {app: raft}
   template:
     metadata:
       labels: {app: raft}
     spec:
-      terminationGracePeriodSeconds: 90  # --grace of totora run, and 30 s for the node
+      # --grace of totora run, and 30 s for the node. SIGKILL follows.
+      terminationGracePeriodSeconds: 90
       securityContext: {runAsNonRoot: true, runAsUser: 1000, fsGroup: 1000}
       affinity:
         podAntiAffinity:
@@ -45,15 +54,19 @@ spec:
       containers:
         - name: raft
           image: your/totora         # built from deploy/Dockerfile, or your own service
-          # For your own service: [run, "shop.state:service", <the same options>, --, gunicorn, shop.wsgi]
+          # For your own service: [run, "shop.state:service", <the same options>, --supervised, --, gunicorn, shop.wsgi]
           args: [serve, --discover, "raft:7000", --expect, "3", --data, /data/raft, --http, "0.0.0.0:8080", --insecure-plaintext]
           ports:
             - {name: raft, containerPort: 7000}
             - {name: http, containerPort: 8080}
           readinessProbe:
             httpGet: {path: /readyz, port: http}
+            # CoreDNS may lead to the former pod for 30 s. minReadySeconds would not help,
+            # because the budget looks only at readiness.
+            initialDelaySeconds: 30
             periodSeconds: 5
             timeoutSeconds: 3
+          # A failure restarts the container, so this must not depend on the other nodes.
           livenessProbe:
             httpGet: {path: /livez, port: http}
             periodSeconds: 10

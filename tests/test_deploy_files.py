@@ -20,6 +20,7 @@ from tests.records.shop import objects
 from totora import Node
 from totora.cli.commands.node import serve
 from totora.cli.commands.run import run
+from totora.cli.support.exits import MISCONFIGURED
 from totora.monitoring import Monitor
 from totora.monitoring.exposition import to_text
 
@@ -101,19 +102,26 @@ def test_unit_for_totora_serve_takes_the_same_environment() -> None:
     assert own == served
 
 
-@pytest.mark.parametrize("name", ["alerts.yaml", "grafana.json"])
-def test_alerts_and_dashboard_use_existing_metrics(name: str) -> None:
-    text = (DEPLOY / name).read_text()
-    json.loads(text) if name.endswith("json") else documents(name)
-    used = set(re.findall(r"\btotora_[a-z_]+", text))
-    known = set(re.findall(r"^# HELP (\w+)", metrics(), re.MULTILINE))
-    # These have no samples on a single node that has just started.
-    known |= {
-        "totora_peer_missing_entries",
-        "totora_peer_received_bytes_total",
-        "totora_failed_requests_total",
-    }
-    assert {metric.removesuffix("_bucket") for metric in used} <= known
+@pytest.mark.parametrize("name", ["web.service", "totora.service"])
+def test_unit_gives_a_node_up_only_for_a_wrong_configuration(name):
+    sections = dict(
+        re.findall(r"^\[(\w+)\]\n(.*?)(?=^\[|\Z)", (DEPLOY / name).read_text(), re.MULTILINE | re.DOTALL)
+    )
+    assert "\nStartLimitIntervalSec=0\n" in sections["Unit"], "systemd ignores it in another section"
+    service = dict(re.findall(r"^(\w+)=(.*)", sections["Service"].replace("\\\n", ""), re.MULTILINE))
+    assert service["Restart"] == "always"
+    assert float(service["RestartSec"]) >= 1
+    assert service["RestartPreventExitStatus"] == str(MISCONFIGURED)
+    assert "--supervised" in service["ExecStart"].partition(" -- ")[0].split()
+
+
+def test_manual_gives_the_service_no_file_that_root_executes():
+    pages = "".join(page.read_text() for page in (ROOT / "docs").rglob("*.md"))
+    changes = re.findall(r"chown (?:-R )?(\S+) /(?:etc/totora|opt|srv|usr)", pages)
+    assert changes == ["root:totora"]
+    modes = re.findall(r"chmod (\d+) /etc/totora", pages)
+    assert modes
+    assert not any(int(mode, 8) & 0o022 for mode in modes)
 
 
 @pytest.mark.ci
@@ -128,31 +136,14 @@ RUNNING = {"up": "1x30", "totora_up": "1x30", "totora_term": "1x30", "totora_has
 VANISHED = dict.fromkeys(RUNNING, "1x4 stale")
 KILLED = VANISHED | {"up": "1x4 0x25"}
 STOPPED_IN_SERVICE = VANISHED | {"up": "1x30", "totora_up": "1x4 0x25"}
-SLOW_WRITES = {f'totora_write_duration_seconds_bucket le="{bound}"': "0+9x30" for bound in ("1", "+Inf")}
 SITUATIONS = [
     (None, "shop", [RUNNING] * 3),
     (None, "postgres", [{"up": "0x30"}]),
     ("ClusterDown", "totora", [{"up": "0x30"}]),
     *(("ClusterDown", "shop", [node] * 3) for node in (KILLED, VANISHED, STOPPED_IN_SERVICE)),
     *(("NodeDown", "shop", [RUNNING, RUNNING, node]) for node in (KILLED, STOPPED_IN_SERVICE)),
-    ("NoLeader", "shop", [RUNNING | {"totora_has_leader": "0x30"}]),
-    ("DirectoryLost", "shop", [RUNNING | {"totora_directory_lost": "1x30"}]),
-    ("MemberBehind", "shop", [RUNNING | {"totora_peer_missing_entries": "20000x30"}]),
-    ("Diverged", "shop", [RUNNING | {"totora_diverged": "1x30"}]),
-    (
-        "UnacknowledgedDifference",
-        "shop",
-        [RUNNING | {"totora_unacknowledged_differences": "1x30", "totora_diverged": "0x30"}],
-    ),
-    ("MigrationFailed", "shop", [RUNNING | {"totora_migration_failed": "1x30"}]),
-    ("FailedTimers", "shop", [RUNNING | {"totora_failed_timers": "1x30"}]),
-    ("SlowExecution", "shop", [RUNNING | {"totora_unapplied_entries": "20000x30"}]),
-    ("SlowDisk", "shop", [RUNNING | SLOW_WRITES]),
-    ("SlowEventLoop", "shop", [RUNNING | {'totora_slow part="event_loop"': "1x30"}]),
-    ("ManyElections", "shop", [RUNNING | {"totora_leader_changes_total": "0+1x30"}]),
-    ("DeadLetters", "shop", [RUNNING | {'totora_dead_letters queue="mails"': "0x9 2x20"}] * 3),
     (None, "shop", [RUNNING | {'totora_dead_letters queue="mails"': "2x9 0x20"}]),
-    ("RequestsRefused", "shop", [RUNNING | {'totora_failed_requests_total error="Overloaded"': "0+1x30"}]),
+    (None, "shop", [RUNNING | {"totora_peer_connected": "0x30", "totora_peer_leaving": "1x30"}]),
 ]
 """The only alert that fires, the job, and the values of each node by minute, in promtool's notation."""
 
@@ -172,9 +163,8 @@ def rule_test(alert, job, nodes):
 
 
 @pytest.mark.ci
-def test_each_alert_fires_in_its_situation(tmp_path):
-    rules = documents("alerts.yaml")[0]["groups"][0]["rules"]
-    assert {rule["alert"] for rule in rules} == {f"Totora{alert}" for alert, _, _ in SITUATIONS if alert}
+def test_alerts_tell_jobs_and_ways_of_being_down_apart(tmp_path):
+    """`tests/monitoring/test_alerts.py` has a real fault for each alert."""
     tests = {"rule_files": [str(DEPLOY / "alerts.yaml")], "tests": [rule_test(*each) for each in SITUATIONS]}
     (tmp_path / "tests.json").write_text(json.dumps(tests))
     subprocess.run(["promtool", "test", "rules", tmp_path / "tests.json"], check=True)

@@ -7,10 +7,11 @@ from __future__ import annotations
 
 import re
 import shutil
+import socket
 import subprocess
 import sys
 from collections.abc import Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, chdir
 from pathlib import Path
 from typing import Final
 
@@ -27,9 +28,16 @@ DEPLOYMENT: Final = guide("deployment")
 BACKUP: Final = guide("backup")
 MEMBERS: Final = guide("members")
 JOIN: Final = block(MEMBERS, "sh", "--join")
-PREPARE: Final = block(DEPLOYMENT, "sh", "totora status").removesuffix("totora status\n")
-READY: Final = block(DEPLOYMENT, "sh", "totora health").splitlines()[1]
-WSGI: Final = "def application(environ, start_response): ...\n"
+PREPARE: Final = block(DEPLOYMENT, "sh", "totora status\n").removesuffix("totora status\n")
+RESTART: Final = block(DEPLOYMENT, "sh", "systemctl restart")
+*_, CAN_STOP, _, READY = RESTART.splitlines()
+WSGI: Final = """
+from shop.state import visits
+
+def application(environ, start_response):
+    start_response("200 OK", [])
+    return [b"%d" % visits.add.wait()]
+"""
 
 
 class Host:
@@ -40,6 +48,8 @@ class Host:
         self._folder = root / str(id)
         self._service: subprocess.Popen[bytes] | None = None
         (self._folder / "etc/totora").mkdir(parents=True)
+        self.project = self._folder / "srv/shop"
+        shutil.copytree(root / "shop", self.project / "shop")
         self.configure(id)
 
     def configure(self, id: int, more: str = "") -> None:
@@ -55,11 +65,11 @@ class Host:
         if self._service is not None:
             return
         (command,) = re.findall(r"ExecStart=((?:.*\\\n)*.*)", block(DEPLOYMENT, "ini", "ExecStart"))
-        command = command.replace("-w 4", f"--bind unix:{self._id}.http")
+        command = command.replace("-w 4", f"--bind unix:{self._folder}/http")
         with (self._folder / "journal").open("ab") as journal:
             self._service = subprocess.Popen(
                 self._shell(f"exec {command}"),
-                cwd=self._root,
+                cwd=self.project,
                 env=environment(HOME=str(self._folder)),
                 stdout=journal,
                 stderr=journal,
@@ -84,7 +94,7 @@ class Host:
                     self.stop()
                 if line.split()[1] in ("start", "restart", "enable"):
                     self.start()
-            elif not line.startswith("chown "):
+            elif not line.startswith(("chown ", "#", "set ", "export ")):  # `PREPARE` has the last two.
                 ended = self.attempt(line)
                 assert ended.returncode == 0, ended.stderr + self.journal()
                 out += ended.stdout
@@ -103,6 +113,17 @@ class Host:
 
     def visit(self) -> int:
         return int(self.run("totora call --timeout 45 --objects shop.state:service Visits.add"))
+
+    def visit_web_server(self) -> int:
+        with (
+            socket.socket(socket.AF_UNIX) as connection,
+            chdir(self._folder),
+        ):  # The whole path may be too long.
+            connection.settimeout(HANG_S)
+            connection.connect("http")
+            connection.sendall(b"GET / HTTP/1.0\r\n\r\n")
+            with connection.makefile("rb") as answer:
+                return int(answer.read().partition(b"\r\n\r\n")[2])
 
     def journal(self) -> str:
         return (self._folder / "journal").read_text(errors="replace")
@@ -157,7 +178,7 @@ def test_documented_three_host_deployment(hosts: dict[int, Host], network: Netwo
         hosts[3].configure(3, block(guide("monitoring"), "sh", "EXTRA_OPTIONS"))
     for host in hosts.values():
         host.run(block(DEPLOYMENT, "sh", "--join"))
-        host.run(block(DEPLOYMENT, "sh", "systemctl restart"))
+        host.run(RESTART)
     if network.has_namespaces:
         fetch = "import http.client as h; c = h.HTTPConnection('10.0.0.3:8080'); c.request('GET', '/metrics')"
         assert "totora_up 1" in hosts[1].run(f'python -c "{fetch}; print(c.getresponse().read())"')
@@ -170,6 +191,27 @@ def test_documented_three_host_deployment(hosts: dict[int, Host], network: Netwo
     else:
         hosts[int(leader)].stop()
     assert hosts[int(leader) % 3 + 1].visit() == 2
+
+
+def test_rollout_stops_at_a_release_whose_web_server_cannot_start(hosts: dict[int, Host]) -> None:
+    wsgi = hosts[1].project / "shop/wsgi.py"
+    wsgi.write_text(f"import misspelt_module\n{WSGI}")
+    with pytest.raises(AssertionError, match=r"totora health: .*its command has failed"):
+        hosts[1].run(RESTART.replace("--wait 60", "--wait 20"))
+    assert [hosts[id].visit_web_server() for id in (2, 3)] == [2, 3]
+    assert "node 1: its command has failed" in hosts[2].attempt(CAN_STOP).stderr, (
+        "the next host must not go on"
+    )
+
+    hosts[3].stop()
+    assert hosts[2].visit_web_server() == 4, "the broken host still votes"
+    assert "node 3: connection refused" in hosts[1].attempt(CAN_STOP).stderr
+    hosts[3].start()
+    hosts[3].run(READY)
+
+    wsgi.write_text(WSGI)
+    hosts[1].run(RESTART)
+    assert hosts[1].visit_web_server() == 5
 
 
 def test_documented_changes_of_members(hosts: dict[int, Host], tmp_path: Path) -> None:

@@ -14,7 +14,7 @@ from tests.etcd.clients.kubernetes import is_installed
 from tests.etcd.clients.servers import running_servers
 
 if not is_installed():
-    collect_ignore = ["test_kubernetes.py"]
+    collect_ignore = ["test_kubernetes.py", "test_manifest.py"]
 
 
 @pytest.fixture(scope="session")

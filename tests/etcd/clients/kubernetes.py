@@ -50,7 +50,7 @@ class Answer(NamedTuple):
 class ControlPlane:
     """kube-apiserver and kube-controller-manager. No program runs the containers, so pods only exist as objects.
 
-    client_files: the CA, the certificate and the key for the connections to the cluster.
+    client_files: the CA, the certificate and the key for the connections to the cluster. Empty: it has no TLS.
     """
 
     def __init__(self, cluster: Cluster, client_files: Sequence[Path], folder: Path) -> None:
@@ -65,10 +65,10 @@ class ControlPlane:
         self._configuration = folder / "kubeconfig"
         self._configuration.write_text(json.dumps(self._client_configuration()))
         self._options = [
-            f"--etcd-servers={','.join(f'https://{cluster.endpoint(id)}' for id in cluster.clients)}",
+            f"--etcd-servers={','.join(f'{cluster.scheme}://{cluster.endpoint(id)}' for id in cluster.clients)}",
             *(
                 f"--etcd-{kind}file={file}"
-                for kind, file in zip(("ca", "cert", "key"), client_files, strict=True)
+                for kind, file in zip(("ca", "cert", "key"), client_files, strict=bool(client_files))
             ),
             "--etcd-compaction-interval=5s",  # Shorter ones could end watches while there is no leader.
             f"--bind-address={host}",
@@ -107,12 +107,12 @@ class ControlPlane:
             yield
 
     @contextmanager
-    def controllers(self) -> Generator[None]:
+    def controllers(self, names: str = CONTROLLERS) -> Generator[None]:
         """Run kube-controller-manager, which for example creates pods for deployments, and kill it afterwards."""
         options = [
             f"--kubeconfig={self._configuration}",
             f"--service-account-private-key-file={self._key}",
-            f"--controllers={','.join(f'{name}-controller' for name in CONTROLLERS.split(','))}",
+            f"--controllers={','.join(f'{name}-controller' for name in names.split(','))}",
             "--leader-elect=false",  # After a kill, the next process would wait for the end of a lease.
             "--secure-port=0",
         ]
@@ -140,15 +140,18 @@ class ControlPlane:
 
     # -- requests
 
+    @property
+    def kubectl_command(self) -> list[str]:
+        return [
+            self._programs["kubectl"],
+            f"--kubeconfig={self._configuration}",
+            f"--cache-dir={self._folder}",
+        ]
+
     def kubectl(self, *words: str, stdin: object = None, code: int = 0) -> str:
         """Return what a command prints. stdin: an object that it gets as JSON. code: the expected exit code."""
         ended = subprocess.run(
-            [
-                self._programs["kubectl"],
-                f"--kubeconfig={self._configuration}",
-                f"--cache-dir={self._folder}",
-                *words,
-            ],
+            [*self.kubectl_command, *words],
             input=json.dumps(stdin),
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,

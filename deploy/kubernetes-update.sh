@@ -1,0 +1,86 @@
+#!/bin/sh
+# Replaces the outdated pods of kubernetes.yaml one at a time. Run it after `kubectl apply`.
+# It exits with 1 at the first pod that cannot be stopped or does not become ready. It is safe to run it again.
+set -eu
+
+name=${1:-raft}                                  # of the StatefulSet and its Service
+wait_s=${WAIT_S:-300}                            # for each step
+security=${STATUS_OPTIONS---insecure-plaintext}  # how `totora status` connects from within a pod
+
+# A pod that is being deleted may still be marked as ready. So this is `True` only if it stays.
+ready='{.metadata.deletionTimestamp}{.status.conditions[?(@.type=="Ready")].status}'
+pod_revision='{.metadata.labels.controller-revision-hash}'
+
+field() {
+    kubectl get "$1" --ignore-not-found --output "jsonpath=$2"
+}
+
+# wait_until WHAT COMMAND...
+wait_until() {
+    what=$1
+    shift
+    deadline=$(($(date +%s) + wait_s))
+    until "$@"; do
+        if [ "$(date +%s)" -ge "$deadline" ]; then
+            echo "the update has stopped after waiting $wait_s s until $what" >&2
+            exit 1
+        fi
+        sleep 2
+    done
+}
+
+# Until the controller has seen the last change, `updateRevision` is that of the previous one.
+read_statefulset() {
+    fields=$(kubectl get "statefulset/$name" --output "jsonpath={.metadata.namespace} {.spec.replicas} \
+{.metadata.generation} {.status.observedGeneration} {.status.updateRevision}") || exit 1
+    set -- $fields
+    namespace=$1
+    replicas=$2
+    revision=${5-}
+    [ "$3" = "${4-}" ] && [ -n "$revision" ]
+}
+
+is_replaced() {
+    [ "$(field "pod/$1" "$pod_revision $ready")" = "$revision True" ]
+}
+
+# Kubernetes learns only some seconds later that a member is down, and not that it is behind. So the cluster is asked too.
+can_stop() {
+    id=$((${1##*-} + 1))
+    for asked in $pods; do  # The command runs in the first pod that can run it.
+        code=0
+        kubectl exec "$asked" -- totora status --nodes "$nodes" $security --can-stop "$id" || code=$?
+        if [ "$code" = 2 ]; then  # A release before 0.7.0 lacks the option.
+            kubectl exec "$asked" -- totora status --nodes "$nodes" $security --check && return 0
+        fi
+        [ "$code" = 0 ] && return 0
+    done
+    return 1
+}
+
+# Unlike `kubectl delete`, an eviction obeys the disruption budget, also while a host is being drained.
+evict() {
+    printf '{"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": "%s"}}' "$1" |
+        kubectl create --raw "/api/v1/namespaces/$namespace/pods/$1/eviction" --filename - >/dev/null
+}
+
+stop_if_outdated() {
+    [ "$(field "pod/$1" "$pod_revision")" = "$revision" ] || { can_stop "$1" && evict "$1"; }
+}
+
+wait_until "the controller has seen the change" read_statefulset
+
+# Pods that are not ready come first. The update may repair them, and no other pod may stop before that.
+pods=
+nodes=
+for id in $(seq "$replicas"); do
+    pod=$name-$((id - 1))
+    nodes=${nodes:+$nodes,}$id=$pod.$name:7000
+    if [ "$(field "pod/$pod" "$ready")" = True ]; then pods="$pods $pod"; else pods="$pod $pods"; fi
+done
+
+for pod in $pods; do
+    wait_until "$pod can be stopped" stop_if_outdated "$pod"
+    wait_until "$pod is ready" is_replaced "$pod"
+    echo "$pod is up to date"
+done

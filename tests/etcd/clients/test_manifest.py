@@ -1,0 +1,153 @@
+"""`deploy/kubernetes.yaml` and its update script, with the real API server and controllers. The test plays the kubelet."""
+
+import os
+import shlex
+import subprocess
+import threading
+from contextlib import contextmanager
+
+import click
+import pytest
+
+from support.etcd import Cluster
+from support.waiting import HANG_S, eventually_in_thread
+from tests.cli.shell import TOTORA
+from tests.etcd.clients.kubernetes import POLL_S, ControlPlane
+from tests.pages import ROOT, block, guide
+from totora.cli.commands.status import status
+
+pytestmark = pytest.mark.ci
+
+PODS = "/api/v1/namespaces/default/pods"
+NAMES = "raft-0", "raft-1", "raft-2"
+
+KUBECTL = """#!/bin/sh
+# No container runs, so the check in a pod is only recorded. It fails while the file `behind` exists.
+if [ "$1" = exec ]; then echo "$@" >>checks; test ! -e behind; else exec {kubectl} "$@"; fi
+"""
+
+
+class Store(Cluster):
+    """The storage of the API server."""
+
+    def command(self, id, data):
+        nodes = "1={}:{}".format(*self.peers[id])
+        return [*TOTORA, "serve", "--id", "1", "--nodes", nodes, "--etcd", self.endpoint(id)]
+
+
+class Kubelet:
+    """Marks the pods as ready, once all three exist, unless they are down or have the image `broken`.
+
+    images: of each pod that it has seen, by its unique ID.
+    ready_min: the lowest number of ready pods since the test has set it.
+    """
+
+    def __init__(self, control):
+        self._control = control
+        self.down = set()
+        self.ready = set()
+        self.images = {}
+        self.ready_min = 0
+
+    def _step(self):
+        pods = self._control.ask("GET", PODS).content["items"]
+        ready = set()
+        for pod in pods:
+            name = pod["metadata"]["name"]
+            image = pod["spec"]["containers"][0]["image"]
+            self.images[pod["metadata"]["uid"]] = name, image
+            marks = [
+                each["status"] for each in pod["status"].get("conditions", ()) if each["type"] == "Ready"
+            ]
+            is_ready = name not in self.down and image != "broken" and (len(pods) == 3 or marks == ["True"])
+            if marks == ["True"]:
+                ready.add(name)
+            if marks != [str(is_ready)]:
+                pod["status"] = {
+                    "phase": "Running",
+                    "conditions": [{"type": "Ready", "status": str(is_ready)}],
+                }
+                self._control.ask("PUT", f"{PODS}/{name}/status", pod)
+        self.ready = ready
+        self.ready_min = min(self.ready_min, len(ready))
+
+    @contextmanager
+    def running(self):
+        is_over = threading.Event()
+
+        def work():
+            while not is_over.wait(POLL_S):
+                self._step()
+
+        thread = threading.Thread(target=work)
+        thread.start()
+        try:
+            yield self
+        finally:
+            is_over.set()
+            thread.join()
+
+    def wait_for(self, *ready):
+        eventually_in_thread(f"{ready} are ready", lambda: self.ready == set(ready), every_s=POLL_S)
+
+    def pods_with(self, image):
+        """The names of the pods that have ever had this image, in the order of their creation."""
+        return [name for name, own in list(self.images.values()) if own == image]
+
+
+def test_update_never_stops_a_second_pod(tmp_path):
+    manifest = (ROOT / "deploy/kubernetes.yaml").read_text()
+    (tmp_path / "deploy").mkdir()
+    (tmp_path / "deploy/kubernetes-update.sh").symlink_to(ROOT / "deploy/kubernetes-update.sh")
+
+    def release(image, wait_s):
+        """Follow the guide. Returns whether that succeeds."""
+        (tmp_path / "deploy/kubernetes.yaml").write_text(manifest.replace("your/totora", image))
+        commands = block(guide("discovery"), "sh", "kubernetes-update.sh")
+        variables = os.environ | {"PATH": f"{tmp_path}:{os.environ['PATH']}", "WAIT_S": f"{wait_s:.0f}"}
+        ended = subprocess.run(["sh", "-ec", commands], cwd=tmp_path, env=variables, check=False)
+        return ended.returncode == 0
+
+    with Store(tmp_path, 1) as store:
+        control = ControlPlane(store, (), tmp_path)
+        (tmp_path / "kubectl").write_text(KUBECTL.format(kubectl=shlex.join(control.kubectl_command)))
+        (tmp_path / "kubectl").chmod(0o755)
+        with (
+            control.running(),
+            control.controllers("statefulset,disruption,serviceaccount"),
+            Kubelet(control).running() as kubelet,
+        ):
+            assert release("first", HANG_S), "the first start needs all pods at once"
+            kubelet.wait_for(*NAMES)
+            kubelet.ready_min = 3
+
+            (tmp_path / "behind").touch()
+            assert not release("second", 1)
+            assert kubelet.pods_with("second") == []
+            (tmp_path / "behind").unlink()
+
+            kubelet.down = {"raft-0"}
+            kubelet.wait_for("raft-1", "raft-2")
+            assert not release("second", 3)
+            assert set(kubelet.pods_with("second")) <= {"raft-0"}
+            eviction = {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": "raft-2"}}
+            assert control.ask("POST", f"{PODS}/raft-2/eviction", eviction).status == 429, "a drain waits too"
+
+            kubelet.down = set()
+            kubelet.wait_for(*NAMES)
+            assert not release("broken", 5)
+            assert kubelet.pods_with("broken") == ["raft-0"]
+
+            assert release("third", HANG_S)
+            assert kubelet.pods_with("third") == list(NAMES)
+            assert kubelet.ready_min == 2
+
+            control.kubectl("delete", "pods", "--all", "--wait=false")
+            eventually_in_thread("all pods return", lambda: len(kubelet.pods_with("third")) == 6)
+            kubelet.wait_for(*NAMES)
+
+    last_check = (tmp_path / "checks").read_text().splitlines()[-1]
+    with click.Context(status) as context:
+        status.parse_args(context, last_check.partition(" -- totora status ")[2].split())
+    assert context.params["stopping"] == 3
+    assert context.params["nodes"][3] == ("raft-2.raft", 7000)
