@@ -136,7 +136,7 @@ class Executor:
     @property
     def late_calls(self) -> int:
         """The number of calls that have failed with Overloaded, because they could not be answered in time."""
-        return self._deadlines.late_calls
+        return self._runner.deadlines.late_calls
 
     def unappended(self) -> list[Proposed]:
         return self._waiting.unappended(self._stage.group)
