@@ -8,11 +8,15 @@ import subprocess
 from collections.abc import Callable, Generator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
-from typing import IO, Protocol, Self
+from typing import IO, Final, Protocol, Self
 
 from support.waiting import HANG_S
 
 __all__ = ["Process", "Processes"]
+
+
+KILL: Final[signal.Signals] = getattr(signal, "SIGKILL", signal.SIGTERM)
+"""On Windows, sending SIGTERM ends a process at once."""
 
 
 class Process(Protocol):
@@ -84,12 +88,12 @@ class Processes:
         del self.running[id]
         return code
 
-    def kill(self, id: int, number: signal.Signals = signal.SIGKILL) -> int:
+    def kill(self, id: int, number: signal.Signals = KILL) -> int:
         """End a process with a signal, and return its exit code."""
         self.running[id].send_signal(number)
         return self.wait(id)
 
-    def kill_all(self, number: signal.Signals = signal.SIGKILL) -> dict[int, int]:
+    def kill_all(self, number: signal.Signals = KILL) -> dict[int, int]:
         """End all processes at once with a signal, and return their exit codes."""
         for process in self.running.values():
             process.send_signal(number)

@@ -46,11 +46,12 @@ class Request(NamedTuple):
 
 
 def import_all() -> None:
-    """Import all modules of totora except programs and pytest plugins, and the modules that totora imports on demand."""
+    """Import all modules of totora except programs, plugins and those for Windows, and those that totora imports on demand."""
     import totora
 
     for module in pkgutil.walk_packages(totora.__path__, "totora."):
-        if not module.name.endswith(("__main__", "pytest_plugin", "plugin.seeds", "plugin.repetition")):
+        is_program = module.name.endswith(("__main__", "pytest_plugin", "plugin.seeds", "plugin.repetition"))
+        if not is_program and ".windows_" not in module.name:
             importlib.import_module(module.name)
     for name in OTHERS:
         importlib.import_module(name)

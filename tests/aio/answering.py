@@ -9,6 +9,8 @@ from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import asynccontextmanager
 
 from totora import Address
+from totora.aio.system.readers import add_reader, remove_reader
+from totora.aio.system.sockets import for_event_loop
 
 __all__ = ["Answer", "answering", "responds_with"]
 
@@ -48,8 +50,7 @@ async def answering(address: Address, answer: Answer) -> AsyncGenerator[None]:
             writer.transport.abort()
 
     def accept() -> None:
-        connection, _ = listener.accept()
-        connection.setblocking(False)
+        connection = for_event_loop(listener.accept()[0])
         task = asyncio.ensure_future(taken(connection))
         open_now.add(task)
         task.add_done_callback(open_now.discard)
@@ -57,11 +58,11 @@ async def answering(address: Address, answer: Answer) -> AsyncGenerator[None]:
 
     with socket.create_server(address, backlog=128) as listener:
         listener.setblocking(False)
-        loop.add_reader(listener, accept)
+        add_reader(loop, listener, accept)
         try:
             yield
         finally:
-            loop.remove_reader(listener)
+            remove_reader(loop, listener)
             for task in open_now:
                 task.cancel()
             if open_now:

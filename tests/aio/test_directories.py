@@ -2,7 +2,6 @@
 
 import asyncio
 import shutil
-import sys
 from contextlib import AsyncExitStack
 from dataclasses import replace
 
@@ -17,7 +16,6 @@ from totora import (
     ConfigurationError,
     Node,
     NodeStopped,
-    RaftError,
     Replicated,
     StorageError,
     command,
@@ -274,9 +272,3 @@ def test_repairs_do_not_count_as_deletion(tmp_path):
             assert not cluster.nodes[1].status().directory_lost
 
     run(scenario())
-
-
-def test_system_without_file_locks_gets_a_clear_error(tmp_path, monkeypatch):
-    monkeypatch.setitem(sys.modules, "fcntl", None)
-    with pytest.raises(RaftError, match="file locks of Linux or macOS"):
-        run(Node(1, free_addresses(1), entry_type=str, data_dir=tmp_path / "data").start())

@@ -5,6 +5,7 @@ from __future__ import annotations
 import errno
 import inspect
 import os
+import re
 import ssl
 from pathlib import Path
 from typing import Any
@@ -144,7 +145,7 @@ def test_non_sequence_entries_are_rejected(entries: Any) -> None:
 
 def test_directory_cannot_be_opened_twice(tmp_path: Path) -> None:
     with alone(tmp_path) as (requests, responses):
-        with pytest.raises(ConfigurationError, match=str(tmp_path)):
+        with pytest.raises(ConfigurationError, match=re.escape(str(tmp_path))):
             RaftNode.start(1, free_addresses(1), entry_type=str, data_dir=tmp_path, settings=QUICK)
         requests.send(append_request(["the first one goes on"]))
         received(responses, 1)

@@ -9,17 +9,18 @@ import socket
 import ssl
 import time
 from contextlib import suppress
+from functools import partial
 from itertools import islice
 from operator import attrgetter
 from typing import Final
 
 from ..aio.system.descriptors import has_spare, refill
 from ..aio.system.expiry import CertificateWatch
-from ..aio.system.forking import keep_from_children
 from ..aio.system.log_messages import log_event
 from ..aio.system.rate_limit import RateLimiter
+from ..aio.system.readers import add_reader, remove_reader
 from ..aio.system.resolving import look_up
-from ..aio.system.sockets import all_bound
+from ..aio.system.sockets import all_bound, for_event_loop
 from ..aio.system.tls import current_context
 from ..types import Address, format_address
 from .buffers import STALL_CHECK_S, Buffers
@@ -122,7 +123,7 @@ class HttpServer:
         if self._certificates is not None:
             self._certificates.release()
         for sock in self._sockets:
-            self._loop.remove_reader(sock.fileno())
+            remove_reader(self._loop, sock)
             sock.close()
         await asyncio.gather(*self._opening, return_exceptions=True)
         for connection in list(self._connections):
@@ -142,10 +143,10 @@ class HttpServer:
 
     def _watch(self, sock: socket.socket) -> None:
         if not self.is_closing:
-            self._loop.add_reader(sock.fileno(), self._accept, sock)
+            add_reader(self._loop, sock, partial(self._accept, sock))
 
     def _pause(self, sock: socket.socket) -> None:
-        self._loop.remove_reader(sock.fileno())
+        remove_reader(self._loop, sock)
         self._loop.call_later(ACCEPT_AGAIN_S, self._watch, sock)
 
     def _accept(self, sock: socket.socket) -> None:
@@ -166,9 +167,7 @@ class HttpServer:
             self.warn("http_refused", _NO_DESCRIPTORS if is_short else f"{CONNECTIONS_MAX:,} are open")
             accepted.close()
             return
-        accepted.setblocking(False)
-        keep_from_children(accepted.fileno())
-        task = self._loop.create_task(self._open(accepted))
+        task = self._loop.create_task(self._open(for_event_loop(accepted)))
         self._opening.add(task)
         task.add_done_callback(self._opening.discard)
 

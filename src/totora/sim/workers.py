@@ -13,13 +13,13 @@ import os
 import queue
 import signal
 import threading
-from collections.abc import Callable, Generator
+from collections.abc import Callable
 from concurrent.futures import Executor, Future
-from contextlib import contextmanager
-from multiprocessing import resource_tracker
 from multiprocessing.connection import Pipe, wait
 from multiprocessing.process import BaseProcess
 from typing import Any, Final, ParamSpec, TypeAlias, TypeVar
+
+from ..aio.system.processes import sigint_blocked
 
 __all__ = ["WorkerDied", "Workers"]
 
@@ -158,7 +158,7 @@ class _Slot:
             if self._process is None or self._connection is None:
                 ours, theirs = Pipe()
                 process = _SPAWN.Process(target=_work, args=(theirs,), name=self.thread.name, daemon=True)
-                with theirs, _sigint_blocked():
+                with theirs, sigint_blocked():
                     process.start()
                 self._process, self._connection = process, ours
             return self._connection, self._process
@@ -181,19 +181,9 @@ def _describe_exit(code: int | None) -> str:
     return f"its process ended with exit code {code}"
 
 
-@contextmanager
-def _sigint_blocked() -> Generator[None]:
-    """Block SIGINT in processes that are started now: Ctrl-C in a terminal is meant only for their parent process."""
-    resource_tracker.ensure_running()  # otherwise it starts with the first process, and then unblocks the signal
-    before = signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGINT])
-    try:
-        yield
-    finally:
-        signal.pthread_sigmask(signal.SIG_SETMASK, before)
-
-
 def _work(connection: _End) -> None:
     """The main function of a process: execute tasks until the connection is closed."""
+    signal.signal(signal.SIGINT, signal.SIG_IGN)  # Not every system could block it.
     threading.Thread(target=_end_with_parent, daemon=True).start()
     while True:
         outcome: tuple[bool, Any]

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
-import os
 import sqlite3
 from collections.abc import Generator
 from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Final
+
+from ..aio.system.disk import sync_directory
+from ..aio.system.files import file_calls
 
 FILE_NAME: Final = "state.sqlite"
 
@@ -77,7 +79,7 @@ class DatabaseFile:
         try:
             with closing(_connect(self._incomplete, "rwc", _REPLACEMENT_PRAGMAS)) as connection:
                 yield connection
-            self._incomplete.rename(self._complete)
+            file_calls.replace(self._incomplete, self._complete)
         finally:
             self._incomplete.unlink(missing_ok=True)
 
@@ -92,15 +94,11 @@ class DatabaseFile:
         for suffix in ("-wal", "-shm", "-journal"):
             self.path.with_name(FILE_NAME + suffix).unlink(missing_ok=True)
         self._sync_directory()
-        self._complete.replace(self.path)
+        file_calls.replace(self._complete, self.path)
         self._sync_directory()
 
     def _sync_directory(self) -> None:
-        descriptor = os.open(self._directory, os.O_RDONLY)
-        try:
-            os.fsync(descriptor)
-        finally:
-            os.close(descriptor)
+        sync_directory(str(self._directory))
 
 
 def _connect(path: Path, mode: str, pragmas: tuple[str, ...]) -> sqlite3.Connection:

@@ -26,6 +26,7 @@ from typing import Any, Final, get_args
 
 import msgspec
 
+from ..aio.system.platforms import IS_POSIX, posix_refusal
 from ..trace.history.linearizability import Verdict, check_history
 from ..trace.history.operations import Operation, dump_history
 from .maelstrom_clients import Clients
@@ -296,6 +297,8 @@ def main(arguments: list[str] | None = None) -> int:
     """Run the program and return its exit code."""
     parser = _parser()
     options = parser.parse_args(arguments)
+    if not IS_POSIX:
+        parser.exit(1, posix_refusal("Maelstrom") + "\n")
     if options.out is not None:
         try:
             options.out.mkdir(parents=True)

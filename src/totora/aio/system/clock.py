@@ -17,6 +17,9 @@ SLEEP_CHECK_NS: Final = 1_000_000_000
 
 SLEEP_MIN_NS: Final = 100_000_000
 
+HAS_EARLY_TIMERS: Final = time.get_clock_info("monotonic").resolution > 1e-3
+"""asyncio runs a timer as soon as it is due within the resolution of this clock, which is 16 ms on Windows."""
+
 
 def _time_source() -> Callable[[], int]:
     """A monotonic clock that runs while the host sleeps, which `time.monotonic` does not on Linux and macOS."""
@@ -26,7 +29,7 @@ def _time_source() -> Callable[[], int]:
     elif sys.platform == "darwin":
         return partial(time.clock_gettime_ns, time.CLOCK_MONOTONIC_RAW)
     else:
-        return time.monotonic_ns
+        return awake_ns
 
 
 def _awake_source() -> Callable[[], int]:
@@ -35,6 +38,9 @@ def _awake_source() -> Callable[[], int]:
         return partial(time.clock_gettime_ns, time.CLOCK_MONOTONIC)
     elif sys.platform == "darwin":
         return partial(time.clock_gettime_ns, time.CLOCK_UPTIME_RAW)
+    elif sys.platform == "win32":
+        # Before Python 3.13, `time.monotonic_ns` advances in steps of 16 ms there. This one is also the same in all processes.
+        return partial(time.perf_counter_ns)
     else:
         return partial(time.monotonic_ns)
 
@@ -60,12 +66,13 @@ class LoopClock:
         self._distant: dict[_Timer, int] = {}
         """The times of the timers that may be due after the next check for sleep."""
         self._is_checking = False
+        self._new_timer: Final = _CheckedTimer if HAS_EARLY_TIMERS else _Timer
 
     def wall_ns(self) -> int:
         return time.time_ns()
 
     def call_at(self, when_ns: int, callback: Callable[[], None]) -> Timer:
-        timer = _Timer(self._loop, callback, self._distant, self._context.copy())
+        timer = self._new_timer(self._loop, callback, self._distant, self._context.copy())
         delay_ns = when_ns - self.now_ns()
         timer.start(delay_ns)
         if delay_ns > SLEEP_CHECK_NS:
@@ -120,3 +127,19 @@ class _Timer:
     def cancel(self) -> None:
         self._distant.pop(self, None)
         self.handle.cancel()
+
+
+class _CheckedTimer(_Timer):
+    """A timer that starts again if the event loop runs it early."""
+
+    __slots__ = ("_due_ns",)
+
+    def start(self, delay_ns: int) -> None:
+        self._due_ns = awake_ns() + delay_ns
+        super().start(delay_ns)
+
+    def _due(self) -> None:
+        if (left_ns := self._due_ns - awake_ns()) > 0:
+            super().start(left_ns)
+        else:
+            super()._due()

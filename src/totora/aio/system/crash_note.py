@@ -7,6 +7,7 @@ import weakref
 from typing import Any, Final
 
 from ...storage.file_names import ATTEMPTS
+from .files import file_calls
 
 
 class _WrittenThrough(bytearray):
@@ -17,7 +18,7 @@ class _WrittenThrough(bytearray):
     def __setitem__(self, where: Any, content: Any, /) -> None:
         super().__setitem__(where, content)
         try:
-            os.pwrite(self.file, self, 0)
+            file_calls.pwrite(self.file, self, 0)
         except OSError:  # The node works without it.
             return
 
@@ -31,11 +32,10 @@ class FileNote:
     def open(self, size_bytes: int) -> bytearray:
         memory = _WrittenThrough(size_bytes)
         try:
-            memory.file = os.open(self._path, os.O_RDWR | os.O_CREAT, 0o600)
+            memory.file = file_calls.open(self._path, os.O_RDWR | os.O_CREAT, 0o600)
             weakref.finalize(memory, os.close, memory.file).atexit = False
-            memory[:] = os.pread(memory.file, size_bytes, 0).ljust(
-                size_bytes, b"\0"
-            )  # This reserves its space.
+            stored = file_calls.pread(memory.file, size_bytes, 0)
+            memory[:] = stored.ljust(size_bytes, b"\0")  # This reserves its space.
         except OSError:
             return bytearray(size_bytes)
         return memory

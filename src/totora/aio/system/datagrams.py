@@ -12,6 +12,7 @@ from typing import Final
 from ...types import Address, format_address
 from .dialling import task_of
 from .log_messages import log_event
+from .readers import add_reader, remove_reader
 from .resolving import is_name, look_up
 
 LOOK_UP_EVERY_S: Final = 5.0
@@ -40,7 +41,7 @@ class UdpSocket:
         self._named: dict[Address, Address] = {}
         self._look_up_at: dict[Address, float] = {}
         self._tasks: set[asyncio.Task[None]] = set()
-        loop.add_reader(sock.fileno(), self._readable)
+        add_reader(loop, sock, self._readable)
 
     def _readable(self) -> None:
         for _ in range(256):
@@ -93,5 +94,5 @@ class UdpSocket:
             self._closed = True
             for task in self._tasks:
                 task.cancel()
-            self._loop.remove_reader(self._sock.fileno())
+            remove_reader(self._loop, self._sock)
             self._sock.close()

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import errno
 import os
+import sys
 import threading
 from collections.abc import Callable
 from contextlib import suppress
@@ -24,6 +25,9 @@ SPARE: Final = 8
 LIMITS: Final = (65_536, 10_240)
 """The limits for open files to request. macOS refuses more than the second one, although it reports no limit."""
 
+WINDOWS_FILES_MAX: Final = 8_192
+"""The fixed limit of the C library of Windows. Sockets do not count there."""
+
 _NONE_LEFT: Final = (errno.EMFILE, errno.ENFILE)
 
 T = TypeVar("T")
@@ -31,6 +35,13 @@ T = TypeVar("T")
 _lock = threading.Lock()
 _held: Final[list[int]] = []
 _nodes = 0
+
+
+def open_files_max() -> int:
+    """The number of descriptors that this process may have. Negative: there is no limit."""
+    if sys.platform == "win32":
+        return WINDOWS_FILES_MAX
+    return os.sysconf("SC_OPEN_MAX")
 
 
 def hold() -> None:
@@ -70,13 +81,13 @@ def has_spare(count: int = SPARE) -> bool:
     except OSError:
         return False
     close_now(lowest)
-    limit = os.sysconf("SC_OPEN_MAX")
+    limit = open_files_max()
     return limit < 0 or lowest + count < limit
 
 
 def is_half_free() -> bool:
     """Whether about half of the descriptors are free."""
-    return has_spare(os.sysconf("SC_OPEN_MAX") // 2)
+    return has_spare(open_files_max() // 2)
 
 
 def opened(open_it: Callable[[], T], *, leave: int = 0) -> T:
@@ -118,10 +129,10 @@ def raise_limit() -> None:
 
     On many systems it is 1,024 by default, and a node serves as many clients.
     """
-    try:
-        import resource
-    except ImportError:
+    if sys.platform == "win32":
         return
+    import resource
+
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     for wanted in LIMITS:
         limit = wanted if hard == resource.RLIM_INFINITY else min(wanted, hard)

@@ -11,7 +11,9 @@ from typing import Final
 
 from ...ports import LARGE_BYTES
 from .descriptors import close_now, opened
+from .files import file_calls, free_bytes, lock_file
 from .forking import keep_from_children
+from .platforms import IS_POSIX
 
 PARTS_MAX: Final = 1_024
 """What every system takes in one call."""
@@ -59,13 +61,13 @@ def _supports_dsync(descriptor: int) -> bool:
     The kernel does that for file systems on a block device. FUSE may only pass the flag on to its server, and 9p ignores it;
     their devices have the major number 0.
     """
-    return bool(_DSYNC) and os.major(os.fstat(descriptor).st_dev) != 0
+    return sys.platform != "win32" and bool(_DSYNC) and os.major(os.fstat(descriptor).st_dev) != 0
 
 
 def _pwritev(descriptor: int, parts: Sequence[bytes | memoryview], offset: int, flags: int) -> int:
-    if hasattr(os, "pwritev"):
+    if sys.platform != "win32" and hasattr(os, "pwritev"):
         return os.pwritev(descriptor, parts, offset, flags)
-    return os.pwrite(descriptor, parts[0], offset)
+    return file_calls.pwrite(descriptor, parts[0], offset)
 
 
 class RealFile:
@@ -78,7 +80,7 @@ class RealFile:
 
     def pread(self, size_bytes: int, offset: int) -> bytes:
         pieces = []
-        while size_bytes > 0 and (piece := os.pread(self._descriptor, size_bytes, offset)):
+        while size_bytes > 0 and (piece := file_calls.pread(self._descriptor, size_bytes, offset)):
             pieces.append(piece)
             offset += len(piece)
             size_bytes -= len(piece)
@@ -128,7 +130,7 @@ class RealFile:
         _sync(self._descriptor)
 
     def drop_cache(self) -> None:
-        if hasattr(os, "posix_fadvise"):
+        if sys.platform != "win32" and hasattr(os, "posix_fadvise"):
             os.posix_fadvise(self._descriptor, 0, 0, os.POSIX_FADV_DONTNEED)
 
     def size(self) -> int:
@@ -170,8 +172,7 @@ class RealDisk:
         return self._path
 
     def free_bytes(self) -> int:
-        found = os.statvfs(self._path)
-        return found.f_bavail * found.f_frsize
+        return free_bytes(self._path)
 
     def prepare(self) -> None:
         from ...storage.etcd_files import refuse_etcd_directory  # Clients do not load the storage.
@@ -181,6 +182,8 @@ class RealDisk:
         missing = []
         path = self._path
         while not os.path.isdir(path):
+            if path in missing:
+                raise FileNotFoundError(errno.ENOENT, "its drive does not exist", self._path)
             missing.append(path)
             path = os.path.dirname(path)
         for folder in reversed(missing):
@@ -190,20 +193,20 @@ class RealDisk:
                 if not os.path.isdir(folder):
                     raise
                 # Another node that starts on this machine was quicker.
-            _sync_dir(os.path.dirname(folder))
+            sync_directory(os.path.dirname(folder))
         # The process that created the directory may have been killed before it was durable.
         with contextlib.suppress(PermissionError):
-            _sync_dir(os.path.dirname(path))
+            sync_directory(os.path.dirname(path))
 
     def list(self) -> list[str]:
         names = opened(lambda: os.listdir(self._path))
         return sorted(name for name in names if name not in self._hidden)
 
     def open(self, name: str, *, create: bool = False) -> RealFile:
-        flags = self._mode | getattr(os, "O_CLOEXEC", 0) | getattr(os, "O_BINARY", 0)
+        flags = self._mode
         if create:
             flags |= os.O_CREAT | os.O_EXCL
-        return RealFile(opened(lambda: os.open(os.path.join(self._path, name), flags, 0o600)))
+        return RealFile(opened(lambda: file_calls.open(os.path.join(self._path, name), flags, 0o600)))
 
     def rename(self, old: str, new: str, *, replace: bool = True) -> None:
         source, target = os.path.join(self._path, old), os.path.join(self._path, new)
@@ -216,15 +219,15 @@ class RealDisk:
                 if os.path.lexists(target):
                     raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST), target) from None
             else:
-                os.unlink(source)
+                file_calls.unlink(source)
                 return
-        os.replace(source, target)
+        file_calls.replace(source, target)
 
     def remove(self, name: str) -> None:
-        os.unlink(os.path.join(self._path, name))
+        file_calls.unlink(os.path.join(self._path, name))
 
     def sync_dir(self) -> None:
-        _sync_dir(self._path)
+        sync_directory(self._path)
 
     def lock(self, name: str, *, directory: bool = False) -> FlockLock:
         path = os.path.join(self._path, name)
@@ -232,7 +235,7 @@ class RealDisk:
         descriptors = [_open_locked(path, os.O_RDWR | os.O_CREAT)]
         if directory:
             try:
-                descriptors.append(_open_locked(self._path, os.O_RDONLY))
+                descriptors.append(self._lock_directory(path))
             except BlockingIOError:
                 # If the file was there, no node runs: the lock is that of a program such as flock(1), which starts this one.
                 if is_new:
@@ -244,6 +247,13 @@ class RealDisk:
         self._lock = FlockLock(*descriptors)
         return self._lock
 
+    def _lock_directory(self, lock_path: str) -> int:
+        """Return a descriptor that keeps the directory locked if somebody tries to delete the lock file."""
+        if IS_POSIX:
+            return _open_locked(self._path, os.O_RDONLY)
+        # Windows cannot lock a directory, but it refuses to delete a file that was opened in the ordinary way.
+        return os.open(lock_path, os.O_RDONLY)
+
     def unlock(self) -> None:
         """Release the lock that was taken here last, if its owner has not done so."""
         if self._lock is not None:
@@ -252,14 +262,9 @@ class RealDisk:
 
 def _open_locked(path: str, flags: int) -> int:
     """Open and lock a file or directory. Forked children do not keep the lock. Raises BlockingIOError if it is locked."""
+    descriptor = file_calls.open(path, flags, 0o600)
     try:
-        import fcntl
-    except ImportError:
-        raise OSError(errno.ENOSYS, "a data directory needs the file locks of Linux or macOS", path) from None
-
-    descriptor = os.open(path, flags | getattr(os, "O_CLOEXEC", 0), 0o600)
-    try:
-        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        lock_file(descriptor)
     except OSError:
         os.close(descriptor)
         raise
@@ -267,7 +272,10 @@ def _open_locked(path: str, flags: int) -> int:
     return descriptor
 
 
-def _sync_dir(path: str) -> None:
+def sync_directory(path: str) -> None:
+    """Make the names in a directory durable. Windows documents no way to do that, so nodes there are for development."""
+    if not IS_POSIX:
+        return
     descriptor = opened(lambda: os.open(path, os.O_RDONLY))
     try:
         if not _sync_drive(descriptor):

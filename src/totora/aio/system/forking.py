@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 import signal
+import sys
 import threading
 from typing import Final
 
@@ -17,7 +18,8 @@ _kept: Final[dict[int, tuple[int, int]]] = {}
 
 def keep_from_children(descriptor: int) -> None:
     """Close this descriptor in every child that is forked from now on."""
-    _kept[descriptor] = _identity(descriptor)
+    if sys.platform != "win32":  # It does not fork, and its sockets are no files.
+        _kept[descriptor] = _identity(descriptor)
 
 
 def _identity(descriptor: int) -> tuple[int, int]:
@@ -38,29 +40,29 @@ def _close_inherited() -> None:
     _kept.clear()
 
 
-class _Fork(threading.local):
-    """A child with totora's handlers would survive `terminate()`, for which a pool of processes then waits for ever.
+if sys.platform != "win32":
 
-    The forking thread blocks these signals meanwhile, so that the child loses none that arrives before the reset.
-    """
+    class _Fork(threading.local):
+        """A child with totora's handlers would survive `terminate()`, for which a pool of processes then waits for ever.
 
-    def before(self) -> None:
-        modules = {
-            each: getattr(signal.getsignal(each), "__module__", None) for each in signal.valid_signals()
-        }
-        self._handled = {each for each, module in modules.items() if str(module).startswith("totora.")}
-        self._blocked = self._handled - signal.pthread_sigmask(signal.SIG_BLOCK, self._handled)
+        The forking thread blocks these signals meanwhile, so that the child loses none that arrives before the reset.
+        """
 
-    def unblock(self) -> None:
-        signal.pthread_sigmask(signal.SIG_UNBLOCK, self._blocked)
+        def before(self) -> None:
+            modules = {
+                each: getattr(signal.getsignal(each), "__module__", None) for each in signal.valid_signals()
+            }
+            self._handled = {each for each, module in modules.items() if str(module).startswith("totora.")}
+            self._blocked = self._handled - signal.pthread_sigmask(signal.SIG_BLOCK, self._handled)
 
-    def reset(self) -> None:
-        for each in self._handled:
-            signal.signal(each, signal.default_int_handler if each == signal.SIGINT else signal.SIG_DFL)
-        self.unblock()
+        def unblock(self) -> None:
+            signal.pthread_sigmask(signal.SIG_UNBLOCK, self._blocked)
 
+        def reset(self) -> None:
+            for each in self._handled:
+                signal.signal(each, signal.default_int_handler if each == signal.SIGINT else signal.SIG_DFL)
+            self.unblock()
 
-if hasattr(os, "register_at_fork"):
     _fork = _Fork()
     os.register_at_fork(after_in_child=_close_inherited)
     os.register_at_fork(before=_fork.before, after_in_parent=_fork.unblock, after_in_child=_fork.reset)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import gc
 import os
-import resource
 import sys
 import time
 from collections.abc import Callable, Generator
@@ -46,19 +45,27 @@ def any_thread(test: Callable[[FrameType], bool]) -> bool:
         return any(map(test, frames.values()))
 
 
+if sys.platform == "win32":
+
+    def _busy_s(switch_s: float) -> float:
+        return time.process_time()  # Windows does not report how often the threads of a process have waited.
+
+else:
+    import resource
+
+    def _busy_s(switch_s: float) -> float:
+        usage = resource.getrusage(resource.RUSAGE_SELF)
+        return usage.ru_utime + usage.ru_stime + usage.ru_nvcsw * switch_s
+
+
 def stopwatch() -> Callable[[], int]:
     """See `Ports.stopwatch`. A call may hold the interpreter's lock without computing, so waiting for that counts too.
 
     A thread that waits for it wakes once in each switch interval.
     """
     switch_s = sys.getswitchinterval()
-
-    def busy_s() -> float:
-        usage = resource.getrusage(resource.RUSAGE_SELF)
-        return usage.ru_utime + usage.ru_stime + usage.ru_nvcsw * switch_s
-
-    began_s = busy_s()
-    return lambda: round((busy_s() - began_s) * 1e9)
+    began_s = _busy_s(switch_s)
+    return lambda: round((_busy_s(switch_s) - began_s) * 1e9)
 
 
 class _Sharing:

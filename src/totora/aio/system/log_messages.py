@@ -16,6 +16,7 @@ EVENTS: Final[Mapping[str, str]] = {
     "agreed": "starts a cluster with nodes {nodes}: all of them agreed",
     "joining": "joins the existing cluster: {why}",
     "started": "listens on {address}; its log ends at entry {last_index:,}; start {incarnation} of its data directory",
+    "development_only": "on Windows, a power failure may lose or damage the data in {path}: use Linux for production",
     "volatile": "keeps its log in memory only: set data_dir (--data) to keep it on disk",
     "members": "is in a cluster with voters {voters}",
     "removed": "was removed from the cluster: {remedy}",

@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import signal
+import sys
+import threading
 
 from .clock import awake_ns
 from .native_threads import uses_gevent
@@ -17,9 +20,20 @@ def new_event_loop(*, use_uvloop: bool = True) -> asyncio.AbstractEventLoop:
             pass
         else:
             return uvloop.new_event_loop()
-    loop = asyncio.new_event_loop()
+    loop = _standard_loop()
     if isinstance(
         loop, asyncio.BaseEventLoop
     ):  # Its timers must also run while a test freezes `time.monotonic`.
         vars(loop)["time"] = lambda: awake_ns() / 1e9
     return loop
+
+
+def _standard_loop() -> asyncio.AbstractEventLoop:
+    if sys.platform == "win32":
+        # A program may have chosen the selector loop as its default. That fails with over 512 sockets, and misses Ctrl-C.
+        loop = asyncio.ProactorEventLoop()
+        if threading.current_thread() is threading.main_thread():
+            # If a signal finds the socket that wakes the loop busy, the loop wakes anyway. Python would print a traceback.
+            signal.set_wakeup_fd(signal.set_wakeup_fd(-1), warn_on_full_buffer=False)
+        return loop
+    return asyncio.new_event_loop()

@@ -13,8 +13,9 @@ from typing import Final
 from ...storage.identity import IDENTITY
 from ...storage.segment import number_of
 from ...storage.snapshots import index_of
-from .descriptors import opened
+from .descriptors import open_files_max, opened
 from .disk import FlockLock, RealDisk, RealFile
+from .files import BINARY
 from .forking import keep_from_children
 
 DESCRIPTOR_SHARE_MAX: Final = 1 / 16
@@ -31,7 +32,10 @@ def _state_index(name: str) -> int | None:
 
 
 class NodeDisk(RealDisk):
-    """Keeps segments, snapshots and checkpoints open while the directory is locked, to read them after their deletion."""
+    """Keeps segments, snapshots and checkpoints open while the directory is locked, to read them after their deletion.
+
+    Windows refuses to delete them meanwhile.
+    """
 
     def __init__(self, path: str, hidden: frozenset[str] = frozenset()) -> None:
         super().__init__(path, hidden=hidden)
@@ -104,8 +108,8 @@ class NodeDisk(RealDisk):
         # The log reports files that it cannot read, and works without spare descriptors.
         with suppress(OSError):
             self._inodes[name] = self._inode(name)
-            if len(self._descriptors) < os.sysconf("SC_OPEN_MAX") * DESCRIPTOR_SHARE_MAX:
-                self._descriptors[name] = os.open(os.path.join(self.path, name), os.O_RDONLY)
+            if len(self._descriptors) < open_files_max() * DESCRIPTOR_SHARE_MAX:
+                self._descriptors[name] = os.open(os.path.join(self.path, name), os.O_RDONLY | BINARY)
                 keep_from_children(self._descriptors[name])
 
     def _forget(self, *names: str) -> None:

@@ -21,6 +21,7 @@ from .disk import RealDisk
 from .log_messages import log_event
 from .machine_directory import machine_directory
 from .network import AsyncioNetwork
+from .platforms import IS_POSIX
 from .worker import RealMachineThread, ThreadWorker
 
 _LEVELS: Final = {
@@ -95,6 +96,8 @@ def node_ports(
     from .interpreter import stopwatch
 
     loop = asyncio.get_running_loop()
+    if data_dir is not None and not IS_POSIX:
+        log_event(logging.WARNING, "development_only", {"path": fspath(data_dir)})
     ports = real_ports(data_dir, tls, other_addresses=other_addresses, hidden=hidden)
     note = None if data_dir is None else FileNote(os.path.abspath(data_dir))
     ports = replace(ports, calls=RealCallThreads(loop), crash_note=note, stopwatch=stopwatch)

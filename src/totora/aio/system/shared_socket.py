@@ -15,6 +15,8 @@ from contextlib import suppress
 from typing import Any, Final
 
 from .forking import keep_from_children
+from .native_threads import uses_gevent
+from .platforms import IS_POSIX
 from .resolving import AddrInfo
 
 READ_BYTES: Final = 16 << 10
@@ -23,6 +25,11 @@ READ_BYTES: Final = 16 << 10
 WRITE_BYTES: Final = 256 << 10
 
 _NOT_NOW: Final = (BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError)
+
+
+def can_share_sockets() -> bool:
+    """Whether a thread can wait for a socket of an event loop. That would block all greenlets, and Windows has no `poll`."""
+    return IS_POSIX and not uses_gevent()
 
 
 class SharedSocket(asyncio.Transport):

@@ -1,13 +1,17 @@
-"""Binds sockets and sets their options, for all ports of a node."""
+"""Binds and connects sockets, and sets their options, for all ports of a node."""
 
 from __future__ import annotations
 
+import asyncio
 import errno
 import socket
+import ssl
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import Final
 
 from .forking import keep_from_children
+from .platforms import IS_POSIX
 from .resolving import AddrInfo
 
 BACKLOG: Final = 1024
@@ -29,7 +33,50 @@ def tune(sock: socket.socket, *, idle_s: int, interval_s: int, timeout_ms: int =
         ("TCP_USER_TIMEOUT", timeout_ms),
     ):
         if hasattr(socket, option):
-            sock.setsockopt(socket.IPPROTO_TCP, getattr(socket, option), value)
+            with suppress(OSError):  # Wine and older versions of Windows refuse some of them.
+                sock.setsockopt(socket.IPPROTO_TCP, getattr(socket, option), value)
+
+
+class _ProactorSocket(socket.socket):
+    """A socket for the default event loop of Windows, which calls `shutdown` before it closes a connection.
+
+    That fails if the other side has reset the connection. The loop would then log a traceback, and leave the socket open.
+    """
+
+    def shutdown(self, how: int, /) -> None:
+        with suppress(OSError):
+            super().shutdown(how)
+
+
+def for_event_loop(accepted: socket.socket) -> socket.socket:
+    """Prepare a connection for `connect_accepted_socket`. Only the result may be used afterwards."""
+    if not IS_POSIX:
+        accepted = _ProactorSocket(accepted.family, accepted.type, accepted.proto, accepted.detach())
+    accepted.setblocking(False)
+    keep_from_children(accepted.fileno())
+    return accepted
+
+
+async def connect(
+    protocol: asyncio.BufferedProtocol, info: AddrInfo, tls: ssl.SSLContext | None, name: str | None
+) -> None:
+    """Open a connection on the running event loop. name: the name in the certificate of the other side. Raises OSError."""
+    loop = asyncio.get_running_loop()
+    family, *_, address = info
+    if IS_POSIX:
+        host, port = address[:2]
+        await loop.create_connection(
+            lambda: protocol, host, port, family=family, ssl=tls, server_hostname=name
+        )
+        return
+    sock = _ProactorSocket(family, socket.SOCK_STREAM)
+    try:
+        sock.setblocking(False)
+        await loop.sock_connect(sock, address)
+    except BaseException:
+        sock.close()
+        raise
+    await loop.create_connection(lambda: protocol, sock=sock, ssl=tls, server_hostname=name)
 
 
 def bound(found: AddrInfo) -> socket.socket:
@@ -40,7 +87,9 @@ def bound(found: AddrInfo) -> socket.socket:
         sock.setblocking(False)
         keep_from_children(sock.fileno())
         if kind == socket.SOCK_STREAM:
-            sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            # Windows frees a port at once without this option, and would let two nodes listen on one port with it.
+            if IS_POSIX:
+                sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
             if family == socket.AF_INET6:
                 sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
         else:

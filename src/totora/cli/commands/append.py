@@ -16,12 +16,14 @@ from typing import Any, Final, TypeAlias
 
 import click
 
+from ...aio.system.files import BINARY
+from ...aio.system.streams import Source
 from ...errors import ConfigurationError, InvalidRequest, NotAppended, RaftError
 from ...types import Entry
 from ..support.append_view import Display, display_for
 from ..support.cluster_options import ClusterOptions, cluster_options
 from ..support.exits import Failed
-from ..support.lines import Source, Splitter
+from ..support.lines import Splitter
 from ..support.running import new_client, run, why_failed
 from ..support.text import count, to_json, why
 
@@ -52,7 +54,7 @@ def append(options: ClusterOptions, file: str) -> None:
 
     --json: an object with appended, unknown, first_index, last_index and seconds, also after a failure.
     """
-    source = sys.stdin.fileno() if file == "-" else os.open(file, os.O_RDONLY)
+    source = sys.stdin.fileno() if file == "-" else os.open(file, os.O_RDONLY | BINARY)
     try:
         with display_for(source, quiet=options.as_json) as display:
             appending = _Appending(Source(source, file), options, display)

@@ -7,7 +7,7 @@ import os
 import sys
 import tempfile
 from collections.abc import AsyncIterator, Callable, Generator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from functools import partial
 from pathlib import Path
 from typing import IO, TypeAlias
@@ -16,6 +16,7 @@ import click
 
 from ...aio.past import execute
 from ...aio.points import Point, Wanted
+from ...aio.system.files import file_calls
 from ...machines.objects import Objects
 from ...machines.program.records.lacked import lacked_in_values
 from ...machines.program.records.sources import Record, Source, sources_of
@@ -191,6 +192,7 @@ def _output(file: str, *, may_replace: bool) -> Generator[IO[bytes]]:
             yield output
             output.flush()
             os.fsync(descriptor)
-        Path(part).replace(path)
+        file_calls.replace(part, path)
     finally:
-        Path(part).unlink(missing_ok=True)
+        with suppress(FileNotFoundError):
+            file_calls.unlink(part)

@@ -12,6 +12,7 @@ from typing import Any, Final
 import click
 
 from ...aio.points import Wanted
+from ...aio.system import streams
 from ...errors import VersionTooNew
 from ...machines.objects import Objects
 from ...machines.program.records.sources import Source
@@ -21,7 +22,6 @@ from ..records.importing import Choices, Import, entry_limit
 from ..records.line_format import Line
 from ..records.line_memory import COPIES, LINE_MEMORY_MIB, excess_mib
 from ..records.plan import Outcome, new_plan
-from ..support import lines
 from ..support.cluster_options import ClusterOptions, cluster_options
 from ..support.exits import Failed
 from ..support.lines import Splitter
@@ -140,7 +140,7 @@ async def _chunks(file: BufferedReader) -> AsyncIterator[bytes]:
     """The data of a file or a pipe, and an empty chunk at its end."""
     progress, step, status, read_bytes = Progress(), "checking the file", os.fstat(file.fileno()), 0
     progress(step, 0)
-    async for chunk in lines.Source(file.fileno(), file.name).chunks():
+    async for chunk in streams.Source(file.fileno(), file.name).chunks():
         yield chunk
         read_bytes += len(chunk)
         if stat.S_ISREG(status.st_mode) and status.st_size:

@@ -13,6 +13,7 @@ import click
 
 from ...aio.client import Client
 from ...aio.remote.diagnosis import why_unavailable
+from ...aio.system.platforms import require_posix
 from ...errors import LeaseLost, NotYet, RaftError
 from ...objects.batteries import Batteries
 from ...objects.holding import Held
@@ -281,5 +282,6 @@ async def _run(command: Sequence[str], held: Held, **variables: str) -> int:
 
 
 def _exit_with(what: Callable[[], Coroutine[Any, Any, int]]) -> NoReturn:
+    require_posix("supervising a COMMAND")
     inherited()  # Before `run` handles signals.
     raise SystemExit(run(what, "in order"))

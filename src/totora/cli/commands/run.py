@@ -16,6 +16,8 @@ import msgspec
 from ...aio.node import Node
 from ...aio.service import Service, for_new_cluster
 from ...aio.system.breakpoints import dev_ports
+from ...aio.system.platforms import IS_POSIX, require_posix
+from ...aio.system.processes import stop_when_asked
 from ...aio.system.real import node_ports
 from ...config import checked_nodes, is_loopback
 from ...environment import DEV_NODES, REPLACED_ARGUMENTS, ClusterConfig, variable_of
@@ -50,7 +52,8 @@ _CLUSTER_OPTIONS: Final = ("node_id", "discover", "join", *ClusterConfig.__struc
 
 def _load(context: click.Context, parameter: click.Parameter, name: str) -> Service | None:
     """Import the service and set the variables, before click reads them. None: a child process imports it."""
-    inherited()  # Before the module can change anything.
+    if IS_POSIX:
+        inherited()  # Before the module can change anything.
     if not context.params["dev"]:
         os.environ.pop(DEV_NODES, None)
         service = import_service(name)
@@ -91,6 +94,8 @@ def _load(context: click.Context, parameter: click.Parameter, name: str) -> Serv
 def run(service: Service | None, command: Sequence[str], dev: bool, grace_s: float, **values: Any) -> None:
     """See `_HELP`."""
     options = NodeOptions(**values)
+    if command and not dev:
+        require_posix("supervising a COMMAND without --dev")
     if service is None:
         _run_reloader(options, command, grace_s)
     elif dev and (directory := DevDirectory.inherited()) is not None:
@@ -139,10 +144,8 @@ def _run_reloader(options: NodeOptions, command: Sequence[str], grace_s: float) 
             raise click.UsageError(f"--dev listens only on loopback, not on {host}")
     variables = dict.fromkeys((DEV_NODES, variable_of("nodes")), _format_nodes({1: address}))
     os.environ.update(variables)
-    assignments = " ".join(f"{name}={value}" for name, value in variables.items())
-    advice = f"to use this node in another terminal: export {assignments}"
     with exiting_on_signal():
-        raise SystemExit(running.run(partial(run_with_reloads, command, grace_s, advice), "in order"))
+        raise SystemExit(running.run(partial(run_with_reloads, command, grace_s, variables), "in order"))
 
 
 def _free_address() -> Address:
@@ -158,6 +161,7 @@ def _run_dev_node(service: Service, options: NodeOptions, directory: DevDirector
         directory.set_status("started")
         return await asyncio.Future[int]()
 
+    stop_when_asked()
     # In the data directory of a real cluster, the node would find the other members and connect to them.
     data = directory.data if options.data is None else options.data / "dev"
     options = replace(options, node_id=1, nodes=checked_nodes(os.environ[DEV_NODES]), data=data)

@@ -13,6 +13,7 @@ from typing import Final, NoReturn
 
 import msgspec
 
+from ...aio.system.processes import WITHOUT_CTRL_C
 from ...types import Address, Entry, NodeId, NodeStatus
 from .node import Setup
 
@@ -134,7 +135,7 @@ class LocalCluster:
             stdin=asyncio.subprocess.PIPE,
             stdout=asyncio.subprocess.PIPE,
             stderr=asyncio.subprocess.PIPE,
-            start_new_session=True,  # Ctrl-C must reach only the parent process.
+            **WITHOUT_CTRL_C,
         )
         self.processes[id] = node = NodeProcess(id, process, self._ended.set)
         while node.status is None:

@@ -17,6 +17,7 @@ import msgspec
 
 from ...aio.node import Node
 from ...aio.system.loops import new_event_loop
+from ...aio.system.streams import Source
 from ...config import Settings
 from ...errors import RaftError
 from ...types import Address, NodeId, NodeStatus
@@ -40,11 +41,8 @@ def _print_json(status: NodeStatus) -> None:
 
 
 async def _stdin_ended() -> None:
-    reader = asyncio.StreamReader()
-    await asyncio.get_running_loop().connect_read_pipe(
-        lambda: asyncio.StreamReaderProtocol(reader), sys.stdin.buffer
-    )
-    await reader.read()
+    async for _ in Source(sys.stdin.fileno(), "-").chunks():
+        pass
 
 
 class _RoleChanges(logging.Handler):

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import resource
 import signal
 from collections.abc import Mapping
 from contextlib import suppress
@@ -11,11 +10,11 @@ from dataclasses import dataclass
 from functools import cache
 from typing import Final
 
-from .supervisor import original_environment
+from .supervisor import original_environment, signals_named
 
 PREFIX: Final = b"TOTORA_"
 
-RESET: Final = (signal.SIGPIPE, signal.SIGXFSZ, signal.SIGCHLD)
+RESET: Final = signals_named("SIGPIPE", "SIGXFSZ", "SIGCHLD")
 """Commands get the default action for these signals. Python ignores the first two from its start, and keeps no record of
 their former action. A program that ignores SIGCHLD cannot wait for its children."""
 
@@ -57,12 +56,16 @@ class Inherited:
         return None if self.directory == _directory() else self.directory
 
     def changed_limits(self) -> dict[int, tuple[int, int]]:
+        import resource
+
         return {which: limit for which, limit in self.limits.items() if limit != resource.getrlimit(which)}
 
 
 @cache
 def inherited() -> Inherited:
     """The state at the first call. Make it before signals are handled, limits raised or the user's code imported."""
+    import resource  # Windows imports this module, but does not call this.
+
     umask = os.umask(0o077)
     os.umask(umask)
     try:

@@ -5,17 +5,12 @@ The text is UTF-8, and a byte-order mark is removed. Text with a byte-order mark
 
 from __future__ import annotations
 
-import asyncio
 import codecs
-import os
-import stat
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import Iterator
 from typing import Final
 
 from ...config import ENTRY_BYTES_MAX
 from .exits import Failed
-
-CHUNK_BYTES: Final = 128 << 10
 
 _MARKS: Final = {
     codecs.BOM_UTF32_LE: "utf-32-le",
@@ -112,49 +107,3 @@ def all_lines(data: bytes) -> list[str]:
     """Split the data into lines. Raises Failed."""
     splitter = Splitter()
     return [*splitter.feed(data), *splitter.end()]
-
-
-class Source:
-    """Reads a file, a pipe, a socket or a terminal by its descriptor.
-
-    The flags of the descriptor stay unchanged, because other processes may share it.
-    """
-
-    def __init__(self, descriptor: int, name: str) -> None:
-        self._descriptor = descriptor
-        self._name = name
-        # kqueue accepts a regular file, but never reports its end.
-        self._may_block = not stat.S_ISREG(os.fstat(descriptor).st_mode)
-
-    async def chunks(self) -> AsyncIterator[bytes]:
-        """Yield data as soon as it arrives. Raises OSError."""
-        while True:
-            if self._may_block:
-                await self._readable()
-            try:
-                chunk = os.read(self._descriptor, CHUNK_BYTES)
-            except BlockingIOError:
-                continue  # Another process has read the data.
-            except OSError as error:
-                raise OSError(error.errno, error.strerror, self._name) from error
-            if not chunk:
-                return
-            yield chunk
-
-    async def _readable(self) -> None:
-        loop = asyncio.get_running_loop()
-        ready: asyncio.Future[None] = loop.create_future()
-        try:
-            loop.add_reader(self._descriptor, _set, ready)
-        except OSError:
-            self._may_block = False  # A device such as /dev/null: the loop cannot wait for it.
-            return
-        try:
-            await ready
-        finally:
-            loop.remove_reader(self._descriptor)
-
-
-def _set(ready: asyncio.Future[None]) -> None:
-    if not ready.done():
-        ready.set_result(None)

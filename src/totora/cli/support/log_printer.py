@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import logging
-import os
-import select
 import sys
 import time
 from contextlib import suppress
@@ -13,6 +11,7 @@ from typing import Any, Final, TextIO
 
 from ...aio.system.log_messages import message_of
 from ...aio.system.native_threads import new_lock, new_queue, start_thread
+from ...aio.system.streams import write_all
 from ...types import NodeId
 from .exits import discard
 from .text import to_json
@@ -113,16 +112,8 @@ class LogPrinter(logging.Handler):
         try:
             for stream, line in iter(self._lines.get, None):
                 data = f"{line}\n".encode(stream.encoding, "backslashreplace")
+                # A blocked `print` would hold the lock of the stream, which the interpreter needs to exit.
                 with suppress(OSError):  # The reader has gone, or the disk is full.
-                    _write(stream.fileno(), data)
+                    write_all(stream.fileno(), data)
         finally:
             self._printing.release()
-
-
-def _write(descriptor: int, data: bytes) -> None:
-    """A blocked `print` would hold the lock of the stream, which the interpreter needs to exit."""
-    while data:
-        try:
-            data = data[os.write(descriptor, data) :]
-        except BlockingIOError:  # Another process that shares the pipe has made it non-blocking.
-            select.select((), (descriptor,), ())

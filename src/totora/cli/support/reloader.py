@@ -9,11 +9,10 @@ from __future__ import annotations
 import asyncio
 import json
 import os
-import shlex
 import shutil
 import sys
 import traceback
-from collections.abc import Generator, Iterable, Sequence
+from collections.abc import Generator, Iterable, Mapping, Sequence
 from contextlib import AsyncExitStack, aclosing, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
@@ -24,11 +23,17 @@ import click
 
 from ...aio.host.user_code.program import LIBRARIES
 from ...aio.system.breakpoints import SHARED_BYTES
+from ...aio.system.platforms import command_that_sets
 from ...environment import DEV_CLOCK
 from ...errors import ConfigurationError
-from .children import Child, first_of, run_server, supervised
+from .children import first_of
 from .exits import Failed
 from .text import escape
+
+if sys.platform == "win32":
+    from .windows_children import Child, run_server, supervised
+else:
+    from .children import Child, run_server, supervised
 
 DIRECTORY: Final = "TOTORA_DEV_DIRECTORY"
 POLL_S: Final = 0.2
@@ -90,20 +95,22 @@ class DevDirectory:
         return (self.path / name).read_text() if (self.path / name).exists() else ""
 
 
-async def run_with_reloads(command: Sequence[str], grace_s: float, advice: str) -> int:
+async def run_with_reloads(command: Sequence[str], grace_s: float, variables: Mapping[str, str]) -> int:
     """Run the node, and the command if there is one. Returns the exit code.
 
-    advice: printed once with the variable of the clock, when the node has started.
+    variables: those that a client needs. They are printed with that of the clock, when the node has started.
 
     Raises Failed.
     """
-    with TemporaryDirectory(prefix="totora-dev-") as path:
+    # Windows cannot delete the file of the clock while a client in another terminal uses it.
+    with TemporaryDirectory(prefix="totora-dev-", ignore_cleanup_errors=True) as path:
         (clock := Path(path, "clock")).write_bytes(bytes(SHARED_BYTES))
         os.environ[DEV_CLOCK] = str(clock)
         async with aclosing(_Reloader(DevDirectory(Path(path)))) as reloader:
             code = await reloader.restart()
             if code is None:
-                _print(f"{advice} {DEV_CLOCK}={shlex.quote(str(clock))}")
+                line = command_that_sets({**variables, DEV_CLOCK: str(clock)})
+                _print(f"to use this node in another terminal: {line}")
             while code is None:
                 # Clients refuse another cluster than their first one, so a reset also restarts the command.
                 server = [run_server(command, {}, grace_s)] if command else []

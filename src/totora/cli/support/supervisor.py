@@ -24,7 +24,6 @@ from __future__ import annotations
 
 import errno
 import os
-import resource
 import select
 import signal
 import sys
@@ -36,9 +35,15 @@ POLL_INTERVAL_S = 0.05
 PR_SET_CHILD_SUBREAPER = 36
 TITLE = b"supervisor.py"
 
-FORWARDED = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT, signal.SIGUSR1, signal.SIGUSR2)
 
-ENDING = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT)
+def signals_named(*names: str) -> tuple[signal.Signals, ...]:
+    """Those that this system has. Windows imports this module, but never runs it."""
+    return tuple(getattr(signal, name) for name in names if hasattr(signal, name))
+
+
+FORWARDED = signals_named("SIGINT", "SIGTERM", "SIGHUP", "SIGQUIT", "SIGUSR1", "SIGUSR2")
+
+ENDING = signals_named("SIGINT", "SIGTERM", "SIGHUP", "SIGQUIT")
 """The signals that ask a process to end."""
 
 REPORT_S = 5.0
@@ -414,6 +419,8 @@ def _numbers(text: str, separator: str = ",") -> list[int]:
 
 
 def main() -> None:
+    import resource
+
     signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())
     control, kind, grace, last_grace, ignored, blocked, limits, *command = sys.argv[1:]
     os.set_inheritable(int(control), False)

@@ -105,11 +105,12 @@ def process_metrics() -> Iterator[Metric]:
         yield gauge("process_resident_memory_bytes", "Resident memory of the process.", resident)
         yield gauge("process_max_fds", "The limit for file descriptors.", os.sysconf("SC_OPEN_MAX"))
         yield gauge("process_open_fds", "Open file descriptors.", len(os.listdir("/proc/self/fd")))
-        yield gauge("process_start_time_seconds", "The start of the process, since 1970.", _start_time_s())
+        start_s = _start_time_s(os.sysconf("SC_CLK_TCK"))
+        yield gauge("process_start_time_seconds", "The start of the process, since 1970.", start_s)
 
 
-def _start_time_s() -> float:
+def _start_time_s(ticks_per_s: int) -> float:
     """See proc(5): the time of the boot, plus field 22 of the process. Its name, field 2, can contain anything."""
     boot_s = int(Path("/proc/stat").read_bytes().partition(b"\nbtime ")[2].split()[0])
     ticks = int(Path("/proc/self/stat").read_bytes().rpartition(b")")[2].split()[22 - 3])
-    return boot_s + ticks / os.sysconf("SC_CLK_TCK")
+    return boot_s + ticks / ticks_per_s

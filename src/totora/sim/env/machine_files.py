@@ -14,6 +14,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Final, TypeAlias
 
+from ...aio.system.files import read_locked_file
 from ...ports import Random
 from .sampling import pick
 
@@ -28,7 +29,9 @@ KEPT_SHARE: Final = 0.25
 def read_image(directory: Path) -> Image:
     """What a killed process would leave in this directory."""
     paths = (path for path in directory.rglob("*") if path.is_file() or path.is_dir())
-    return {str(path.relative_to(directory)): None if path.is_dir() else path.read_bytes() for path in paths}
+    return {
+        str(path.relative_to(directory)): None if path.is_dir() else read_locked_file(path) for path in paths
+    }
 
 
 def write_image(image: Image, directory: Path) -> None:

@@ -11,6 +11,9 @@ from typing import Any, Final
 
 from ...ports import Clock
 
+_WALL_CLOCK_ID: Final = getattr(time, "CLOCK_REALTIME", None)
+"""None on Windows, which has no function that takes it."""
+
 _FORMATS: Final = ("localtime", "gmtime", "ctime")
 """Functions of `time` that take the seconds as their optional argument."""
 
@@ -50,7 +53,7 @@ class StandIns:
             return lambda *format: real(*format, time.localtime(self._seconds()))
 
         def read(*clock_id: int) -> float:
-            is_wall = function in ("time", "time_ns") or (clock_id and clock_id[0] == time.CLOCK_REALTIME)
+            is_wall = function in ("time", "time_ns") or (clock_id and clock_id[0] == _WALL_CLOCK_ID)
             now_ns = self._clock.wall_ns() if is_wall else self._clock.now_ns()
             return now_ns if function.endswith("_ns") else now_ns / 1e9
 

@@ -1,0 +1,95 @@
+"""Reads and writes files, pipes and terminals by their descriptors, such as the standard streams."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import select
+import stat
+from collections.abc import AsyncIterator
+from contextlib import closing
+from functools import partial
+from typing import Final
+
+from .platforms import IS_POSIX
+from .worker import ThreadWorker, on_worker
+
+CHUNK_BYTES: Final = 128 << 10
+
+
+def _read(descriptor: int) -> bytes:
+    if IS_POSIX:
+        return os.read(descriptor, CHUNK_BYTES)
+    # Only a file object converts between UTF-8 and the encoding of a console.
+    with open(descriptor, "rb", buffering=0, closefd=False) as file:
+        return file.read(CHUNK_BYTES)
+
+
+def _write(descriptor: int, data: bytes) -> int:
+    if IS_POSIX:
+        return os.write(descriptor, data)
+    with open(descriptor, "wb", buffering=0, closefd=False) as file:  # See `_read`.
+        return file.write(data)
+
+
+def write_all(descriptor: int, data: bytes) -> None:
+    """Block until the data is written, without the lock of a stream. Raises OSError."""
+    while data:
+        try:
+            data = data[_write(descriptor, data) :]
+        except BlockingIOError:  # Another process that shares the pipe has made it non-blocking.
+            select.select((), (descriptor,), ())
+
+
+class Source:
+    """Reads a file, a pipe, a socket or a terminal by its descriptor.
+
+    The flags of the descriptor stay unchanged, because other processes may share it.
+    """
+
+    def __init__(self, descriptor: int, name: str) -> None:
+        self._descriptor = descriptor
+        self._name = name
+        # kqueue accepts a regular file, but never reports its end.
+        self._may_block = not stat.S_ISREG(os.fstat(descriptor).st_mode)
+
+    async def chunks(self) -> AsyncIterator[bytes]:
+        """Yield data as soon as it arrives. Raises OSError."""
+        while True:
+            try:
+                chunk = await self._next_chunk()
+            except BlockingIOError:
+                continue  # Another process has read the data.
+            except OSError as error:
+                raise OSError(error.errno, error.strerror, self._name) from error
+            if not chunk:
+                return
+            yield chunk
+
+    async def _next_chunk(self) -> bytes:
+        if not self._may_block:
+            return _read(self._descriptor)
+        if IS_POSIX:
+            await self._readable()
+            return _read(self._descriptor)
+        # The event loops of Windows can wait neither for a console nor for an ordinary pipe.
+        with closing(ThreadWorker(asyncio.get_running_loop(), "totora-input")) as worker:
+            return await on_worker(worker, partial(_read, self._descriptor))
+
+    async def _readable(self) -> None:
+        loop = asyncio.get_running_loop()
+        ready: asyncio.Future[None] = loop.create_future()
+        try:
+            loop.add_reader(self._descriptor, _set, ready)
+        except OSError:
+            self._may_block = False  # A device such as /dev/null: the loop cannot wait for it.
+            return
+        try:
+            await ready
+        finally:
+            loop.remove_reader(self._descriptor)
+
+
+def _set(ready: asyncio.Future[None]) -> None:
+    if not ready.done():
+        ready.set_result(None)

@@ -1,0 +1,96 @@
+"""The parts of the support for Windows that Linux can run. `make test-windows` tests the rest."""
+
+import asyncio
+import shlex
+import socket
+import subprocess
+import sys
+import threading
+from dataclasses import replace
+
+import pytest
+
+from support.ports import free_addresses
+from support.waiting import HANG_S, eventually, run
+from tests.nodes import QUICK
+from totora import Node
+from totora.aio.system.clock import LoopClock
+from totora.aio.system.platforms import command_that_sets
+from totora.aio.system.sockets import for_event_loop
+
+
+class LoopWithoutReaders(asyncio.SelectorEventLoop):
+    """Like the default event loop of Windows."""
+
+    def add_reader(self, *_):
+        raise NotImplementedError
+
+    def remove_reader(self, *_):
+        raise NotImplementedError
+
+
+def waiting_threads():
+    return [thread for thread in threading.enumerate() if thread.name == "totora-select"]
+
+
+@pytest.mark.parametrize("transport", ["tcp", "udp"])
+def test_nodes_run_on_a_loop_without_readers(transport, monkeypatch):
+    monkeypatch.setattr("totora.aio.system.worker.IS_POSIX", False)
+    nodes = free_addresses(2)
+    settings = replace(QUICK, transport=transport)
+
+    async def scenario():
+        first, second = (Node(id, nodes, entry_type=str, settings=settings) for id in nodes)
+        async with first, second:
+            assert (await first.propose("x", timeout_s=HANG_S)).value == "x"
+            assert waiting_threads()
+        assert not waiting_threads()
+
+    with asyncio.Runner(loop_factory=LoopWithoutReaders) as runner:
+        runner.run(scenario())
+
+
+def test_timer_is_not_early_on_a_loop_with_a_coarse_clock(monkeypatch):
+    monkeypatch.setattr("totora.aio.system.clock.HAS_EARLY_TIMERS", True)
+
+    async def scenario():
+        loop = asyncio.get_running_loop()
+        loop._clock_resolution = 1.0
+        clock = LoopClock(loop)
+        called_ns = []
+        due_ns = clock.now_ns() + 30_000_000
+        clock.call_at(due_ns, lambda: called_ns.append(clock.now_ns()))
+        await eventually("the timer has run", lambda: called_ns)
+        assert called_ns[0] >= due_ns
+
+    run(scenario())
+
+
+def test_socket_for_windows_ignores_a_failing_shutdown(monkeypatch):
+    monkeypatch.setattr("totora.aio.system.sockets.IS_POSIX", False)
+    unconnected = socket.socket()
+    with pytest.raises(OSError, match="not connected"):
+        unconnected.shutdown(socket.SHUT_RDWR)
+    with for_event_loop(unconnected) as prepared:
+        prepared.shutdown(socket.SHUT_RDWR)
+
+
+def test_variables_are_quoted_for_the_shell(monkeypatch):
+    variables = {"A": "1=host:7", "B": "Ann's files"}
+    assert shlex.split(command_that_sets(variables)) == ["export", "A=1=host:7", "B=Ann's files"]
+    monkeypatch.setattr("totora.aio.system.platforms.IS_POSIX", False)
+    assert command_that_sets(variables) == "$env:A='1=host:7'; $env:B='Ann''s files'"
+
+
+@pytest.mark.ci
+def test_supervising_modules_can_be_imported_without_posix():
+    """The check of types for Windows ignores these modules, but `totora run --dev` imports them there."""
+    program = """
+import asyncio, click, signal, subprocess, sys
+sys.modules["resource"] = None
+for name in dir(signal):
+    if name.startswith("SIG") and name not in ("SIGINT", "SIGTERM", "SIG_IGN", "SIG_DFL"):
+        delattr(signal, name)
+from totora.cli.support import children, inherited, server_start, supervisor, systemd
+"""
+    subprocess.run([sys.executable, "-c", program], check=True)
