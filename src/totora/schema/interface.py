@@ -108,9 +108,8 @@ class CallMatch:
             read = own.arguments.at(in_force.version) if purpose is Purpose.CALL else own.arguments
             self.arguments = Matching(written, read, purpose, in_force)
             self.lacked = {each for each in self.arguments.lacked if each[0] != self.name}
-            for label, field in sorted(
-                self.lacked & self.arguments.given
-            ):  # Its value would count as a default.
+            # Its value would count as a default.
+            for label, field in sorted(self.lacked & self.arguments.given):
                 raise Mismatch(
                     f"the caller has `{field}` in only one of two classes that are named {label} here"
                 )

@@ -21,9 +21,8 @@ def new_event_loop(*, use_uvloop: bool = True) -> asyncio.AbstractEventLoop:
         else:
             return uvloop.new_event_loop()
     loop = _standard_loop()
-    if isinstance(
-        loop, asyncio.BaseEventLoop
-    ):  # Its timers must also run while a test freezes `time.monotonic`.
+    # Its timers must also run while a test freezes `time.monotonic`.
+    if isinstance(loop, asyncio.BaseEventLoop):
         vars(loop)["time"] = lambda: awake_ns() / 1e9
     return loop
 

@@ -128,9 +128,8 @@ class SharedSocket(asyncio.Transport):
         self._unsent.clear()
         self._loop.remove_reader(self._descriptor)
         self._loop.remove_writer(self._descriptor)
-        with suppress(
-            OSError
-        ):  # This also ends the copies of the descriptor, and leaves the TLS state alone.
+        # This also ends the copies of the descriptor, and leaves the TLS state alone.
+        with suppress(OSError):
             socket.socket.shutdown(self._socket, socket.SHUT_RDWR)
         for end in self._wake_ends or ():
             end.close()

@@ -123,9 +123,8 @@ def run_node(
         )
         # Liveness probes need an answer while the node looks for the others or opens its log.
         async with monitor(node), node:
-            if (
-                program is not None
-            ):  # Before the next `await`, so that no probe finds the host ready without it.
+            # Before the next `await`, so that no probe finds the host ready without it.
+            if program is not None:
                 node._report_program(program)
             async with etcd_server:
                 note_start()

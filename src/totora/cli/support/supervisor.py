@@ -208,9 +208,8 @@ class Supervisor:
     def start(self, execute: Callable[[], None]) -> None:
         """Call `execute` in a new process. All signals must be blocked."""
         for number in (*FORWARDED, signal.SIGCHLD):
-            signal.signal(
-                number, signal.SIG_IGN
-            )  # This discards pending ones, which the command has not got.
+            # This discards pending ones, which the command has not got.
+            signal.signal(number, signal.SIG_IGN)
             signal.signal(number, self._on_signal)
         try:
             self._first = os.fork()

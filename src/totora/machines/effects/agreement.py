@@ -106,7 +106,7 @@ class Agreement:
     # -- for `LeaderState`
 
     def note_due_types(self) -> None:
-        """Record the defaults of further fields that all members have, because each reader has seen them in the older rows.
+        """Record the defaults of added fields that all members have, because each reader has seen them in the older rows.
 
         A release whose version is not in force records none, so that a correction can change them.
         """
@@ -256,7 +256,7 @@ def adopted(declared: Agreed, before: Agreed | None) -> Agreed:
     if before is None:
         return replace(declared, schema=schema)
     schema = with_first_defaults(schema, before.schema, before.common)
-    common = before.common if _has_further_fields(declared.schema, schema) else None
+    common = before.common if _has_added_fields(declared.schema, schema) else None
     before = replace(before, version=declared.version, has_rows=declared.has_rows, is_table=declared.is_table)
     return _following(before, schema, common, declared.version)
 
@@ -391,7 +391,7 @@ def schemas_of(program: Program, *, has_catalog: bool = False) -> Iterator[tuple
         yield from (((name, VALUES), each.schema) for each in types.values if each.is_compared or has_catalog)
 
 
-def _has_further_fields(declared: Schema, agreed: Schema) -> bool:
+def _has_added_fields(declared: Schema, agreed: Schema) -> bool:
     return bool(SchemaComparison(agreed, declared, Use.STATE).added)
 
 
@@ -401,8 +401,8 @@ def with_common_types(
     """The agreed types that change if all members have the types `declared`."""
     for name, each in agreed.items():
         if name in declared and name[1] != VALUES:
-            has_further = _has_further_fields(declared[name], each.schema)
-            common = with_first_defaults(declared[name], each.schema, each.common) if has_further else None
+            has_added = _has_added_fields(declared[name], each.schema)
+            common = with_first_defaults(declared[name], each.schema, each.common) if has_added else None
             if common != each.common:
                 yield name, replace(each, common=common)
 

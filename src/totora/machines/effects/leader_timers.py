@@ -61,9 +61,8 @@ class LeaderTimers:
         types = self._program.timer_types
         has_single_type = id >= OWN_IDS or id in self._partial or id in types.single
         first_typed = self._typed.get(id if has_single_type else name_of_call(call))
-        if (
-            first_typed is not None and first_typed <= id
-        ):  # This leader has set it, so it has this release's type.
+        # This leader has set it, so it has this release's type.
+        if first_typed is not None and first_typed <= id:
             return call, None
         return types.read(id, call, self._program.interface, self._partial.get(id, b""))
 

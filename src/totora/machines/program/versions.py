@@ -151,9 +151,8 @@ class Versions:
             skip: Callable[[int], object] = replica.skip_numbers
             if not isinstance(replica, Transactional):
                 results.append((replica, skip(next_number)))
-            elif (
-                type(replica).skip_numbers is not Replicated.skip_numbers
-            ):  # A transaction ends `equal_rows`.
+            elif type(replica).skip_numbers is not Replicated.skip_numbers:
+                # A transaction ends `equal_rows`.
                 results.append((replica, atomic_transaction(replica).run(skip, (next_number,))))
         require_finished_hooks("skip_numbers", results)
 

@@ -97,9 +97,8 @@ def _empty(program: Program) -> None:
     for replica in program.objects.values():
         if replica.__totora_transactional__:
             replica.forget()
-            follow_conversion(
-                replica, replica.__totora_converted__
-            )  # With a catalog, all classes are converted.
+            # With a catalog, all classes are converted.
+            follow_conversion(replica, replica.__totora_converted__)
     for store in program.stores.values():
         store.rows.derived = None  # Building an index at once is faster.
     for name in program.database.agreed:

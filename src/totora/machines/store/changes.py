@@ -210,7 +210,7 @@ class Agreed(msgspec.Struct, frozen=True, array_like=True):
     has_rows: False for events and jobs.
     is_table: effects have a row for each item. False: they have one row with the whole value.
     earlier: former agreed types with fields that this one lacks, and that rows may still have.
-    common: the type that all members had last, if it has further fields. It gives those their first defaults in the same way.
+    common: the type that all members had last, if it has added fields. It gives those their first defaults in the same way.
 
     The other fields count only while the database has a catalog:
     is_split: it is stored with a row for each item. A dictionary is not until all members have a table, so it keeps its order.

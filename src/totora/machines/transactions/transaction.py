@@ -175,9 +175,8 @@ class Transaction:
         self.is_running = True
         try:
             result = function(*values)
-            if (
-                call.is_expired
-            ):  # The function may have caught the interruption, or never have used the state.
+            # The function may have caught the interruption, or never have used the state.
+            if call.is_expired:
                 raise CallInterrupted
         finally:
             call.transaction = outer

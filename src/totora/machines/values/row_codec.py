@@ -119,9 +119,8 @@ class RowCodec:
         """Whether a row decodes to this value. Such a row can stay, also if the value would be refused as a new one."""
 
         def compare() -> None:
-            self._check.decode(
-                encode_written(value)
-            )  # The comparison relies on it, for example for `True` in an `int`.
+            # The comparison relies on it, for example for `True` in an `int`.
+            self._check.decode(encode_written(value))
             if difference := self._check.difference(value, self.decode(row)):
                 raise Unstorable(difference)
 

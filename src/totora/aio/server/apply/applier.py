@@ -297,9 +297,8 @@ class Applier:
         if isinstance(progress.stage, SUSPENDED):
             self._scheduled = False
             return
-        if (
-            queries.runner.unfinished is not None and not queries.has_ready
-        ):  # It has timed out, or calls are held.
+        # It has timed out, or calls are held.
+        if queries.runner.unfinished is not None and not queries.has_ready:
             queries.runner.drop()
         self.long_calls.turns += 1
         self.long_calls.is_applying = True

@@ -455,9 +455,8 @@ class Requests:
                 self.describe_backup(resolve)
             elif self._replica.auditor.is_wrong:
                 resolve(Unavailable(str(self._replica.auditor.difference)))
-            elif (
-                self._replica.auditor.audit.lacks_snapshot
-            ):  # A restored node would send the rejected one to new members.
+            elif self._replica.auditor.audit.lacks_snapshot:
+                # A restored node would send the rejected one to new members.
                 self._lifecycle.guard(
                     self._engine.snapshot, self.deadline_ns(timeout_s), partial(replaced, outcome)
                 )

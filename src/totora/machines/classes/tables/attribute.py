@@ -246,9 +246,8 @@ def require_valid_indexes(kind: type) -> None:
                     refusal = error
                 else:
                     continue
-                RowAttribute(
-                    kind, table, hint, table
-                )  # It reports a problem of the records themselves first.
+                # It reports a problem of the records themselves first.
+                RowAttribute(kind, table, hint, table)
                 raise refusal
 
 

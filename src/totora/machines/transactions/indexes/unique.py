@@ -54,9 +54,8 @@ def require_unique(before: Rows, draft: Draft, encoded: Encoded, waiting: Collec
         heads = {key: _head(index, fields) for key, fields in new.items()}
         claimed: dict[bytes, Any] = {}
         for key, head in heads.items():
-            if head is None or head == _head(
-                index, old[key]
-            ):  # An existing duplicate does not fail the command.
+            # An existing duplicate does not fail the command.
+            if head is None or head == _head(index, old[key]):
                 continue
             if head in claimed:
                 raise not_unique(index, claimed[head], key)
