@@ -7,6 +7,7 @@ from tests.upgrades.shop import ATTRIBUTE, GOLD, NOTE, OLD, Shops, run, using
 from tests.upgrades.transactional_edits import changed
 from totora import ConfigurationError, VersionTooNew
 from totora.aio.remote.diagnosis import describe_additions
+from totora.sim.checks.waiting import check_observers
 
 COUPONS = """
 from totora import Removed
@@ -75,6 +76,30 @@ def test_old_nodes_execute_a_queue_that_they_lack(old):
         assert (count.waiting, count.taken, count.delayed) == (2, 0, 0)
 
     run(scenario, old)
+
+
+@pytest.mark.parametrize("is_restored", [False, True], ids=["from the log", "from a snapshot"])
+@pytest.mark.ci
+def test_idle_leader_ends_the_leases_of_a_queue_that_it_lacks(is_restored):
+    async def scenario(cluster):
+        await cluster.lead(1)
+        await cluster.start(with_coupons(WITHOUT_LEASES), 3)
+        receipts = cluster.objects[3][-1]
+        await receipts.put("job")
+        await receipts.take()
+        cluster.hosts[3].kill()
+        if is_restored:
+            await cluster.hosts[1].running.snapshot()
+            await cluster.start(WITHOUT_LEASES, 1)
+        await cluster.lead(1)
+        runtime = probe.runtime(cluster.hosts[1].running)
+        objects = runtime.machine.context.local.objects
+        assert objects.next_deadline() is not None
+        await cluster.world.sleep(60)
+        check_observers(runtime)
+        assert not objects.objects["receipts"].taken
+
+    run(scenario, WITHOUT_LEASES)
 
 
 @pytest.mark.parametrize("was_used", [False, True])

@@ -58,6 +58,7 @@ class KeptQueues:
     """It adds to the objects of `group`, and to `listed`, `run` and `stored` of the `Program`.
 
     undeclared: the reverse: the parts of this release's queues that the catalog lacks. Nothing may use or save them.
+    on_added: tells the node that it may have a new queue, whose leases expire. Any thread may call it.
     """
 
     def __init__(
@@ -77,6 +78,11 @@ class KeptQueues:
         self.own_parts: Final = {part for name in queues_in(release.catalog) for part in parts_of_queue(name)}
         self.undeclared: set[str] = set()
         self._readers: dict[str, EntryReader[Any]] = {}
+        self.on_added: Callable[[], None] = lambda: None
+
+    @property
+    def has_queues(self) -> bool:
+        return bool(self._readers)
 
     def reader(self, own: EntryReader[Any]) -> EntryReader[Any]:
         """One that also decodes the commands of the kept objects."""
@@ -154,6 +160,8 @@ class KeptQueues:
         self._readers = {
             name: EntryReader(each.message) for name, each in commands if object_name(each.replica) in kept
         }
+        if queues:
+            self.on_added()
 
     def _add_queues(self, names: list[str]) -> None:
         if names and LEASES not in self._objects:

@@ -5,6 +5,9 @@ from __future__ import annotations
 from ...aio.server.apply.parked import Query
 from ...aio.server.apply.query_runner import QueryRunner
 from ...aio.server.apply.threaded_queries import ThreadedQuery
+from ...aio.server.apply.timekeeping import Timekeeper
+from ...aio.server.machine_runtime import MachineRuntime
+from ...aio.server.observers import Observer
 from ...aio.server.runtime import Runtime
 from ...errors import NotYet
 from ...machines.classes.waiters import topic_of
@@ -19,9 +22,19 @@ def check_observers(runtime: Runtime) -> None:
     if runtime.machine is None or not runtime.machine.applier.is_between_batches:
         return
     for observer in runtime.observers:
-        assert observer.is_registered or not observer.has_work, (
-            f"{REGISTERED}: {type(observer).__name__} is not"
-        )
+        if not observer.is_registered:
+            has_work = observer.has_work or _has_deadline(observer, runtime.machine)
+            assert not has_work, f"{REGISTERED}: {type(observer).__name__} is not"
+
+
+def _has_deadline(observer: Observer, machine: MachineRuntime) -> bool:
+    """Whether this is the `Timekeeper` of a leader on which something expires.
+
+    Its `has_work` is a prediction from the kinds of objects, which may be wrong. So this asks the state machine itself.
+    """
+    if not isinstance(observer, Timekeeper) or machine.context.raft.role_name != "leader":
+        return False
+    return machine.context.local.time.next_deadline() is not None
 
 
 def check_parked(runtime: Runtime) -> None:

@@ -56,7 +56,7 @@ class CallGate:
     def review(self) -> bool:
         """The state has changed. Call this before any query reads it. Returns whether it has become unusable."""
         before = self.unusable
-        self.unusable = self._local.why_unusable()
+        self.unusable = self._local.review_usability()
         if before != self.unusable:
             self.restrict(refusal=self.quarantine, is_held=self._is_held)
             self.on_unusable(self.unusable is not None)

@@ -184,11 +184,14 @@ class LocalMachine:
 
     @property
     def is_known_usable(self) -> bool:
-        """Whether `why_unusable` has returned None, and nothing has changed that it depends on."""
+        """Whether `review_usability` has found no conflict, and nothing has changed that it depends on."""
         return True
 
-    def why_unusable(self) -> str | None:
-        """Why this release cannot use the applied state; None: it can."""
+    def review_usability(self) -> str | None:
+        """Check whether this release can use the applied state, and update `is_known_usable`.
+
+        Returns the reason why it cannot; None: it can.
+        """
         return None
 
     def watch_completeness(self) -> Callable[[], bool]:
@@ -207,16 +210,16 @@ class LocalObjects(LocalMachine):
     """A state machine of replicated objects. The simulator wraps `machine` to check what it applies, but not `objects`."""
 
     def _set_up(self) -> tuple[MachineTime, MachineState]:
-        machine, time = self.machine, ObjectsTime(self.machine)
+        machine = self.machine
         self.objects: Objects = getattr(machine, "machine", machine)
+        time = ObjectsTime(machine, self.objects)
         self.group, self.replicas = self.objects.group, self.objects.objects
         self.declarations = declarations_of(self.objects.program.release)
         self.running, self.depth_max = RUNNING, CALL_DEPTH_MAX
         self.start_command = getattr(machine, "start_command", machine.apply)
         self.start_query = getattr(machine, "start_query", machine.query)
         self._usable_types: object = None
-        """The agreed types of a catalog in which `why_unusable` has found no conflict."""
-        time.has_deadlines = any(map(_has_deadlines, self.objects.listed.values()))
+        """The agreed types of a catalog in which `review_usability` has found no conflict."""
         return time, ObjectsState(machine, self.objects, self.codec, time, self.program, self.is_dry_run)
 
     def reader(self) -> EntryReader[Any]:
@@ -308,7 +311,7 @@ class LocalObjects(LocalMachine):
             return False
         return database.agreed is self._usable_types
 
-    def why_unusable(self) -> str | None:
+    def review_usability(self) -> str | None:
         database = self.objects.database
         if found := self.objects.program.usability.conflicts():
             self._usable_types = None
@@ -336,11 +339,6 @@ class LocalObjects(LocalMachine):
                 "execute_on='all'"
             )
             fail(ConfigurationError(why))
-
-
-def _has_deadlines(replica: Replicated) -> bool:
-    """Whether this object overrides `next_deadline`."""
-    return getattr(replica.next_deadline, "__func__", None) is not Replicated.next_deadline
 
 
 def runs_once(objects: Objects, settings: Settings) -> bool:

@@ -18,6 +18,8 @@ from ....core.roles import Leader
 from ....core.rules import Rule
 from ....core.version_numbers import program_of
 from ....deferred import DEFERRED, require_finished
+from ....machines.classes.replicated import Replicated
+from ....machines.objects import Objects
 from ....machines.store.steps import Steps, finish
 from ....machines.transactions.local_failures import is_local
 from ....machines.transactions.running import RUNNING, Running, marked_steps
@@ -53,14 +55,12 @@ class MachineTime:
     """The time and the version of a custom state machine. Both are part of its snapshots.
 
     version: the current one. passes: whether the state machine has methods for time.
-    has_deadlines: whether anything in it can ever expire.
     Errors of the state machine are logged, and the node continues. They happen on every node, so all would stop.
     """
 
     def __init__(self, machine: object) -> None:
         self._machine = machine if isinstance(machine, TimedMachine) else None
         self.passes = self._machine is not None
-        self.has_deadlines = self.passes
         self._versioned = machine if isinstance(machine, VersionedMachine) else None
         self._numbering = machine if isinstance(machine, NumberingMachine) else None
         self._reported: Callable[[int], int] = program_of
@@ -146,6 +146,14 @@ class MachineTime:
         if self._machine is not None and age_ns:
             self._call("pass_time", self._machine.pass_time, age_ns)
 
+    @property
+    def may_have_deadlines(self) -> bool:
+        """False: `next_deadline` returns None, whichever commands follow, until the function of `watch` is called."""
+        return self.passes
+
+    def watch(self, on_deadlines: Callable[[], None]) -> None:
+        """Call this function, in any thread, when `may_have_deadlines` may have become true."""
+
     def next_deadline(self) -> int | None:
         """The age at which something expires next."""
         return None if self._machine is None else self._call("next_deadline", self._machine.next_deadline)
@@ -194,14 +202,35 @@ class MachineTime:
 class ObjectsTime(MachineTime):
     """The same for replicated objects. They get the complete version, and not only that of the program."""
 
-    def __init__(self, machine: Any) -> None:
+    def __init__(self, machine: Any, objects: Objects) -> None:
         super().__init__(machine)
+        self._kept = objects.program.kept
+        self._has_own_deadlines = _has_own_deadlines(objects)
         self._reported, self._begin_term = int, machine.begin_term
         self._in_steps = getattr(machine, "pass_time_in_steps", None)
 
     def start(self, clock: Clock, log: Callable[..., None], run: Running | None = None) -> None:
         self._run = run
         super().start(clock, log)
+
+    @property
+    def may_have_deadlines(self) -> bool:
+        # The objects of the release are fixed. Kept queues and their leases come and go with the catalog.
+        return self._has_own_deadlines or self._kept.has_queues
+
+    def watch(self, on_deadlines: Callable[[], None]) -> None:
+        self._kept.on_added = on_deadlines
+
+
+def _has_own_deadlines(objects: Objects) -> bool:
+    """Whether an object of the release, or a subclass of `Objects`, overrides `next_deadline`."""
+    if _overrides(objects.next_deadline, Objects.next_deadline):
+        return True
+    return any(_overrides(each.next_deadline, Replicated.next_deadline) for each in objects.listed.values())
+
+
+def _overrides(method: object, inherited: object) -> bool:
+    return getattr(method, "__func__", None) is not inherited
 
 
 class Timekeeper(Observer):
@@ -215,10 +244,11 @@ class Timekeeper(Observer):
         self._timer: Timer | None = None
         self._timer_ns = 0
         self._applied_index: LogIndex = 0
+        time.watch(self.register)
 
     @property
     def has_work(self) -> bool:
-        return self._time.has_deadlines and isinstance(self._engine.raft.role, Leader)
+        return isinstance(self._engine.raft.role, Leader) and self._time.may_have_deadlines
 
     def applied(self, applied_index: LogIndex) -> None:
         """More entries are executed, so the next deadline may have changed.
@@ -226,8 +256,7 @@ class Timekeeper(Observer):
         A new leader does this as soon as its first entry is committed.
         """
         self._applied_index = applied_index
-        if self._time.has_deadlines:
-            self._check_deadline()
+        self._check_deadline()
 
     def _check_deadline(self) -> None:
         state = self._engine.raft.state
@@ -250,7 +279,7 @@ class Timekeeper(Observer):
     def _arm(self, when_ns: int) -> None:
         """Keep one timer, which is never late. If it is early, it is set again."""
         if self._timer is None or when_ns < self._timer_ns:
-            self.stop()
+            self._cancel_timer()
             self._timer_ns = when_ns
             self._timer = self._clock.call_at(when_ns, self._due)
 
@@ -259,7 +288,11 @@ class Timekeeper(Observer):
         self._guard(self._check_deadline)
 
     def stop(self) -> None:
-        """The node stops."""
+        """The node stops. Its objects may outlive it."""
+        self._time.watch(lambda: None)
+        self._cancel_timer()
+
+    def _cancel_timer(self) -> None:
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
