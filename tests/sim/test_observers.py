@@ -6,10 +6,13 @@ import pytest
 
 from tests import probe
 from totora import Context, Table, Transactional, command
+from totora.aio.server.apply.timekeeping import Timekeeper
 from totora.aio.server.observers import Observer, Observers
 from totora.aio.server.timer_runner import TimerRunner
 from totora.core.rules import RULES
-from totora.core.version_numbers import library_of
+from totora.core.version_numbers import library_of, library_version
+from totora.machines import Objects
+from totora.machines.program.versions import Versions
 from totora.sim import Cluster
 from totora.sim.checks.waiting import REGISTERED, check_observers
 
@@ -91,3 +94,65 @@ def test_leader_records_rules_that_a_later_command_needs(cluster):
     cluster.call(lambda _: reminders.note("second"))
     cluster.advance(0.1)
     assert library_of(context.raft.log.summary.machine_version) == RULES
+
+
+def test_leader_records_the_latest_rules_when_its_state_comes_to_need_them(monkeypatch):
+    """A new condition in `Versions` needs no other change, even if no command calls `depend_on`."""
+    needs = Versions._needs
+    is_needed = False
+
+    def with_latest_rules(versions):
+        yield from needs(versions)
+        yield library_version(RULES), is_needed
+
+    monkeypatch.setattr(Versions, "_needs", with_latest_rules)
+    with Cluster(1, machine=Reminders) as cluster:
+        cluster.start().leader()
+        reminders = cluster.attach(Reminders())
+        log = probe.runtime(cluster.host(1).running).machine.context.raft.log
+        cluster.call(lambda _: reminders.note("first"))
+        cluster.advance(0.1)
+        assert library_of(log.summary.machine_version) < RULES
+        is_needed = True
+        cluster.call(lambda _: reminders.note("second"))
+        cluster.advance(0.1)
+        assert library_of(log.summary.machine_version) == RULES
+
+
+def timekeeper_of(runtime):
+    (timekeeper,) = (each for each in runtime.observers if isinstance(each, Timekeeper))
+    return timekeeper
+
+
+def test_deadline_is_noticed_although_the_timekeeper_expects_none(cluster, monkeypatch):
+    runtime = probe.runtime(cluster.host(1).running)
+    cluster.advance(0.1)
+    check_observers(runtime)
+    monkeypatch.setattr(Objects, "next_deadline", lambda _: 1)
+    assert not timekeeper_of(runtime).has_work
+    with pytest.raises(AssertionError, match=f"{REGISTERED}: Timekeeper"):
+        check_observers(runtime)
+
+
+def test_kept_queue_registers_the_timekeeper(cluster):
+    """A new leader may apply the entry that adds the queue after it has found nothing that can expire."""
+    runtime = probe.runtime(cluster.host(1).running)
+    timekeeper = timekeeper_of(runtime)
+    cluster.advance(0.1)
+    assert not timekeeper.is_registered
+    runtime.machine.context.local.objects.program.kept._keep(["mails"])
+    assert timekeeper.is_registered
+    assert timekeeper.has_work
+
+
+def test_idle_leader_reaches_the_deadline_of_a_subclass_of_objects():
+    deadline_ns = 5_000_000_000
+
+    class Expiring(Objects):
+        def next_deadline(self):
+            return deadline_ns
+
+    with Cluster(1, machine=lambda: Expiring([Reminders()])) as cluster:
+        cluster.start().leader()
+        time = probe.runtime(cluster.host(1).running).machine.context.local.time
+        cluster.expect(lambda: time.age_ns >= deadline_ns, "the log reaches the deadline", within=10)

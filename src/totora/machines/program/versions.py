@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from itertools import filterfalse
 from typing import Final, Protocol, runtime_checkable
 
-from ...core.rules import Rule
+from ...core.rules import RULES, Rule
 from ...core.version_numbers import includes, joined, library_of, library_version, program_of
 from ...deferred import require_finished
 from ..classes.events import skip_positions
@@ -172,24 +172,34 @@ class Versions:
         """The version that the state needs; 0: none. It needs one if objects are in use
         that an older totora does not know, or whose commands have another effect there.
         """
-        versions = [lifetime_of(each).since for each in self._later if self.is_used(each)]
-        versions += [library_version(each.needed_rules()) for each in self._with_rules]
-        # Any command of a transactional class may have another effect under earlier rules.
-        versions.append(library_version(Rule.OWN_VIEWS if self._program.has_transactions else 0))
-        if self._program.can_run_once(self._group.version):
-            versions.append(library_version(Rule.LOGGED_CATALOG))
-        versions.append(library_version(self._group.used_rules))
-        if (self._program.timers.now_ns or self._program.keys.keys) and library_of(
-            self._group.version
-        ) < Rule.TIMERS:
-            versions.append(library_version(Rule.TIMERS))
-        if self._program.schedules.periods or self._program.schedules.failed_runs:
-            versions.append(library_version(Rule.SCHEDULES))
+        versions = [version for version, is_needed in self._needs() if is_needed]
         return joined(*versions) if any(versions) else 0
 
     def may_outgrow(self, version: int) -> bool:
         """Whether a command can make `needed_version` exceed this version without a call of `Group.depend_on`."""
-        return bool(self._later or self._with_rules) or library_of(version) < Rule.SCHEDULES
+        return not all(includes(version, possible) for possible, _ in self._needs())
+
+    def _needs(self) -> Iterator[tuple[int, bool]]:
+        """Each version that the state may come to need, and whether it does now.
+
+        Yield a version also while it is not needed, because the leader watches the state only for those that it finds here.
+        That costs time after each write until the log requires the version. `Group.depend_on` does not, but a restore forgets it.
+        """
+        program = self._program
+        # Any command of a transactional class may have another effect under earlier rules.
+        yield library_version(Rule.OWN_VIEWS), program.has_transactions
+        yield library_version(Rule.LOGGED_CATALOG), program.can_run_once(self._group.version)
+        yield library_version(self._group.used_rules), True
+        has_timers_or_keys = bool(program.timers.now_ns or program.keys.keys)
+        lacks_timers = library_of(self._group.version) < Rule.TIMERS
+        yield library_version(Rule.TIMERS), has_timers_or_keys and lacks_timers
+        has_schedules = bool(program.schedules.periods or program.schedules.failed_runs)
+        yield library_version(Rule.SCHEDULES), has_schedules
+        for each in self._later:
+            yield lifetime_of(each).since, self.is_used(each)
+        for with_rules in self._with_rules:
+            yield library_version(with_rules.needed_rules()), True
+            yield library_version(RULES), False  # It does not tell which rules it may need later.
 
 
 def run_migration(replica: Replicated, name: str, version: int, *, is_tentative: bool) -> Steps[None]:
