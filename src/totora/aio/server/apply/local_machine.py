@@ -212,7 +212,7 @@ class LocalObjects(LocalMachine):
     def _set_up(self) -> tuple[MachineTime, MachineState]:
         machine = self.machine
         self.objects: Objects = getattr(machine, "machine", machine)
-        time = ObjectsTime(machine, self.objects)
+        time = ObjectsTime(machine)
         self.group, self.replicas = self.objects.group, self.objects.objects
         self.declarations = declarations_of(self.objects.program.release)
         self.running, self.depth_max = RUNNING, CALL_DEPTH_MAX

@@ -202,8 +202,9 @@ class MachineTime:
 class ObjectsTime(MachineTime):
     """The same for replicated objects. They get the complete version, and not only that of the program."""
 
-    def __init__(self, machine: Any, objects: Objects) -> None:
+    def __init__(self, machine: Any) -> None:
         super().__init__(machine)
+        objects: Objects = getattr(machine, "machine", machine)  # The simulator wraps them.
         self._kept = objects.program.kept
         self._has_own_deadlines = _has_own_deadlines(objects)
         self._reported, self._begin_term = int, machine.begin_term
