@@ -1,18 +1,23 @@
 """`--supervised`: a service manager gives a node up only for a wrong configuration."""
 
 import errno
+import json
 import socket
 from pathlib import Path
 
+import click
 import pytest
 
 from support.ports import free_addresses
-from support.waiting import HANG_S
+from support.waiting import HANG_S, eventually_in_thread
 from tests.cli.shell import started, totora
 from totora import ConfigurationError, StorageError
 from totora.aio.server.replica.opening import cannot_listen
-from totora.cli.support.exits import MISCONFIGURED
-from totora.cli.support.supervised import is_permanent
+from totora.cli.support.exits import MISCONFIGURED, Misconfigured
+from totora.cli.support.log_printer import LogPrinter
+from totora.cli.support.node_running import reporting
+from totora.cli.support.supervised import NodeCommand, is_permanent, note_start
+from totora.errors import ReplayMismatch
 from totora.types import format_address
 
 pytestmark = pytest.mark.ci
@@ -30,6 +35,9 @@ def node(address, tmp_path, monkeypatch):
     monkeypatch.setenv("PYTHONPATH", str(tmp_path))
     (tmp_path / "state.py").write_text(STATE)
     (tmp_path / "waiting.py").write_text("raise RuntimeError('the database is starting')")
+    (tmp_path / "typo.py").write_text("Servce()")
+    (tmp_path / "secret.py").write_text("import os; os.environ['A_MISSING_SECRET']")
+    (tmp_path / "answer.py").write_text("{'error': 'starting'}['secret']")
     return "--id", "1", "--nodes", f"1={format_address(address)}", "--data", tmp_path / "data"
 
 
@@ -41,6 +49,9 @@ def node(address, tmp_path, monkeypatch):
         ("serve --tls-cert missing --tls-key missing --tls-ca missing", 1),
         ("run misspelt:service", 1),
         ("run state:misspelt", 1),
+        ("run typo:service", 1),
+        ("run secret:service", 1),
+        ("run state:service --probe http://127.0.0.1:1/", 2),
     ],
 )
 def test_wrong_configuration_has_its_own_exit_code(node, words, plain_code):
@@ -56,8 +67,28 @@ def test_directory_of_another_program_is_a_wrong_configuration(node, tmp_path):
     assert totora("serve", *node, "--supervised").code == MISCONFIGURED
 
 
-def test_error_of_the_users_module_may_pass(node):
-    assert totora("run", "waiting:service", *node, "--supervised").code == 1
+@pytest.mark.parametrize("module", ["waiting", "answer"])
+def test_error_of_the_users_module_may_pass(node, module):
+    assert totora("run", f"{module}:service", *node, "--supervised").code == 1
+
+
+@pytest.mark.parametrize("option", ["--http", "--etcd"])
+def test_port_of_the_node_itself_never_becomes_free(node, address, option):
+    ended = totora("serve", *node, option, format_address(address), "--supervised")
+    assert ended.code == MISCONFIGURED
+    assert "has the port of the node itself" in ended.err
+
+
+def test_changed_replay_is_a_wrong_configuration_although_the_node_has_started(caplog):
+    @click.command(cls=NodeCommand)
+    @click.option("--supervised", is_flag=True)
+    def command(supervised):
+        with caplog.at_level("INFO", "totora"), reporting(LogPrinter(1, False)):
+            note_start()
+            raise ReplayMismatch("entry 5 has another result", 5)
+
+    with pytest.raises(Misconfigured, match="--accept-replay 5"):
+        command.main(["--supervised"], standalone_mode=False)
 
 
 def test_port_in_use_may_pass(node, address):
@@ -94,3 +125,26 @@ def test_node_outlives_its_command_and_is_healthy_once_that_stays_up(node, tmp_p
         _, err = process.communicate(timeout=HANG_S)
         assert process.wait() == 0
     assert err.decode().count("starts it again in 1 s: it ended with the exit code 3") == 1
+
+
+def test_host_reports_that_it_stops_while_its_command_ends(node, address, tmp_path):
+    http = format_address(free_addresses(1)[1])
+    may_end = tmp_path / "may-end"
+    script = f"trap '' TERM; until test -e {may_end}; do sleep 0.2; done"
+    options = "--supervised", "--settle", "0.5", "--http", http
+
+    def stopping():
+        return json.loads(totora("status", "--json", "--nodes", f"1={format_address(address)}").out)[
+            "stopping"
+        ]
+
+    with started("run", "state:service", *node, *options, "--", "sh", "-c", script) as process:
+        try:
+            assert totora("health", http, "--wait", "60").code == 0
+            assert stopping() is None
+            process.terminate()
+            assert eventually_in_thread("it reports the signal", stopping) == "it is stopping"
+            assert "its command is being stopped" in totora("health", http).failed()
+        finally:
+            may_end.touch()
+        assert process.wait(HANG_S) == 0

@@ -2,6 +2,7 @@
 
 import asyncio
 import errno
+import http.client
 import json
 import os
 import re
@@ -9,7 +10,7 @@ import shutil
 import threading
 import time
 import urllib.request
-from contextlib import suppress
+from contextlib import closing, suppress
 
 import pytest
 import yaml
@@ -29,9 +30,10 @@ from tests.monitoring.alerting import (
 )
 from tests.nodes import QUICK
 from tests.upgrades.edits import objects_of
-from totora import Client, Overloaded, RaftError, SnapshotFailed, TransferFailed
+from totora import Client, Overloaded, RaftError, SnapshotFailed, TransferFailed, Unavailable
 from totora.aio.server.health import delays, faults
 from totora.aio.system.disk import RealFile
+from totora.monitoring import Monitor
 from totora.storage.snapshots import SnapshotFiles
 from totora.types import BEHIND, format_address
 
@@ -72,6 +74,13 @@ class Shop(Transactional):
 
 def objects():
     return [Shop(), Queue(str, "mails", ttl_s=600, deliveries_max=1), Counter("visits")]
+"""
+
+ETCD = """
+from totora.etcd import Etcd
+
+def objects():
+    return [Etcd(quota_bytes=100_000)]
 """
 
 PLAIN = """
@@ -196,6 +205,7 @@ async def next_log_file_has_no_room(site, monkeypatch):
     monkeypatch.setattr(RealFile, "pwrite", write_unless_reserve)
     while not site.nodes[1].status().faults:
         await site.objects[1][0].put(1, "x" * 2_000)
+    assert "lacks disk space" in site.nodes[1].status().stopping, "the others must not count on it"
 
 
 @causes("SlowDisk", says="has a slow disk")
@@ -244,6 +254,71 @@ async def client_asks_too_much(site, monkeypatch):
         monkeypatch.setattr("totora.aio.server.requests.requests.QUERIES_BYTES_MAX", -1)
         with pytest.raises(Overloaded):
             await objects[0].count()
+
+
+def refusals(site, reason):
+    return sum(value for series, value in site.scrape().items() if f'reason="{reason}"' in series)
+
+
+@causes("RequestsRefused", says="has refused requests or clients")
+async def too_many_clients_connect(site, monkeypatch):
+    with monkeypatch.context() as patch:
+        patch.setattr("totora.aio.links.tcp.CLIENTS_MAX", 0)
+        async with Client(site.addresses) as client:
+            with pytest.raises(Unavailable, match="clients already"):
+                await client.read_index(timeout_s=1)
+    assert refusals(site, "client_connection")
+
+
+@causes("RequestsRefused", says="node 1 has refused requests or clients")
+async def too_many_http_clients_connect(site, monkeypatch):
+    monkeypatch.setattr("totora.http.server.CONNECTIONS_MAX", 0)
+    async with Monitor(site.nodes[1]).listen(free_addresses(1)[1]) as address:
+        reader, writer = await asyncio.open_connection(*address)
+        assert await reader.read() == b""
+        writer.close()
+    assert refusals(site, "http_connection") == 1
+
+
+async def post(address, path, content):
+    """Returns the first part of the response of etcd's API for JSON."""
+
+    def send():
+        with closing(http.client.HTTPConnection(*address, timeout=HANG_S)) as connection:
+            connection.request("POST", path, json.dumps(content))
+            return connection.getresponse().readline().decode()
+
+    return await asyncio.to_thread(send)
+
+
+@causes("EtcdQuotaExceeded", "RequestsRefused", says="with the alarm NOSPACE", source=ETCD)
+async def store_of_etcd_is_full(site, _):
+    async with site.objects[1][0].listen(free_addresses(1)[1]) as address:
+        while "space exceeded" not in await post(
+            address, "/v3/kv/put", {"key": "a2V5", "value": "x" * 40_000}
+        ):
+            pass
+        assert refusals(site, "etcd_request") == 1
+        yield
+
+
+@causes("RequestsRefused", says="node 1 has refused requests or clients", source=ETCD)
+async def clients_of_etcd_ask_too_much(site, monkeypatch):
+    monkeypatch.setattr("totora.etcd.server.admission.WAITING_MAX", 0)
+    monkeypatch.setattr("totora.etcd.server.admission.Admission.try_acquire", lambda *_: False)
+    monkeypatch.setattr("totora.etcd.server.snapshots.EXPORTS_MAX", 0)
+    monkeypatch.setattr("totora.etcd.server.watching.watches.WATCHES_MAX", 0)
+    requests = {
+        "/v3/kv/put": {"key": "a2V5"},
+        "/v3/lease/keepalive": {"ID": 1},
+        "/v3/maintenance/snapshot": {},
+        "/v3/watch": {"create_request": {"key": "a2V5"}},
+    }
+    async with site.objects[1][0].listen(free_addresses(1)[1]) as address:
+        for path, content in requests.items():
+            before = refusals(site, "etcd_request")
+            assert "too many requests" in await post(address, path, content)
+            assert refusals(site, "etcd_request") == before + 1, path
 
 
 @causes("StuckCall", "LateTimers", says="node 1 has a timer that has been due for")
@@ -366,7 +441,10 @@ async def until_status(site, what, condition):
 async def start_healthy(site, source):
     await site.start(source)
     await site.settle()
-    await (site.objects[1][0].put(1) if source == SHOP else site.objects[1][0].add(1))
+    if source == SHOP:
+        await site.objects[1][0].put(1)
+    elif source == PLAIN:
+        await site.objects[1][0].add(1)
     await until_status(site, "there is no problem", lambda problems: not problems)
 
 
@@ -386,7 +464,14 @@ def test_fault_raises_its_alert_and_fails_the_check(name, tmp_path, monkeypatch)
             after = site.scrape()
             if can_end:
                 await anext(steps, None)
-                await until_status(site, "the fault ends", lambda problems: not problems)
+                # Refusals stay a fault for a minute.
+                await until_status(
+                    site,
+                    "the fault ends",
+                    lambda problems: all(
+                        "has refused requests" in each and "RequestsRefused" in alerts for each in problems
+                    ),
+                )
             return stretched(before, after)
 
     evaluate(tmp_path, run(scenario()), 60, present=[has_fired(f"Totora{alert}") for alert in alerts])

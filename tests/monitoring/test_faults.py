@@ -82,7 +82,7 @@ def names(monkeypatch):
     [
         ("debian", ["near", "far"], ["127.0.1.1"]),
         ("debian", ["unknown", "far"], ["127.0.1.1"]),
-        ("debian", ["near", "unknown"], []),
+        ("debian", ["near"], []),
         ("debian", [], []),
         ("far", ["far"], []),
         ("unknown", ["far"], []),
@@ -94,6 +94,23 @@ def test_own_name_on_loopback_matters_only_if_another_node_is_elsewhere(names, o
     warnings = []
     asyncio.run(own_name.warn_if_loopback((own, 1), [(each, 1) for each in others], warnings.append))
     assert warnings == expected
+
+
+def test_warning_waits_until_the_other_names_resolve(names, monkeypatch):
+    monkeypatch.setattr(own_name, "ASK_AGAIN_S", 0)
+    warnings = []
+
+    async def scenario():
+        others = [("near", 1), ("later", 1)]
+        checking = asyncio.create_task(own_name.warn_if_loopback(("debian", 1), others, warnings.append))
+        for _ in range(20):
+            await asyncio.sleep(0)
+        assert not warnings
+        names["later"] = names["far"]
+        await checking
+
+    run(scenario())
+    assert warnings == ["127.0.1.1"]
 
 
 def test_node_warns_about_its_name(names, caplog):

@@ -8,6 +8,7 @@ import logging
 import socket
 import ssl
 import time
+from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from itertools import islice
@@ -57,11 +58,18 @@ class HttpServer:
 
     handler, buffers, is_closing: see `connection.Owner`.
     checks_buffers: False: another server has the same buffers, and looks for clients that keep others waiting.
+    on_refused: called whenever there is no room for a new connection.
     """
 
     def __init__(
-        self, handler: Handler, buffers: Buffers | None = None, *, checks_buffers: bool = True
+        self,
+        handler: Handler,
+        buffers: Buffers | None = None,
+        *,
+        checks_buffers: bool = True,
+        on_refused: Callable[[], None] = lambda: None,
     ) -> None:
+        self._on_refused = on_refused
         self._checks_buffers = checks_buffers
         self.buffers = buffers or Buffers()
         self.handler = handler
@@ -161,10 +169,12 @@ class HttpServer:
             return  # The client has gone again.
         except OSError as error:  # For example, the process has too many open files. The system would report it again at once.
             self.warn("http_paused", str(error))
+            self._on_refused()
             self._pause(sock)
             return
         if is_short or count >= CONNECTIONS_MAX:
             self.warn("http_refused", _NO_DESCRIPTORS if is_short else f"{CONNECTIONS_MAX:,} are open")
+            self._on_refused()
             accepted.close()
             return
         task = self._loop.create_task(self._open(for_event_loop(accepted)))

@@ -20,7 +20,7 @@ Client = Accepted
 
 @dataclass(slots=True)
 class Counters:
-    """Events on the links since the start. sent_bytes, unsent: by peer."""
+    """Events on the links since the start. sent_bytes, unsent: by peer. refused_clients: for lack of room."""
 
     sent: int = 0
     received: int = 0
@@ -29,6 +29,7 @@ class Counters:
     garbage: int = 0
     refused: int = 0
     dialled: int = 0
+    refused_clients: int = 0
 
 
 class LinkObserver(Protocol):

@@ -408,6 +408,8 @@ class Links:
     def _refuse_stream(self, end: Accepted, hello: Hello, refusal: Refusal) -> None:
         end.write(encode_handshake(refusal))
         self.counters.refused += 1
+        if hello.role == "client" and refusal.code == "full":
+            self.counters.refused_clients += 1
         sender = "a client" if hello.role == "client" else f"node {hello.node_id}"
         who = f"{sender} at {end.peer_address}"
         self._log_limited((refusal.code, _host(end)), who, f"was refused: {refusal.text}")

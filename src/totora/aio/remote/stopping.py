@@ -14,6 +14,9 @@ def why_not_stop(id: NodeId, found: Statuses, commit_index: LogIndex) -> str | N
 
     commit_index: what the others must have applied. Read it before `found`, so that they can reach it under steady load.
     """
+    own = found.get(id)
+    if isinstance(own, NodeStatus) and own.directory_lost:
+        return "its data directory was deleted, so a stop destroys its data: run `totora backup`, then replace it"
     leader = leader_of(found)
     if leader is None:
         return "no leader answers"
@@ -23,7 +26,6 @@ def why_not_stop(id: NodeId, found: Statuses, commit_index: LogIndex) -> str | N
     if "joining" in roles.values():
         return "the voters are changing"
     voters = sorted(each for each, role in roles.items() if role == "voter")
-    own = found.get(id)
     # If its own command is down, stopping it loses no web server. So a release that has failed everywhere can be replaced.
     needs_programs = isinstance(own, NodeStatus) and own.program_problem is None
     able: dict[NodeId, NodeStatus] = {}
@@ -54,6 +56,10 @@ def _why_unable(
     """Why the voter `id` could not take over the work of another one. status: the answer from its address."""
     if status.id != id or status.cluster_id != leader.cluster_id:
         return "another node answers at its address"
+    if status.stopping is not None:
+        return status.stopping
+    if status.directory_lost:
+        return "its data directory was deleted"
     if status.leader != leader.id:
         return status.why or f"it does not follow node {leader.id}"
     if status.unusable or status.quarantined or status.verifying:

@@ -86,7 +86,8 @@ def with_faults(status: NodeStatus, faults: Faults) -> NodeStatus:
     return msgspec.structs.replace(
         status,
         faults=tuple(f"node {status.id} {fault.words}" for fault in faults.found()),
-        program_problem=None if faults.program is None else faults.program.problem,
+        program_problem=faults.program_problem,
+        stopping=faults.why_stopping,
         oldest_taken_job_s=faults.oldest_taken_job_s,
     )
 

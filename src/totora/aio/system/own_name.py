@@ -9,14 +9,21 @@ from __future__ import annotations
 import asyncio
 import socket
 from collections.abc import Callable, Sequence
+from typing import Final
 
 from ...config import is_loopback
 from ...types import Address
 from .resolving import is_name, look_up
 
+ASK_AGAIN_S: Final = 30.0
+"""The names of other hosts may resolve only after those have started."""
+
 
 async def warn_if_loopback(own: Address, others: Sequence[Address], warn: Callable[[str], None]) -> None:
-    """Call `warn` with the address if `own` has a name that resolves only to loopback, and another node is elsewhere."""
+    """Call `warn` with the address if `own` has a name that resolves only to loopback, and another node is elsewhere.
+
+    This runs until that is known, so cancel it when the node stops.
+    """
     if not own[0] or not is_name(own[0]):  # An address or "all interfaces" was chosen on purpose.
         return
     if not others:
@@ -24,10 +31,14 @@ async def warn_if_loopback(own: Address, others: Sequence[Address], warn: Callab
     own_hosts = await _hosts_of(own)
     if not own_hosts or not all(map(is_loopback, own_hosts)):
         return
-    for hosts in await asyncio.gather(*map(_hosts_of, others)):
-        if not all(map(is_loopback, hosts)):
+    while True:
+        found = await asyncio.gather(*map(_hosts_of, others))
+        if any(not is_loopback(host) for hosts in found for host in hosts):
             warn(own_hosts[0])
             return
+        if all(found):
+            return
+        await asyncio.sleep(ASK_AGAIN_S)
 
 
 async def _hosts_of(address: Address) -> list[str]:

@@ -40,7 +40,7 @@ def health(address: Address, live: bool, wait: float | None, security: Security)
     """Check a node that was started with --http HOST:PORT. Fails if it is not ready. Default: 127.0.0.1:8080.
 
     A node is ready when it has executed everything that the leader had committed when it last answered. It stays ready during an
-    election, but not if it is cut off for long. Under totora run, its command must also have started and stayed up.
+    election, but not if it is cut off for long. Under totora run, its command must also have stayed up, and answer --probe.
     """
     deadline_s = time.monotonic() + (wait or 0)
     while True:

@@ -18,9 +18,10 @@ from ...machines.classes.listing import Handle, Since
 from ...machines.classes.replicated import Replicated
 from ...machines.objects import Objects
 from ...ports import Ports
+from ..support import ctrl_c
 from ..support.children import first_of
 from ..support.exits import Failed
-from ..support.listeners import ListenerOptions
+from ..support.listeners import ListenerOptions, require_separate_ports
 from ..support.log_printer import LogPrinter
 from ..support.node_options import NodeOptions, etcd_options, node_options
 from ..support.node_running import exiting_on_signal, reporting, until_stopped
@@ -104,6 +105,8 @@ def run_node(
     else:
         addresses = list(members.values())
     require_encryption([*addresses, bind] if bind else addresses, security, udp=settings.transport == "udp")
+    own_address = bind if isinstance(members, Discovery) else bind or members.get(id)
+    require_separate_ports(own_address, [options.http, options.etcd])
     raise_limit()
     monitor, etcd_server = _monitor(security, options.http), _etcd_server(options, objects or ())
 
@@ -123,10 +126,9 @@ def run_node(
         )
         # Liveness probes need an answer while the node looks for the others or opens its log.
         async with monitor(node), node:
-            if (
-                program is not None
-            ):  # Before the next `await`, so that no probe finds the host ready without it.
-                node._report_program(program)
+            # Before the next `await`, so that no check finds the host ready without its command.
+            node._faults.program = program
+            node._faults.is_asked_to_stop = ctrl_c.was_asked_to_stop
             async with etcd_server:
                 note_start()
                 if companion is None:

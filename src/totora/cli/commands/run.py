@@ -29,6 +29,7 @@ from ..support.node_options import NodeOptions, etcd_options, node_options
 from ..support.node_running import exiting_on_signal
 from ..support.options import Seconds
 from ..support.reloader import DevDirectory, run_with_reloads
+from ..support.server_probe import ServerProbe
 from ..support.server_start import addresses_for_clients
 from ..support.server_watch import ServerWatch
 from ..support.supervised import NodeCommand
@@ -46,7 +47,8 @@ waits for. COMMAND ends before the node. It gets all members and the certificate
 TERM, INT, HUP, QUIT, USR1 and USR2. If the node fails, COMMAND is stopped.
 
 If COMMAND ends, so does totora run, with its exit code. In production, add --supervised: the node then keeps its vote, and
-starts COMMAND again after a pause. The host is not ready until COMMAND has run for the time of --settle.
+starts COMMAND again after a pause. The host is not ready until COMMAND has run for the time of --settle,
+and answers the request of --probe.
 
 Options override the arguments of the Service, which override variables. This also applies in COMMAND.
 """
@@ -102,13 +104,27 @@ def _load(context: click.Context, parameter: click.Parameter, name: str) -> Serv
     show_default=True,
     help="How long COMMAND must run before the host is ready. Choose more than it needs to load your project.",
 )
+@click.option(
+    "--probe",
+    metavar="URL",
+    callback=lambda context, option, url: None if url is None else ServerProbe.parse(url),
+    help="The host is ready only while COMMAND answers this http:// URL with a status from 200 to 399.",
+)
 @node_options
 @etcd_options
 def run(
-    service: Service | None, command: Sequence[str], dev: bool, grace_s: float, settle_s: float, **values: Any
+    service: Service | None,
+    command: Sequence[str],
+    dev: bool,
+    grace_s: float,
+    settle_s: float,
+    probe: ServerProbe | None,
+    **values: Any,
 ) -> None:
     """See `_HELP`."""
     options = NodeOptions(**values)
+    if probe is not None and (dev or not command):
+        raise click.UsageError("--probe needs a COMMAND after --, and does not work with --dev")
     if command and not dev:
         require_posix("supervising a COMMAND without --dev")
     if service is None:
@@ -119,7 +135,7 @@ def run(
         raise click.UsageError("give --data DIRECTORY, or --dev for a temporary node")
     elif command:
         run_command = partial(_run_command, service, command, grace_s, options)
-        server = ServerWatch(run_command, settle_s, restarts=options.supervised)
+        server = ServerWatch(run_command, settle_s, probe, restarts=options.supervised)
         run_node(options, service.objects, service.settings, server, program=server.state)
     else:
         run_node(options, service.objects, service.settings)

@@ -17,6 +17,10 @@ received: Final[set[int]] = set()
 """The signals that this process has handled. The wrapped command may exit with 130 without one."""
 
 
+def was_asked_to_stop() -> bool:
+    return signal.SIGTERM in received or signal.SIGINT in received
+
+
 def _is_wrapper() -> bool:
     return len(sys.argv) > 1 and sys.argv[1] in WRAPPERS
 

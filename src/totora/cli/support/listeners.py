@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import functools
 import ssl
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final, TypeAlias
@@ -51,6 +51,30 @@ class ListenerOptions:
             f"{format_address(self.address)} is not a loopback address: give --{self.name}-cert and --{self.name}-key, "
             "or --insecure-plaintext if the network is trusted"
         )
+
+
+def require_separate_ports(own: Address | None, listeners: Iterable[ListenerOptions | None]) -> None:
+    """Raises UsageError if two ports of a node collide. The system would report that like a port that may become free.
+
+    own: where the node itself listens; None: that is not known yet.
+    """
+    taken = {} if own is None else {"the node itself": own}
+    for listener in filter(None, listeners):
+        for user, address in taken.items():
+            if _collide(listener.address, address):
+                where = format_address(listener.address)
+                raise click.UsageError(
+                    f"--{listener.name} {where} has the port of {user}: choose another one"
+                )
+        taken[f"--{listener.name}"] = listener.address
+
+
+def _collide(one: Address, other: Address) -> bool:
+    if one[1] != other[1] or one[1] == 0:  # Port 0 chooses a free one.
+        return False
+    hosts = {one[0], other[0]}
+    has_ipv6 = any(":" in host for host in hosts)
+    return len(hosts) == 1 or "" in hosts or ("0.0.0.0" in hosts and not has_ipv6)
 
 
 def listener_options(name: str, purpose: str, *, encrypts_loopback: bool) -> Callable[[Command], Command]:

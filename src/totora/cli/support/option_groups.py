@@ -8,7 +8,7 @@ import click
 
 NODE_OPTION_GROUPS: Final = {
     "Development": ("--dev",),
-    "This node": ("--id", "--data", "--bind", "--supervised", "--grace", "--settle"),
+    "This node": ("--id", "--data", "--bind", "--supervised", "--grace", "--settle", "--probe"),
     "Members": ("--nodes", "--join", "--discover", "--expect", "--advertise"),
     "Encryption": ("--tls-cert", "--tls-key", "--tls-ca", "--insecure-plaintext"),
     "Monitoring": ("--http", "--http-cert", "--http-key", "--http-ca", "--http-plaintext", "--json"),

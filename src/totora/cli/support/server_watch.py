@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import signal
 from collections.abc import Awaitable, Callable
 from typing import Any, Final
 
@@ -13,6 +12,7 @@ from ...aio.server.health.program import ProgramState
 from ...aio.system.log_messages import log_event
 from . import ctrl_c
 from .exits import Failed
+from .server_probe import ServerProbe
 from .server_start import ignoring_server_signals, until_ready
 from .text import why
 
@@ -20,20 +20,31 @@ PAUSE_S_MIN: Final = 1.0
 PAUSE_S_MAX: Final = 30.0
 """The pause before the next start doubles while the command does not stay up."""
 
+PROBE_EVERY_S: Final = 2.0
+PROBE_FAILURES_MAX: Final = 2
+"""A server that has worked may fail so many probes in a row, or a short peak of load would make all hosts unready."""
+
 
 class ServerWatch:
     """One command beside one node.
 
     run: runs the command to its end, and returns its exit code.
     settle_s: the command works once it has run for this time. A wrong import ends a web server only after its start.
+    probe: it must also answer this request; None: there is none. A failure ends neither the command nor the node.
     restarts: the node outlives the command, so that a broken release costs the cluster no voter.
     """
 
     def __init__(
-        self, run: Callable[[Node[Any]], Awaitable[int]], settle_s: float, *, restarts: bool
+        self,
+        run: Callable[[Node[Any]], Awaitable[int]],
+        settle_s: float,
+        probe: ServerProbe | None,
+        *,
+        restarts: bool,
     ) -> None:
         self._run = run
         self._settle_s = settle_s
+        self._probe = probe
         self._restarts = restarts
         self._pause_s = PAUSE_S_MIN
         self.state: Final = ProgramState()
@@ -58,21 +69,37 @@ class ServerWatch:
     async def _run_once(self, node: Node[Any]) -> int:
         if not self.state.failures:  # Otherwise the last failure tells an operator more.
             self.state.problem = f"its command has not run for {self._settle_s:g} s yet (--settle)"
-        settling = asyncio.get_running_loop().call_later(self._settle_s, self._settled)
+        watching = asyncio.create_task(self._watch())
         try:
             return await self._run(node)
         finally:
-            settling.cancel()
+            watching.cancel()
             self.state.problem = "its command has ended"
 
-    def _settled(self) -> None:
-        self.state.problem = None
+    async def _watch(self) -> None:
+        await asyncio.sleep(self._settle_s)
         self._pause_s = PAUSE_S_MIN
+        if self._probe is None:
+            self.state.problem = None
+        else:
+            await self._keep_probing(self._probe)
+
+    async def _keep_probing(self, probe: ServerProbe) -> None:
+        failures_left = 0
+        while True:
+            problem = await probe.problem()
+            if problem is None:
+                self.state.problem = None
+                failures_left = PROBE_FAILURES_MAX
+            elif failures_left:
+                failures_left -= 1
+            else:
+                self.state.problem = f"its command runs, but fails the request of --probe: {problem}"
+            await asyncio.sleep(PROBE_EVERY_S)
 
     def _is_last_run(self) -> bool:
         """While the command runs, the signals that stop totora are only passed on to it."""
-        was_asked_to_stop = not ctrl_c.received.isdisjoint((signal.SIGTERM, signal.SIGINT))
-        return was_asked_to_stop or not self._restarts
+        return ctrl_c.was_asked_to_stop() or not self._restarts
 
     async def _pause(self, node: Node[Any], cause: str) -> None:
         pause_s = self._pause_s

@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+import os
 import ssl
+import traceback
 from collections.abc import Generator, Iterator
 from contextlib import contextmanager
 from typing import Any, Final
 
 import click
 
-from ...errors import ConfigurationError, RaftError
+from ...errors import ConfigurationError, RaftError, ReplayMismatch
 from .exits import MISCONFIGURED, Failed, Misconfigured
 from .option_groups import GroupedCommand
 from .text import why
@@ -19,7 +21,7 @@ OPTION: Final = "--supervised"
 _HAS_STARTED: Final = "totora.has_started"
 
 _WRONG_FILE: Final = FileNotFoundError, NotADirectoryError, IsADirectoryError, PermissionError, ssl.SSLError
-_WRONG_PROGRAM: Final = ConfigurationError, ImportError, SyntaxError
+_WRONG_PROGRAM: Final = ConfigurationError, ImportError, SyntaxError, NameError
 
 
 class NodeCommand(GroupedCommand):
@@ -37,7 +39,7 @@ class NodeCommand(GroupedCommand):
 
 
 def note_start() -> None:
-    """The node has started, so its configuration works. Whatever ends it later is worth another start."""
+    """The node has started, so its configuration works. Almost all that ends it later is worth another start."""
     click.get_current_context().meta[_HAS_STARTED] = True
 
 
@@ -50,7 +52,9 @@ def _reporting_mistakes(context: click.Context, *, is_supervised: bool) -> Gener
             vars(error)["exit_code"] = MISCONFIGURED  # click declares it as a variable of the class.
         raise
     except (Failed, RaftError, OSError) as error:
-        if is_supervised and _HAS_STARTED not in context.meta and is_permanent(error):
+        # A node replays its log only after its start, but does so at every start.
+        is_part_of_start = _HAS_STARTED not in context.meta or isinstance(error.__cause__, ReplayMismatch)
+        if is_supervised and is_part_of_start and is_permanent(error):
             raise Misconfigured(why(error)) from error
         raise
 
@@ -63,8 +67,19 @@ def is_permanent(error: BaseException) -> bool:
         return False
     if isinstance(error, Failed):
         # Its cause may come from the import of the user's module, which can wait for a database or a file.
-        return error.__cause__ is None or isinstance(error.__cause__, _WRONG_PROGRAM)
+        return error.__cause__ is None or _is_mistake(error.__cause__)
     return isinstance(error, (ConfigurationError, *_WRONG_FILE))
+
+
+def _is_mistake(error: BaseException) -> bool:
+    """Whether the code and the environment variables alone decide that this error is raised.
+
+    Other errors, even a TypeError, may come from the answer of a database that is starting.
+    """
+    if isinstance(error, _WRONG_PROGRAM):
+        return True
+    functions = [frame.f_code for frame, _ in traceback.walk_tb(error.__traceback__)]
+    return isinstance(error, KeyError) and type(os.environ).__getitem__.__code__ in functions
 
 
 def _chain(error: BaseException | None) -> Iterator[BaseException]:

@@ -96,15 +96,18 @@ async def serve(
         extends_tokens=extends_tokens,
         listed_peers=listed_peers,
     )
+    count = partial(node._count_refusal, "http_connection")
     servers: list[HttpServer] = []
     tasks: list[asyncio.Task[None]] = []
     try:
         for port in ports:
             handler = partial(_handle, services, port)
             if port.grpc or port.json:
-                servers.append(HttpServer(handler, services.buffers, checks_buffers=not servers))
+                servers.append(
+                    HttpServer(handler, services.buffers, checks_buffers=not servers, on_refused=count)
+                )
             else:  # Its clients need no login, so they do not share the memory of the others.
-                servers.append(HttpServer(handler))
+                servers.append(HttpServer(handler, on_refused=count))
             await servers[-1].listen(*port.address, tls=port.tls)
         (bound_host, number), tls = servers[0].address, ports[0].tls
         # Certificates are for the given name, not for its IP address. Clients cannot connect to all interfaces.

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+from typing import Final
 
 from ...aio.system.log_messages import log_event
 from ...errors import (
@@ -15,8 +16,17 @@ from ...errors import (
     VersionTooNew,
 )
 from ..store import Answer
+from ..store.answers import requests_too_many
+from ..store.limits import space_exceeded
 from ..wire.message import InvalidMessage
 from ..wire.status import Code, EtcdError
+
+_NO_ROOM: Final = requests_too_many().text, space_exceeded().text
+
+
+def is_for_lack_of_room(error: EtcdError) -> bool:
+    """Whether the load or the quota is the reason. The code alone would include requests that are too large."""
+    return error.text in _NO_ROOM
 
 
 def refusal_of(error: BaseException | Answer) -> EtcdError:

@@ -24,6 +24,7 @@ Kind: TypeAlias = Literal[
     "snapshot",
     "checkpoint",
     "disk_space",
+    "etcd_quota",
     "elections",
     "late_timers",
     "waiting_job",
@@ -32,6 +33,9 @@ Kind: TypeAlias = Literal[
     "program_restarts",
 ]
 """The values of the label `fault`."""
+
+PortRefusal: TypeAlias = Literal["http_connection", "etcd_request"]
+"""The values of the label `reason` that the further ports of a node report."""
 
 REFUSALS_SHOWN_NS: Final = 60 * SECOND_NS
 """A refusal is a fault for this time, so that a check which runs once a minute sees it."""
@@ -42,6 +46,8 @@ REPEATS_NS: Final = 600 * SECOND_NS
 PROGRAM_FAILURES_MAX: Final = 2
 TIMER_DELAY_NS_MAX: Final = 60 * SECOND_NS
 """It is above the default time limit of a command, which delays timers without any fault of theirs."""
+
+_SHORT_OF_SPACE: Final = "lacks disk space or file descriptors for its log, and will stop"
 
 
 class Fault(NamedTuple):
@@ -55,6 +61,7 @@ class Sources(NamedTuple):
     """The parts of a node that know of faults. Those of a state machine are None if it has no such part.
 
     refused_replies: returns the number of queries and other reads of clients that were answered with Overloaded.
+    refused_clients: returns the number of clients for whose connections there was no room.
     timer_delay_ns: returns for how long the earliest timer has been due. Only the leader knows that.
     is_short_of_space: see `LogMaintenance.is_short`.
     """
@@ -62,6 +69,7 @@ class Sources(NamedTuple):
     measures: Measures
     snapshots: Snapshots
     refused_replies: Callable[[], int]
+    refused_clients: Callable[[], int]
     timer_delay_ns: Callable[[], int]
     is_short_of_space: Callable[[], bool]
     replica: Replica | None
@@ -70,9 +78,11 @@ class Sources(NamedTuple):
 
 
 class Faults:
-    """Only `tick` changes anything, so any thread may call the other methods.
+    """Only `tick` and `count_refusal` change anything, so any thread may call the other methods.
 
     program: None: the node runs without a command of `totora run`.
+    is_asked_to_stop: whether the process has got a signal that ends it.
+    has_quota_alarm: whether etcd's alarm NOSPACE is active.
     """
 
     def __init__(self, node: NodeContext, sources: Sources) -> None:
@@ -81,6 +91,10 @@ class Faults:
         self._settings = node.settings
         self._sources = sources
         self.program: ProgramState | None = None
+        self.is_asked_to_stop: Callable[[], bool] = lambda: False
+        self.has_quota_alarm: Callable[[], bool] = lambda: False
+        self._is_over_quota = False
+        self._port_refusals: Final[dict[str, int]] = dict.fromkeys(get_args(PortRefusal), 0)
         self._refusals = RecentCount(REFUSALS_SHOWN_NS)
         self._leader_changes = RecentCount(REPEATS_NS)
         self._program_failures = RecentCount(REPEATS_NS)
@@ -97,9 +111,29 @@ class Faults:
         self._leader_changes.note(self._later_leaders(), now_ns)
         if self.program is not None:
             self._program_failures.note(self.program.failures, now_ns)
+        replica = self._sources.replica
+        if replica is not None and not replica.context.progress.is_restoring:
+            self._is_over_quota = self.has_quota_alarm()
         self._timer_delay_ns = self._sources.timer_delay_ns()
         if self._sources.application is not None:
             self._sources.application.note_taken_jobs()
+
+    def count_refusal(self, reason: PortRefusal) -> None:
+        self._port_refusals[reason] += 1
+
+    @property
+    def program_problem(self) -> str | None:
+        """See `NodeStatus.program_problem`."""
+        if self.program is None:
+            return None
+        return "its command is being stopped" if self.is_asked_to_stop() else self.program.problem
+
+    @property
+    def why_stopping(self) -> str | None:
+        """See `NodeStatus.stopping`."""
+        if self.is_asked_to_stop():
+            return "it is stopping"
+        return f"it {_SHORT_OF_SPACE}" if self._sources.is_short_of_space() else None
 
     @property
     def oldest_taken_job_s(self) -> float:
@@ -123,12 +157,15 @@ class Faults:
         if sources.replica is not None and (why := sources.replica.checkpoints.failure) is not None:
             yield Fault("checkpoint", f"cannot save its state: {why}")
         if sources.is_short_of_space():
-            yield Fault("disk_space", "lacks disk space or file descriptors for its log, and will stop")
+            yield Fault("disk_space", _SHORT_OF_SPACE)
+        if self._is_over_quota:
+            remedy = "delete keys and compact the history, or raise the quota"
+            yield Fault("etcd_quota", f"refuses writes of etcd's clients with the alarm NOSPACE: {remedy}")
 
     def _of_load(self) -> Iterator[Fault]:
         if self._refusals.rise(sum(self._refusals_by_reason().values())):
-            remedy = "send fewer at a time, or make the commands faster"
-            yield Fault("refusals", f"has refused requests with Overloaded in the last minute: {remedy}")
+            remedy = "the metric totora_refused_requests_total has the reason"
+            yield Fault("refusals", f"has refused requests or clients in the last minute: {remedy}")
         if (delay_ns := self._timer_delay_ns) > TIMER_DELAY_NS_MAX:
             yield Fault("late_timers", f"has a timer that has been due for {delay_ns / 1e9:,.0f} s")
 
@@ -174,6 +211,8 @@ class Faults:
             "results_queue": 0 if gate is None else gate.refused_calls,
             "node_queue": engine.proposals.failures["Overloaded"] + engine.reads.failures["Overloaded"],
             "client_read": sources.refused_replies(),
+            "client_connection": sources.refused_clients(),
+            **self._port_refusals,
         }
 
     def metrics(self) -> Iterator[Metric]:
@@ -188,7 +227,7 @@ class Faults:
         yield Metric(
             "totora_refused_requests",
             "counter",
-            "Requests of clients and of this process that were refused because of an overload.",
+            "Requests of clients and of this process that were refused because of an overload or a limit.",
             tuple(Sample(count, {"reason": reason}, "_total") for reason, count in refusals.items()),
         )
         yield gauge(
@@ -197,6 +236,8 @@ class Faults:
             self._timer_delay_ns / 1e9,
         )
         if (program := self.program) is not None:
-            is_up = program.problem is None
-            yield gauge("totora_program_up", "Whether the command has started and stayed up.", is_up)
+            is_up = self.program_problem is None
+            yield gauge(
+                "totora_program_up", "Whether the command has stayed up, and answers its probe.", is_up
+            )
             yield counter("totora_program_failures", "How often the command has ended.", program.failures)

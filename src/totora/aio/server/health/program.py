@@ -9,7 +9,7 @@ from dataclasses import dataclass
 class ProgramState:
     """`totora run` writes this, and the node publishes it.
 
-    problem: why the host cannot be relied on; None: the command has started and stayed up.
+    problem: why the host cannot be relied on; None: the command has stayed up, and answers its probe.
     failures: how often the command has ended by itself, or could not be started.
     """
 

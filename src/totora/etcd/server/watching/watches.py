@@ -185,6 +185,8 @@ class WatchStream:
         watches = self._watches
         watches.deliver()
         if refusal := self._refusal_of(request):
+            if refusal == _TOO_MANY:
+                watches.on_refused()
             self._reply(WatchResponse(watch_id=-1, created=True, canceled=True, cancel_reason=refusal))
             return
         id = request.watch_id
@@ -260,10 +262,12 @@ class Watches:
 
     revision_bytes_max: a watch is cancelled if its events of one revision are larger, because they are sent at once.
         It also limits the size of the changes that `_keep` saves.
+    on_refused: called whenever there is no room for another watch.
     """
 
     def __init__(self, store: Store, headers: Headers, revision_bytes_max: int) -> None:
         self._store, self._headers, self._revision_bytes_max = store, headers, revision_bytes_max
+        self.on_refused: Callable[[], None] = lambda: None
         self._loop = asyncio.get_running_loop()
         self._by_key: dict[bytes, dict[Watch, None]] = {}
         self._ranges = RangeIndex[Watch]()
