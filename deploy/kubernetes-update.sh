@@ -5,6 +5,7 @@ set -eu
 
 name=${1:-raft}                                  # of the StatefulSet and its Service
 wait_s=${WAIT_S:-300}                            # for each step
+exec_s=${EXEC_S:-30}                             # for each command in a pod
 security=${STATUS_OPTIONS---insecure-plaintext}  # how `totora status` connects from within a pod
 
 # A pod that is being deleted may still be marked as ready. So this is `True` only if it stays.
@@ -44,14 +45,22 @@ is_replaced() {
     [ "$(field "pod/$1" "$pod_revision $ready")" = "$revision True" ]
 }
 
+# status_in POD OPTION...
+# kubectl exec has no time limit of its own, and can hang if the host of the pod is lost.
+status_in() {
+    host=$1
+    shift
+    timeout "$exec_s" kubectl exec "$host" -- totora status --nodes "$nodes" $security "$@"
+}
+
 # Kubernetes learns only some seconds later that a member is down, and not that it is behind. So the cluster is asked too.
 can_stop() {
     id=$((${1##*-} + 1))
-    for asked in $pods; do  # The command runs in the first pod that can run it.
+    for asked in $ready_pods $unready_pods; do  # The command runs in the first pod that can run it.
         code=0
-        kubectl exec "$asked" -- totora status --nodes "$nodes" $security --can-stop "$id" || code=$?
+        status_in "$asked" --can-stop "$id" || code=$?
         if [ "$code" = 2 ]; then  # A release before 0.7.0 lacks the option.
-            kubectl exec "$asked" -- totora status --nodes "$nodes" $security --check && return 0
+            status_in "$asked" --check && return 0
         fi
         [ "$code" = 0 ] && return 0
     done
@@ -70,16 +79,27 @@ stop_if_outdated() {
 
 wait_until "the controller has seen the change" read_statefulset
 
-# Pods that are not ready come first. The update may repair them, and no other pod may stop before that.
-pods=
+strategy=$(field "statefulset/$name" '{.spec.updateStrategy.type}')
+if [ "$strategy" != OnDelete ]; then
+    echo "$name has the updateStrategy $strategy, which can stop a majority: apply a file with OnDelete first" >&2
+    exit 1
+fi
+
+ready_pods=
+unready_pods=
 nodes=
 for id in $(seq "$replicas"); do
     pod=$name-$((id - 1))
     nodes=${nodes:+$nodes,}$id=$pod.$name:7000
-    if [ "$(field "pod/$pod" "$ready")" = True ]; then pods="$pods $pod"; else pods="$pod $pods"; fi
+    if [ "$(field "pod/$pod" "$ready")" = True ]; then
+        ready_pods="$ready_pods $pod"
+    else
+        unready_pods="$unready_pods $pod"
+    fi
 done
 
-for pod in $pods; do
+# Pods that are not ready come first. The update may repair them, and no other pod may stop before that.
+for pod in $unready_pods $ready_pods; do
     wait_until "$pod can be stopped" stop_if_outdated "$pod"
     wait_until "$pod is ready" is_replaced "$pod"
     echo "$pod is up to date"

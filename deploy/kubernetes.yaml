@@ -37,7 +37,8 @@ spec:
   podManagementPolicy: Parallel
   # With Parallel, RollingUpdate deletes raft-2 even if raft-0 is down. With OnDelete, the
   # controller deletes no pod, and creates a missing one from the newest template.
-  updateStrategy: {type: OnDelete}
+  # null removes the default that the API server has added under RollingUpdate, and refuses here.
+  updateStrategy: {type: OnDelete, rollingUpdate: null}
   selector:
     matchLabels: {app: raft}
   template:
@@ -54,11 +55,13 @@ spec:
       containers:
         - name: raft
           image: your/totora         # built from deploy/Dockerfile, or your own service
-          # For your own service: [run, "shop.state:service", <the same options>, --supervised, --, gunicorn, shop.wsgi]
+          # For your own service: [run, "shop.state:service", <the same options>, --supervised,
+          #   --probe, "http://127.0.0.1:8000/healthz", --, gunicorn, shop.wsgi]
           args: [serve, --discover, "raft:7000", --expect, "3", --data, /data/raft, --http, "0.0.0.0:8080", --insecure-plaintext]
           ports:
             - {name: raft, containerPort: 7000}
             - {name: http, containerPort: 8080}
+          # /readyz includes the result of --probe, so the web server needs no probe here.
           readinessProbe:
             httpGet: {path: /readyz, port: http}
             # CoreDNS may lead to the former pod for 30 s. minReadySeconds would not help,

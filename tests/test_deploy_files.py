@@ -111,7 +111,8 @@ def test_unit_gives_a_node_up_only_for_a_wrong_configuration(name):
     service = dict(re.findall(r"^(\w+)=(.*)", sections["Service"].replace("\\\n", ""), re.MULTILINE))
     assert service["Restart"] == "always"
     assert float(service["RestartSec"]) >= 1
-    assert service["RestartPreventExitStatus"] == str(MISCONFIGURED)
+    assert service["RestartPreventExitStatus"].split() == [str(MISCONFIGURED), "200", "203", "217"]
+    assert service["Type"] == "exec"
     assert "--supervised" in service["ExecStart"].partition(" -- ")[0].split()
 
 

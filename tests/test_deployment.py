@@ -29,14 +29,15 @@ BACKUP: Final = guide("backup")
 MEMBERS: Final = guide("members")
 JOIN: Final = block(MEMBERS, "sh", "--join")
 PREPARE: Final = block(DEPLOYMENT, "sh", "totora status\n").removesuffix("totora status\n")
-RESTART: Final = block(DEPLOYMENT, "sh", "systemctl restart")
-*_, CAN_STOP, _, READY = RESTART.splitlines()
+RESTART: Final = block(DEPLOYMENT, "sh", "--can-stop")
+(CAN_STOP,) = re.findall("totora status --can-stop.*", RESTART)
+READY: Final = RESTART.splitlines()[-1]
 WSGI: Final = """
 from shop.state import visits
 
 def application(environ, start_response):
     start_response("200 OK", [])
-    return [b"%d" % visits.add.wait()]
+    return [b"ok" if environ["PATH_INFO"] == "/healthz" else b"%d" % visits.add.wait()]
 """
 
 
@@ -65,7 +66,7 @@ class Host:
         if self._service is not None:
             return
         (command,) = re.findall(r"ExecStart=((?:.*\\\n)*.*)", block(DEPLOYMENT, "ini", "ExecStart"))
-        command = command.replace("-w 4", f"--bind unix:{self._folder}/http")
+        command = command.replace("-w 4", f"--bind unix:{self._folder}/http --bind 127.0.0.1:8000")
         with (self._folder / "journal").open("ab") as journal:
             self._service = subprocess.Popen(
                 self._shell(f"exec {command}"),
@@ -88,6 +89,8 @@ class Host:
     def run(self, commands: str) -> str:
         """Run one command after the other, and return their output. There is no systemd, and only one user."""
         out = ""
+        if_active = r"if systemctl is-active --quiet web; then\n(.*\n)fi\n"
+        commands = re.sub(if_active, "" if self._service is None else r"\1", commands)
         for line in commands.replace("\\\n", "").splitlines():
             if line.startswith("systemctl "):
                 if line.split()[1] in ("stop", "restart"):
@@ -193,25 +196,34 @@ def test_documented_three_host_deployment(hosts: dict[int, Host], network: Netwo
     assert hosts[int(leader) % 3 + 1].visit() == 2
 
 
-def test_rollout_stops_at_a_release_whose_web_server_cannot_start(hosts: dict[int, Host]) -> None:
-    wsgi = hosts[1].project / "shop/wsgi.py"
-    wsgi.write_text(f"import misspelt_module\n{WSGI}")
-    with pytest.raises(AssertionError, match=r"totora health: .*its command has failed"):
-        hosts[1].run(RESTART.replace("--wait 60", "--wait 20"))
+@pytest.mark.parametrize(
+    ("mistake", "words"),
+    [
+        ("import misspelt_module", "its command has failed"),
+        (
+            "import time; time.sleep(1); raise SystemExit('a secret is missing')",
+            "its command runs, but fails",
+        ),
+    ],
+    ids=["gunicorn ends", "only its workers end"],
+)
+def test_rollout_stops_at_a_release_whose_web_server_cannot_start(hosts, tmp_path, mistake, words):
+    def script_for(source):
+        (tmp_path / "wsgi.py").write_text(source)
+        return RESTART.replace('"$@"', f"cp {tmp_path}/wsgi.py {hosts[1].project}/shop")
+
+    with pytest.raises(AssertionError, match=f"totora health: .*{words}"):
+        hosts[1].run(script_for(f"{mistake}\n{WSGI}").replace("--wait 60", "--wait 30"))
     assert [hosts[id].visit_web_server() for id in (2, 3)] == [2, 3]
-    assert "node 1: its command has failed" in hosts[2].attempt(CAN_STOP).stderr, (
-        "the next host must not go on"
-    )
+    assert f"node 1: {words}" in hosts[2].attempt(CAN_STOP).stderr, "the next host must not go on"
 
     hosts[3].stop()
     assert hosts[2].visit_web_server() == 4, "the broken host still votes"
     assert "node 3: connection refused" in hosts[1].attempt(CAN_STOP).stderr
-    hosts[3].start()
-    hosts[3].run(READY)
 
-    wsgi.write_text(WSGI)
-    hosts[1].run(RESTART)
-    assert hosts[1].visit_web_server() == 5
+    hosts[1].stop()
+    hosts[1].run(script_for(WSGI))
+    assert hosts[1].visit_web_server() == 5, "the script has started the node that restores the majority"
 
 
 def test_documented_changes_of_members(hosts: dict[int, Host], tmp_path: Path) -> None:

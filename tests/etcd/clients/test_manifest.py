@@ -23,7 +23,10 @@ NAMES = "raft-0", "raft-1", "raft-2"
 
 KUBECTL = """#!/bin/sh
 # No container runs, so the check in a pod is only recorded. It fails while the file `behind` exists.
-if [ "$1" = exec ]; then echo "$@" >>checks; test ! -e behind; else exec {kubectl} "$@"; fi
+[ "$1" = exec ] || exec {kubectl} "$@"
+echo "$@" >>checks
+[ -e "$2-hangs" ] && exec sleep 600
+test ! -e behind
 """
 
 
@@ -95,16 +98,23 @@ class Kubelet:
         return [name for name, own in list(self.images.values()) if own == image]
 
 
-def test_update_never_stops_a_second_pod(tmp_path):
+def test_update_never_stops_a_second_pod(tmp_path, capfd):
     manifest = (ROOT / "deploy/kubernetes.yaml").read_text()
     (tmp_path / "deploy").mkdir()
     (tmp_path / "deploy/kubernetes-update.sh").symlink_to(ROOT / "deploy/kubernetes-update.sh")
 
-    def release(image, wait_s):
+    of_0_6_0 = subprocess.check_output(["git", "show", "fb31886:deploy/kubernetes.yaml"], cwd=ROOT, text=True)
+    checks = tmp_path / "checks"
+
+    def release(image, wait_s, text=manifest):
         """Follow the guide. Returns whether that succeeds."""
-        (tmp_path / "deploy/kubernetes.yaml").write_text(manifest.replace("your/totora", image))
+        (tmp_path / "deploy/kubernetes.yaml").write_text(text.replace("your/totora", image))
         commands = block(guide("discovery"), "sh", "kubernetes-update.sh")
-        variables = os.environ | {"PATH": f"{tmp_path}:{os.environ['PATH']}", "WAIT_S": f"{wait_s:.0f}"}
+        variables = os.environ | {
+            "PATH": f"{tmp_path}:{os.environ['PATH']}",
+            "WAIT_S": f"{wait_s:.0f}",
+            "EXEC_S": "2",
+        }
         ended = subprocess.run(["sh", "-ec", commands], cwd=tmp_path, env=variables, check=False)
         return ended.returncode == 0
 
@@ -117,7 +127,14 @@ def test_update_never_stops_a_second_pod(tmp_path):
             control.controllers("statefulset,disruption,serviceaccount"),
             Kubelet(control).running() as kubelet,
         ):
-            assert release("first", HANG_S), "the first start needs all pods at once"
+            assert not release("released", HANG_S, of_0_6_0)
+            assert "has the updateStrategy RollingUpdate" in capfd.readouterr().err
+            kubelet.wait_for(*NAMES)
+
+            (tmp_path / "raft-0-hangs").touch()
+            assert release("first", HANG_S)
+            assert kubelet.pods_with("first") == list(NAMES)
+            (tmp_path / "raft-0-hangs").unlink()
             kubelet.wait_for(*NAMES)
             kubelet.ready_min = 3
 
@@ -128,7 +145,9 @@ def test_update_never_stops_a_second_pod(tmp_path):
 
             kubelet.down = {"raft-0"}
             kubelet.wait_for("raft-1", "raft-2")
+            checks.unlink()
             assert not release("second", 3)
+            assert checks.read_text().startswith("exec raft-1 "), "a pod that is ready is asked first"
             assert set(kubelet.pods_with("second")) <= {"raft-0"}
             eviction = {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": "raft-2"}}
             assert control.ask("POST", f"{PODS}/raft-2/eviction", eviction).status == 429, "a drain waits too"
@@ -146,7 +165,7 @@ def test_update_never_stops_a_second_pod(tmp_path):
             eventually_in_thread("all pods return", lambda: len(kubelet.pods_with("third")) == 6)
             kubelet.wait_for(*NAMES)
 
-    last_check = (tmp_path / "checks").read_text().splitlines()[-1]
+    last_check = checks.read_text().splitlines()[-1]
     with click.Context(status) as context:
         status.parse_args(context, last_check.partition(" -- totora status ")[2].split())
     assert context.params["stopping"] == 3
