@@ -13,7 +13,7 @@ from support.waiting import HANG_S, eventually_in_thread
 from tests.cli.shell import started, totora
 from totora import ConfigurationError, StorageError
 from totora.aio.server.replica.opening import cannot_listen
-from totora.cli.support.exits import MISCONFIGURED, Misconfigured
+from totora.cli.support.exits import MISCONFIGURED, Failed
 from totora.cli.support.log_printer import LogPrinter
 from totora.cli.support.node_running import reporting
 from totora.cli.support.supervised import NodeCommand, is_permanent, note_start
@@ -79,7 +79,7 @@ def test_port_of_the_node_itself_never_becomes_free(node, address, option):
     assert "has the port of the node itself" in ended.err
 
 
-def test_changed_replay_is_a_wrong_configuration_although_the_node_has_started(caplog):
+def test_changed_replay_may_pass_because_a_member_can_supply_the_state(caplog):
     @click.command(cls=NodeCommand)
     @click.option("--supervised", is_flag=True)
     def command(supervised):
@@ -87,8 +87,9 @@ def test_changed_replay_is_a_wrong_configuration_although_the_node_has_started(c
             note_start()
             raise ReplayMismatch("entry 5 has another result", 5)
 
-    with pytest.raises(Misconfigured, match="--accept-replay 5"):
+    with pytest.raises(Failed, match="--accept-replay 5") as raised:
         command.main(["--supervised"], standalone_mode=False)
+    assert raised.value.exit_code != MISCONFIGURED
 
 
 def test_port_in_use_may_pass(node, address):

@@ -11,7 +11,7 @@ from typing import Any, Final
 
 import click
 
-from ...errors import ConfigurationError, RaftError, ReplayMismatch
+from ...errors import ConfigurationError, RaftError
 from .exits import MISCONFIGURED, Failed, Misconfigured
 from .option_groups import GroupedCommand
 from .text import why
@@ -52,9 +52,8 @@ def _reporting_mistakes(context: click.Context, *, is_supervised: bool) -> Gener
             vars(error)["exit_code"] = MISCONFIGURED  # click declares it as a variable of the class.
         raise
     except (Failed, RaftError, OSError) as error:
-        # A node replays its log only after its start, but does so at every start.
-        is_part_of_start = _HAS_STARTED not in context.meta or isinstance(error.__cause__, ReplayMismatch)
-        if is_supervised and is_part_of_start and is_permanent(error):
+        # A ReplayMismatch comes after the start. It passes as soon as a member is up that can supply the state.
+        if is_supervised and _HAS_STARTED not in context.meta and is_permanent(error):
             raise Misconfigured(why(error)) from error
         raise
 
