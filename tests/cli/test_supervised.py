@@ -13,7 +13,7 @@ from support.waiting import HANG_S, eventually_in_thread
 from tests.cli.shell import started, totora
 from totora import ConfigurationError, StorageError
 from totora.aio.server.replica.opening import cannot_listen
-from totora.cli.support.exits import MISCONFIGURED, Failed
+from totora.cli.support.exits import MISCONFIGURED, Failed, Misconfigured
 from totora.cli.support.log_printer import LogPrinter
 from totora.cli.support.node_running import reporting
 from totora.cli.support.supervised import NodeCommand, is_permanent, note_start
@@ -89,7 +89,7 @@ def test_changed_replay_may_pass_because_a_member_can_supply_the_state(caplog):
 
     with pytest.raises(Failed, match="--accept-replay 5") as raised:
         command.main(["--supervised"], standalone_mode=False)
-    assert raised.value.exit_code != MISCONFIGURED
+    assert not isinstance(raised.value, Misconfigured)
 
 
 def test_port_in_use_may_pass(node, address):
