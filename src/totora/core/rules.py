@@ -134,6 +134,8 @@ class Rule(IntEnum):
     """A voter can become a learner, and a leader that does so steps down."""
     FINISHED_CALLS = 9
     """A command or a hook of an object fails if it returns a coroutine or a generator, whose body has not run."""
+    CANCELLED_TIMERS = 9
+    """An entry can cancel timers by their ID or their command, for `totora timers`."""
 
 
 RULES: Final[int] = max(Rule).value

@@ -1,4 +1,4 @@
-"""Bugs with which a slow command harms others. Release 0.5.0 had each of them."""
+"""Bugs with which a slow command harms others."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ from typing import Final
 from tests.mutants.bug import Bug, Mistake
 from totora.aio.remote.client_link import ClientLink
 from totora.aio.server.execution.deadlines import Deadlines
+from totora.aio.server.execution.order import CallOrder
 from totora.aio.server.execution.waiting import Waiting
 
 __all__ = ["BUGS"]
@@ -21,7 +22,7 @@ BUGS: Final = (
         "call_begins_after_its_deadline",
         "No call begins after the deadline of its caller.",
         (Deadlines.is_late, "return timeout_ns", "return False and timeout_ns"),
-        "service returns within one time limit",
+        "no call begins after its deadline",
         "test_expired_calls_do_not_begin_and_keep_their_keys_free",
     ),
     _bug(
@@ -41,5 +42,12 @@ BUGS: Final = (
         ),
         "a finished command is kept",
         "test_new_session_does_not_discard_a_running_command",
+    ),
+    _bug(
+        "turns_removed",
+        "Clients take turns.",
+        (CallOrder.is_turn_over, "work = group[0]", "return False; work = group[0]"),
+        "a modest client is served beside a flood",
+        "test_modest_client_waits_for_about_one_command",
     ),
 )

@@ -29,6 +29,9 @@ ENTRIES_MAX: Final = 512
 LOADED_ENTRIES_MAX: Final = 16_384
 """The same limit while timers must keep up with a load."""
 
+ENTRIES_MIN: Final = 16
+"""The smallest limit while timers are too slow for their turn."""
+
 WAIT_MIN_NS: Final = 1_000_000
 WAIT_MAX_NS: Final = 1_000_000_000
 """The time is read again at least this often, because the clocks may be corrected."""
@@ -74,6 +77,10 @@ class TimerRunner(Observer):
         self._is_sending = False
         self._sent_index: LogIndex = 0
         self._full_round: _Round | None = None
+        self._last_round: dict[int, int] = {}
+        """The times of the timers whose entries were sent last, by their IDs."""
+        self._turn_entries = LOADED_ENTRIES_MAX
+        """So many entries are likely to be of use within one turn of the timers."""
         program.group.on_timer = self.register
 
     @property
@@ -150,8 +157,19 @@ class TimerRunner(Observer):
         )
         return max(count, min(others + max(0, added), LOADED_ENTRIES_MAX))
 
+    def _review_last_round(self) -> None:
+        """The entries after the end of a turn do nothing but fill the log. So send about as many as have fired."""
+        sent = self._last_round
+        self._last_round = {}
+        fired = sum(self.timers.dues.get(id) != due_ns for id, due_ns in sent.items())
+        if fired < len(sent):
+            self._turn_entries = max(2 * fired, ENTRIES_MIN)
+        elif sent:
+            self._turn_entries = min(2 * self._turn_entries, LOADED_ENTRIES_MAX)
+
     def _send_due(self, now_ns: int) -> None:
-        count = self._count_max()
+        self._review_last_round()
+        count = min(self._count_max(), self._turn_entries)
         due = self.timers.due(now_ns, count + 1)
         if self._sets_aside(due):
             self._wait(WAIT_MIN_NS)
@@ -162,9 +180,10 @@ class TimerRunner(Observer):
         count = max(1, min(count, room))
         full_round = _Round(self.context.raft.log.last_index + count, len(self.timers.dues) - count)
         self._full_round = full_round if len(due) > count else None
+        self._last_round = {id: self.timers.dues[id] for id, _ in due[:count]}
         self._is_sending = True
         try:
-            self._requests.submit(payloads[:count], None, None, self._sent)
+            self._requests.fire_timers(payloads[:count], self._sent)
         except RaftError as error:
             self._sent(error)
 

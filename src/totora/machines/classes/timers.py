@@ -8,7 +8,7 @@ Every group of objects has one. It is part of a snapshot only after its first us
 
 from __future__ import annotations
 
-from collections.abc import Collection, Container, Mapping
+from collections.abc import Collection, Container, Iterator, Mapping
 from hashlib import sha256
 from itertools import islice, takewhile
 from numbers import Number
@@ -225,6 +225,10 @@ class Timers(Replicated):
                 if name_of_call(self._schedules.failures[id].call) in commands:
                     self._schedules.remove(id)
             yield len(ids)
+        yield from self.cancel_pending(commands)
+
+    def cancel_pending(self, commands: Container[str]) -> Steps[int]:
+        """Remove the pending timers of the commands with these names. Returns their number."""
         found: list[int] = []
         for calls in portions(self.calls.items()):
             found += [id for id, call in calls if name_of_call(call) in commands]
@@ -233,6 +237,11 @@ class Timers(Replicated):
             for id in ids:
                 self.cancel(id)
             yield len(ids)
+        return len(found)
+
+    def all_after(self, due_ns: int, id: int) -> Iterator[tuple[int, int]]:
+        """The times and the IDs of the timers that follow this one, including those that are set aside."""
+        return self._deadlines.all_after(due_ns, id)
 
     def set_aside(self, id: int) -> None:
         """Leave a timer out of `earliest` and `due` in this process, whose release does not understand it."""

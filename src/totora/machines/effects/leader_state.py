@@ -64,8 +64,8 @@ class LeaderState:
     changes: those of the current call. command: its name. is_timer: a timer has made it.
     caller: how that call differs in the release that has sent it, such as the fields that it lacks; None: not at all.
     size_bytes: of all changes so far. room_bytes: how much the current request may add.
-    is_uncertain: it has the rows of an import that the nodes may still refuse (`imports`), or the failure of an interrupted
-        call. No later call can use it.
+    is_uncertain: it has the rows of an import that the nodes may still refuse (`imports`), the failure of an interrupted
+        call, or timers that an operator has cancelled. No later call can use it.
     is_changing: it has only a part of a transaction, which its `changes` may contain completely. An error now stops the node.
     """
 

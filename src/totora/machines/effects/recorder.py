@@ -22,7 +22,7 @@ from ..builtin.queues import Queue
 from ..classes.call_types import CallType
 from ..classes.idempotency import KEYS, full_fingerprint, id_of_type
 from ..classes.metadata import as_owner, name_of_call, object_name
-from ..classes.schedules import failure_of
+from ..classes.schedules import CANCEL, failure_of
 from ..classes.timers import POSTPONE_NS, REPEATING_IDS, TIMERS
 from ..program.program import Program
 from ..program.records.records import RECORDS
@@ -32,6 +32,7 @@ from ..transactions.running import HERE, Moment
 from .callers import CallerRefused, LeaderRefused, result_for
 from .imports import record_import, record_piece
 from .leader_state import LeaderState
+from .timer_pauses import TimerPauses
 
 INTERRUPTED_MAX: Final = 3
 """After so many interrupted calls, the remaining commands of their request fail without an execution."""
@@ -55,6 +56,8 @@ class Role(enum.Enum):
     KEYED = enum.auto()
     TIMER = enum.auto()
     IMPORT = enum.auto()
+    CANCEL = enum.auto()
+    """Take a new state afterwards. Every node executes it, and it removes timers that commands can read."""
     JOB = enum.auto()
     """Count its ID. Every node executes it."""
     OTHER = enum.auto()
@@ -87,6 +90,8 @@ def _role_of(kind: CallType) -> Role:
         return Role.USER
     if isinstance(kind.replica, Queue | Delays) and kind.method.name == "put":
         return Role.JOB
+    if kind.message.__name__ == CANCEL:
+        return Role.CANCEL
     return {KEYS: Role.KEYED, TIMERS: Role.TIMER, RECORDS: Role.IMPORT}.get(
         object_name(kind.replica), Role.OTHER
     )
@@ -121,14 +126,22 @@ class Recorder:
     """Each call has its effects in `state` as soon as `record` returns. If that is interrupted, `state` must be dropped.
 
     read: decodes a call as the version in force does.
+    pauses: None: no timer is paused.
     interrupted: the number of calls for which `begin` has raised CommandInterrupted. No later request may use this recorder then.
     """
 
-    def __init__(self, state: LeaderState, roles: dict[str, Role], read: Callable[[bytes], Any]) -> None:
+    def __init__(
+        self,
+        state: LeaderState,
+        roles: dict[str, Role],
+        read: Callable[[bytes], Any],
+        pauses: TimerPauses | None = None,
+    ) -> None:
         self.state: Final = state
         self._program: Final = state.program
         self._roles: Final = roles
         self._read: Final = read
+        self._pauses: Final = pauses or TimerPauses(0)
         undeclared = state.program.kept.undeclared
         self._undeclared: Final = {name for name in roles if name.rpartition(".")[0] in undeclared}
         """The commands of the queues that this release adds, and that the catalog does not have yet."""
@@ -264,6 +277,10 @@ class Recorder:
             return self._import(call)
         if self._name != RENEWAL and self._is_late(self._name):  # A holder relies on each committed renewal.
             raise _Late
+        if role is Role.CANCEL:
+            cancel = self._decoded(call)
+            self._pauses.forget(cancel.id, cancel.command)
+            self.state.is_uncertain = True
         self._count_job(role)
         return None
 
@@ -392,13 +409,25 @@ class Recorder:
         next_run = timers.next_run(id, due_ns, call, now_ns)
         if next_run is not None:
             state.keep([next_run], [], {})
-        if is_executed_here:
+        if is_executed_here and not self._postpone_if_paused(id, call, now_ns):
             try:
                 self._execute_timer(id, due_ns, call, converted)
             except _POSTPONING as error:
                 self._postpone(id, call, now_ns, error)
                 raise
+            except CommandInterrupted:
+                self._pauses.interrupted(id, self._name, now_ns)
+                raise
+            if self._pauses.records:
+                self._pauses.ended(id, self._name, now_ns)
         return Effects(state.changes)
+
+    def _postpone_if_paused(self, id: int, call: bytes, now_ns: int) -> bool:
+        """Like `_postpone`. Returns whether the timer is paused."""
+        due_ns = self._pauses.postponed_to_ns(id, self._name, now_ns) if self._pauses.records else None
+        if due_ns is not None:
+            self.state.commit([TimerSet(id, due_ns, call, 0)], [], {})
+        return due_ns is not None
 
     def _read_time(self) -> int:
         """The time of commands. Reading it is a transaction, because no later command may get an earlier one."""

@@ -1,6 +1,7 @@
 """A simulated workload with slow and hanging commands, callers that retry or leave, and holders of locks and jobs.
 
 A fault may cost a lease, or the work of a command. So the load runs once more after the last fault, and then must cost neither.
+At last one client floods the leader, and a modest one must be served beside it.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ from ...machines.objects import Objects
 from ...objects import Counter as SharedCounter
 from ...objects import Locks, Queue
 from ...trace.history.operations import Operation
-from ...types import Entry, NodeId
+from ...types import FAR_NS, Entry, NodeId
 from ..env.clock import MS, S
 from ..env.sampling import pick
 from ..env.sleepers import Sleepers
@@ -42,6 +43,10 @@ CALM_S: Final = 8.0
 COMMIT_S: Final = 1.0
 """Enough for a commit without faults."""
 
+FLOOD_CALLS: Final = 60
+FLOOD_MS: Final = 100
+"""The last flood takes far longer than its modest neighbour may wait."""
+
 FAILURES: Final = (NotAppended, OutcomeUnknown, CommandInterrupted)
 
 
@@ -51,6 +56,7 @@ class Mill(Transactional):
     __totora_like_user__ = True
 
     effects: Table[int, int]
+    last_in_flood: int
 
     def __init__(self, spend: Callable[[int, int], None]) -> None:
         self._spend = spend
@@ -62,6 +68,14 @@ class Mill(Transactional):
             self._spend(number, duration_ms * MS)
         self.effects[number] = self.effects.get(number, 0) + 1
         return number
+
+    @command
+    def flood(self, number: int, duration_ms: int) -> int:
+        """Like `work`. Returns the number of the previous call of a flood."""
+        self.work.direct(number, duration_ms)
+        previous = self.last_in_flood
+        self.last_in_flood = number
+        return previous
 
     @query
     def counts(self) -> dict[int, int]:
@@ -88,6 +102,8 @@ class OverloadWorkload:
         world.settings = replace(world.settings, command_timeout_s=LIMIT_S)
         self._number = 0
         self._acknowledged, self._refused, self._finished = set[int](), set[int](), set[int]()
+        self._deadlines_ns: Final[dict[int, int]] = {}
+        self._begun_late: Final[set[int]] = set()
         self._is_calm = False
         self.entry_type: Any = self.machine().signature.command
 
@@ -104,6 +120,8 @@ class OverloadWorkload:
             if self._term() == term:  # A transfer of the leadership may discard work.
                 self._finished.add(number)
 
+        if self._is_calm and self.world.loop.now_ns > self._deadlines_ns.get(number, FAR_NS) + COMMIT_S * S:
+            self._begun_late.add(number)
         if self._is_calm and duration_ns < LIMIT_S * S:
             self.world.loop.call_later_ns(duration_ns + round(COMMIT_S * S), note)
         self._sleepers.sleep(duration_ns)
@@ -117,6 +135,8 @@ class OverloadWorkload:
     def begin(self, seconds: float) -> None:
         until_ns = self.world.loop.now_ns + round(seconds * S)
         self._tasks = [self.world.task(self._client(self.world.fork(), until_ns)) for _ in range(CLIENTS)]
+        if not self._is_calm:
+            self._tasks.append(self.world.task(self._flood_until(self.world.fork(), until_ns)))
 
     async def _client(self, rng: random.Random, until_ns: int) -> None:
         client, handle = self.connect()
@@ -148,11 +168,12 @@ class OverloadWorkload:
         await asyncio.gather(*(self._call(rng, handle) for _ in range(pick(rng, (1, 1, 4)))))
 
     async def _call(self, rng: random.Random, handle: MillObjects) -> None:
-        number = self._number = self._number + 1
+        number = self._next_number()
         duration_ms, timeout_s, attempts = pick(rng, DURATIONS_MS), pick(rng, TIMEOUTS_S), pick(rng, (1, 2))
         work = handle.mill.work.using(timeout_s=timeout_s, key=str(number) if attempts > 1 else None)
         is_unknown = False
         for _ in range(attempts):
+            self._deadlines_ns[number] = self.world.loop.now_ns + round(timeout_s * S)
             try:
                 assert await work(number, duration_ms) == number, "each call gets its own result"
             except FAILURES as error:
@@ -167,6 +188,53 @@ class OverloadWorkload:
         if not is_unknown:
             self._refused.add(number)
 
+    def _next_number(self) -> int:
+        self._number += 1
+        return self._number
+
+    async def _flood_until(self, rng: random.Random, until_ns: int) -> None:
+        """Faults meet turns, divided proposals and paused clients."""
+        client, handle = self.connect()
+        async with client:
+            while self.world.loop.now_ns < until_ns:
+                await self._flood(rng, handle, pick(rng, (1, 20)), self.patience_s)
+                await self.world.sleep(4 * rng.random())
+
+    async def _flood(
+        self, rng: random.Random, handle: MillObjects, duration_ms: int, timeout_s: float
+    ) -> None:
+        """Start many calls without waiting for any, in one proposal or in several."""
+        flood = handle.mill.flood.using(timeout_s=timeout_s)
+        calls_together = pick(rng, (1, 7, FLOOD_CALLS))
+        calls: dict[int, asyncio.Future[int]] = {}
+        while len(calls) < FLOOD_CALLS:
+            number = self._next_number()
+            calls[number] = asyncio.ensure_future(flood(number, duration_ms))
+            if len(calls) % calls_together == 0:
+                await self.world.sleep(0.001)
+        for number, call in calls.items():
+            try:
+                assert await call < number, "the calls of a client keep their order"
+            except NotAppended:
+                self._refused.add(number)
+            except FAILURES:
+                self.counts["flood failed"] += 1
+            else:
+                self._acknowledged.add(number)
+
+    async def _serve_beside_flood(self, modest: MillObjects) -> None:
+        client, handle = self.connect()
+        async with client:
+            flood = self.world.task(self._flood(self.world.fork(), handle, FLOOD_MS, 600))
+            while not flood.done():
+                await self.world.sleep(0.5)
+                try:
+                    await modest.mill.work.using(timeout_s=2 * COMMIT_S)(0, 0)
+                except FAILURES as error:
+                    raise AssertionError(f"a modest client is served beside a flood: {error}") from None
+                self.counts["modest"] += 1
+            await flood
+
     async def run_without_faults(self) -> None:
         """Raises AssertionError."""
         await asyncio.gather(*self._tasks)
@@ -180,9 +248,11 @@ class OverloadWorkload:
                 await handle.mill.work.using(timeout_s=LIMIT_S + COMMIT_S)(0, 0)
             except FAILURES as error:
                 raise AssertionError(f"service returns within one time limit: {error}") from None
+            await self._serve_beside_flood(handle)
             await self.world.sleep(COMMIT_S)
             counts = await handle.mill.counts.using(timeout_s=60)()
         del counts[0]
+        assert not self._begun_late, f"no call begins after its deadline: {self._begun_late}"
         assert set(counts.values()) <= {1}, f"a call takes effect once: {counts}"
         assert self._acknowledged <= counts.keys(), "an acknowledged call has its effect"
         assert self._refused.isdisjoint(counts), "a refused call has no effect"

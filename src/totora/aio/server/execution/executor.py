@@ -23,9 +23,11 @@ from ....core.messages import RefusalReason
 from ....core.proposals import is_appended
 from ....core.roles import Leader
 from ....core.rules import Rule
+from ....core.summary import HOLDER_MASK
 from ....core.version_numbers import library_of
 from ....machines.effects.leader_state import LeaderState
 from ....machines.effects.recorder import Recorder, roles_of
+from ....machines.effects.timer_pauses import TimerPauses
 from ....machines.objects import Objects
 from ....machines.store.effects import GROUP_MAX
 from ....ports import CallThreads
@@ -39,6 +41,7 @@ from .order import CallOrder
 from .range_writer import RangeWriter
 from .runner import Runner
 from .stages import RENEW_BYTES, CatchingUp, Executing, NoState, Origin, Ready, Stage
+from .usage import Usage
 from .waiting import Waiting
 from .wakeups import Wakeups
 from .work import Failure, Work
@@ -59,6 +62,7 @@ class Executor:
     A job and the appender can be at work together, because the calls before a slow one do not wait for it.
 
     runs_once: False: it executes commands only until all members have chosen to execute them on every node.
+    timer_pauses: they outlast each state.
     """
 
     def __init__(
@@ -73,6 +77,7 @@ class Executor:
         settings = context.settings
         self.objects: Final = objects
         self.runs_once: Final = context.local.runs_once(settings)
+        self.timer_pauses: Final = TimerPauses(settings.command_timeout_ns)
         self._context: Final = context
         self._engine: Final = context.engine
         self._raft: Final = context.raft.state
@@ -83,7 +88,9 @@ class Executor:
 
         self._order: Final = CallOrder(self._raft, settings.threshold(GROUP_MAX))
         self._waiting: Final = Waiting(self._order, context.clock)
-        self._runner: Final = Runner(context, objects, threads, self._advance, self._timed_out, on_slow)
+        self._runner: Final = Runner(
+            context, objects, threads, self._order, self._advance, self._timed_out, on_slow
+        )
         self._appender: Final = Appender(context.engine, settings)
         self._bypass: Final = Bypass(context, objects.program, self._appender, self._executes_calls)
         self._ranges: Final = RangeWriter(context, objects, self._appender, confirmation, self.review, peers)
@@ -133,6 +140,10 @@ class Executor:
         """The number of calls that are not appended yet, including the one that runs."""
         return self._waiting.calls
 
+    @property
+    def usage(self) -> Usage:
+        return self._runner.usage
+
     def unappended(self) -> list[Proposed]:
         return self._waiting.unappended(self._stage.group)
 
@@ -156,7 +167,10 @@ class Executor:
             self._next_report_ns = now + REPORT_NS
         for_core: list[Proposed] = []
         for proposal in proposals:
-            proposal.arrived_ns = proposal.arrived_ns or now
+            if not proposal.arrived_ns:  # Otherwise it is a retry that has waited here for its original.
+                proposal.arrived_ns = now
+                if waiting.calls:
+                    self._order.heard(proposal.session & HOLDER_MASK, now)
             if waiting.calls and is_appended(self._raft, proposal):
                 # A retry of calls in the log. The core responds with their index, and that need not wait for other calls.
                 # If none waits, `_take_group` finds it.
@@ -197,7 +211,7 @@ class Executor:
 
     def review(self) -> None:
         """Call this regularly, because a member may get the release of this node without any entry."""
-        if not self._wakeups.is_soon and (self._order.queued or self._poll_ranges()):
+        if not self._wakeups.is_soon and (self._order.size or self._poll_ranges()):
             self._context.guard(self._advance)
 
     def _timed_out(self, failure: Failure) -> None:
@@ -275,6 +289,8 @@ class Executor:
             # A member has returned with an earlier release, before the log required these rules.
             self._engine.append(ProposedTogether(self._take_all()))
             return False
+        if isinstance(self._stage, Executing) and self._is_turn_over(self._stage):
+            self._end_turn(self._stage)
         stage = self._prepare_state()
         if stage is None:
             return False
@@ -291,13 +307,40 @@ class Executor:
 
     def _take_group(self, stage: Ready) -> Executing | None:
         """Go on to the next proposals. None: there are none to execute."""
-        while self._order.queued:
+        while self._order.line:
             if group := self._order.take_group():
                 self._stage = executing = stage.execute(group)
                 return executing
-            # It is a retry, it has a gap before it, its session has ended, or its condition has failed.
-            self._leave_to_core(self._order.take_next())
+            if (work := self._order.take_next()) is not None:
+                # It is a retry, it has a gap before it, its session has ended, or its condition has failed.
+                self._leave_to_core(work)
         return None
+
+    def _is_turn_over(self, stage: Executing) -> bool:
+        """The time of a job counts only when it has ended."""
+        return self._runner.running is None and self._order.is_turn_over(stage.group, is_short=stage.is_short)
+
+    def _end_turn(self, stage: Executing) -> None:
+        """Let the next client of the group go on. The state is kept, so it must have no effects that are not appended."""
+        first = stage.group[0]
+        if len(first.items) > first.appended:
+            first.must_end = True
+            return
+        if stage.recorder.interrupted:
+            stage.recorder.state.is_uncertain = True  # As at the end of its proposal, see `Job._execute`.
+        self._order.put_back(stage.take_first_client())
+        if not stage.group:
+            self._end_group(stage.finish())
+
+    def _end_group(self, next_stage: Ready | NoState) -> None:
+        self._stage = next_stage
+        if works := self._order.end_group():
+            self._give_back(works)
+
+    def _give_back(self, works: list[Work]) -> None:
+        """Their clients may be gone. A live one proposes them again in a moment, with the same numbers."""
+        for proposal in self._waiting.forget_all(work.rest for work in works):
+            self._engine.refuse(proposal, "transfer")
 
     def _append_finished(self) -> None:
         """Give the appender the calls that have their effects, unless it still has earlier ones. Then let it take one step."""
@@ -322,10 +365,13 @@ class Executor:
         if stage.origin != self._current_origin() or self._context.gate.refusal is not None:
             self._drop_state()  # The calls were executed on a state that is outdated or wrong.
             return
-        may_divide = not stage.is_short and self._raft.log.summary.rules >= Rule.DIVIDED_PROPOSALS
-        self._waiting.collect_parts(stage.group, may_divide=may_divide)
+        self._waiting.collect_parts(stage.group)
         if not stage.group:
-            self._stage = stage.finish()
+            self._end_group(stage.finish())
+        elif self._raft.log.summary.rules >= Rule.DIVIDED_PROPOSALS:
+            is_turn_over = self._is_turn_over(stage)
+            if is_turn_over or not stage.is_short:  # Otherwise it is not worth another message of the sender.
+                self._waiting.divide(stage.group[0], at_once=is_turn_over)
         if self._waiting.parts:
             basis, _ = stage.origin
             self._appender.begin(self._waiting.parts, basis)
@@ -336,6 +382,7 @@ class Executor:
         if now < self._next_report_ns:
             return
         self._next_report_ns = now + REPORT_NS
+        self._give_back(self._order.take_absent(now))
         if not self._appender.is_busy:
             self._append_bypassing()
         if self.is_busy or now - self._runner.began_ns < REPORT_NS:
@@ -371,24 +418,22 @@ class Executor:
         if isinstance(stage, Ready):
             return stage.recorder.state.is_uncertain or stage.is_too_large(self._renew_bytes)
         if isinstance(stage, Executing):
-            # A proposal that has begun is finished on the same state.
-            return stage.recorder.state.is_uncertain and not stage.group[0].items
+            # A proposal that has begun its turn ends it on the same state.
+            first = stage.group[0]
+            return stage.recorder.state.is_uncertain and len(first.items) == first.turn_start
         return False
 
     def _new_recorder(self) -> Recorder:
         summary = self._raft.log.summary
         state = LeaderState(self.objects.program, summary.rules)
         state.check_types(summary.machine_version, self._peers.have_same_types)
-        return Recorder(state, roles_of(state.program), self._context.local.commands.read)
+        return Recorder(state, roles_of(state.program), self._context.local.commands.read, self.timer_pauses)
 
     def _drop_state(self) -> None:
         """Abandon the running job, and forget all effects that the appender has not got. Their proposals are queued again."""
         self._runner.abandon()
-        group = self._stage.group
-        self._stage = NoState()
-        for work in group:
-            work.discard_effects()
-        self._order.put_back(group)
+        self._order.put_back(self._stage.group)
+        self._end_group(NoState())
 
     # -- entries that belong to no call
 

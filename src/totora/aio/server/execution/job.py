@@ -13,7 +13,7 @@ from ....ports import Clock
 from ...api.execution import Execution
 from ...host.attempts import Attempts, Call
 from .deadlines import Deadlines
-from .work import Work
+from .work import Spent, Work
 
 SLICE_NS: Final = 2_500_000
 """A job begins no call after this time. So the calls before it are appended, and the next ones get a new time."""
@@ -33,6 +33,7 @@ class Job:
     call: the identity of that command; None: it has begun none.
     error: a fault of the node itself, which must stop it.
     is_short: it runs on the event loop.
+    spent: the durations of the calls that have ended.
     """
 
     def __init__(
@@ -59,11 +60,13 @@ class Job:
             self._works.append((work, work.items))
         self.warnings: Final[list[Callable[[Callable[..., None]], None]]] = []
         self.error: Exception | None = None
+        self.spent: Final[list[Spent]] = []
 
         # The current call:
         self._work = works[0]
         self._position = 0
         self._began_ns = began_ns
+        self._command = ""
         self.name = "a command"
         self.timer = 0
         self.call: Call | None = None
@@ -88,13 +91,14 @@ class Job:
         until_ns = awake_ns + SLICE_NS
         # Deadlines are times of `now_ns`. With this offset, one reading of a clock is enough for each call.
         offset_ns = self._began_ns - awake_ns
+        spent: Spent | None = None
         for work, items in self._works:
-            if not items:
+            if len(items) == work.turn_start:
                 if recorder.state.is_uncertain:
                     return  # The next proposal needs a new state.
                 recorder.state.room_bytes = EFFECTS_BYTES_MAX
                 work.began_ns = awake_ns
-            elif work.failures:
+            if work.failures:
                 # The failures among its appended calls count too, although an earlier recorder may have had them.
                 earlier_failures = sum(position < len(items) for position in work.failures)
                 recorder.interrupted = max(recorder.interrupted, earlier_failures)
@@ -102,6 +106,7 @@ class Job:
             for position in range(len(items), len(work.calls)):
                 self._position = position
                 self._began_ns = awake_ns + offset_ns
+                self._command = ""
                 item = recorder.record(work.calls[position], work.proposal.matches)
                 if current.is_expired:
                     return  # The job is abandoned, and its state is dropped.
@@ -111,9 +116,19 @@ class Job:
                 if recorder.interrupted and len(items) == len(work.calls):
                     # The next command may end the process too, so it waits until this outcome is committed.
                     recorder.state.is_uncertain = True
+                began_ns = awake_ns
                 awake_ns = self._clock.awake_ns()
-                if awake_ns >= until_ns:
+                if spent is None or spent.work is not work or spent.command != self._command:
+                    spent = Spent(work, self._command, 0)
+                    self.spent.append(spent)
+                spent.duration_ns += awake_ns - began_ns
+                # A call that has hit the time limit has used up the turn of its client.
+                if awake_ns >= until_ns or position in work.failures:
                     return
+
+    def spent_until(self, now: int) -> list[Spent]:
+        """Like `spent`, with the call that is still running."""
+        return [*self.spent, Spent(self._work, self._command, now - self._began_ns)]
 
     def _is_late(self, name: str) -> bool:
         """A call that was interrupted keeps that error."""
@@ -127,11 +142,12 @@ class Job:
         work = self._work
         if self._position == 0 or work.failures:
             return True
-        return self._clock.awake_ns() - work.began_ns < ROUND_NS
+        return not work.must_end and self._clock.awake_ns() - work.began_ns < ROUND_NS
 
     def _begin(self, name: str, timer: int) -> None:
         """Code of the user is about to run. Raises the error of a call that must not be executed again."""
         self.name = name
+        self._command = name
         self.timer = timer
         failure = self._work.failures.get(self._position)
         # On a new state, the same call may fire another timer, which is not at fault.

@@ -18,9 +18,11 @@ from ..apply.progress import SLOW_NS
 from ..replica.context import Context
 from .deadlines import Deadlines
 from .job import Job
+from .order import CallOrder
 from .short_commands import ShortCommands
 from .stages import Executing
-from .work import Failure
+from .usage import Usage
+from .work import Failure, Spent
 
 ABANDONED_MAX: Final = 16
 """The node stops if more abandoned commands than this do not end."""
@@ -31,6 +33,7 @@ class Runner:
 
     A job of short commands runs on the event loop, so it has no time limit and is never abandoned.
 
+    order: learns how much time each client has used.
     on_end: the job has ended after `run` had returned.
     on_timeout: the job was abandoned at the time limit, and its current call must fail.
     on_slow: gets the name and the duration of a slow command.
@@ -43,6 +46,7 @@ class Runner:
         context: Context,
         objects: Objects,
         threads: CallThreads,
+        order: CallOrder,
         on_end: Callable[[], None],
         on_timeout: Callable[[Failure], None],
         on_slow: Callable[[str, int], None],
@@ -50,6 +54,7 @@ class Runner:
         self._context: Final = context
         self._clock: Final = context.clock
         self._threads: Final = threads
+        self._order: Final = order
         self._on_end: Final = on_end
         self._on_timeout: Final = on_timeout
         self._on_slow: Final = on_slow
@@ -57,6 +62,7 @@ class Runner:
         self._abandoned: Final[list[SupervisedCall]] = []
         self._moment: Moment | None = None
         self.deadlines: Final = Deadlines()
+        self.usage: Final = Usage(context.raft.state.id)
         self.running: SupervisedCall | None = None
         self.began_ns = 0
 
@@ -145,10 +151,17 @@ class Runner:
             raise job.error
         for warning in job.warnings:
             warning(self._context.applier.warn)
-        self.deadlines.took(job.name, duration_ns, self.began_ns + duration_ns)
+        ended_ns = self.began_ns + duration_ns
+        self.deadlines.took(job.name, duration_ns, ended_ns)
+        self._charge(job.spent, ended_ns)
         if duration_ns >= SLOW_NS:
             self._short.took_long(job.name)
             self._on_slow(job.name, duration_ns)
+
+    def _charge(self, spent: list[Spent], now: int) -> None:
+        for each in spent:
+            self._order.charge(each.work.client, each.duration_ns, now)
+            self.usage.add(each, now)
 
     def _ended(self, job: Job, call: SupervisedCall) -> None:
         if call is self.running:
@@ -168,5 +181,7 @@ class Runner:
             "or raise Settings.command_timeout_s"
         )
         failure = Failure(error, job.timer)
+        now = self._clock.now_ns()
+        self._charge(job.spent_until(now), now)
         self.abandon()
         self._on_timeout(failure)

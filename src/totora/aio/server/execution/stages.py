@@ -70,7 +70,8 @@ class Ready(Struct):
 class Executing(Struct):
     """One `Job` after the other executes the calls of a group.
 
-    group: the chosen proposals, in their order. Each leaves it when all its calls have gone to the `Appender`. It is never empty.
+    group: the chosen proposals, client by client. Each leaves it when all its calls have gone to the `Appender`, or when the turn
+        of its client is over. It is never empty.
     is_short: the latest job ran on the event loop.
     """
 
@@ -79,6 +80,16 @@ class Executing(Struct):
     call_count: int
     group: deque[Work]
     is_short: bool = False
+
+    def take_first_client(self) -> list[Work]:
+        """Remove the proposals of the client whose turn it is. Their calls count again when they are chosen again."""
+        client = self.group[0].client
+        works: list[Work] = []
+        while self.group and self.group[0].client == client:
+            work = self.group.popleft()
+            self.call_count -= work.rest.count
+            works.append(work)
+        return works
 
     def finish(self) -> Ready:
         return Ready(self.origin, self.recorder, self.call_count)

@@ -14,7 +14,7 @@ from .work import Part, Work
 
 WAITING_MAX: Final = 65_536
 WAITING_BYTES_MAX: Final = 64 << 20
-"""Further proposals are refused as overloaded."""
+"""Further proposals are refused as overloaded. A client that has none gets twice the room, so that others cannot keep it out."""
 
 RETRIES_MAX: Final = 4
 """So many retries of a proposal get a response. Its sender only waits for the latest one."""
@@ -46,6 +46,8 @@ class Waiting:
         self._calls_by_client: Final[dict[int, int]] = {}
         self._retries: Final[dict[tuple[int, int], tuple[Proposed, ...]]] = {}
         """Of each proposal, by its session and its first sequence number."""
+        self._unasked: Final[dict[tuple[int, int], Work]] = {}
+        """The divided proposals whose sender has not proposed the rest again, by the numbers of that rest."""
 
     def has_client(self, work: Work) -> bool:
         """Whether a proposal of the same client waits, perhaps in an earlier session."""
@@ -56,9 +58,9 @@ class Waiting:
         return (proposal.session, proposal.sequence) in self._retries
 
     def unappended(self, group: Iterable[Work]) -> list[Proposed]:
-        """All proposals, in the order in which they will be appended."""
+        """All proposals. Those of each client are in the order in which they will be appended."""
         finished = [part.proposal for part in self.parts]
-        return finished + [work.rest for work in (*group, *self._order.queued)]
+        return finished + [work.rest for work in (*group, *self._order.queued())]
 
     def last_attempts(self, group: Iterable[Work]) -> list[Proposed]:
         """For each client that understands reports, the attempt that will get the last response."""
@@ -72,7 +74,8 @@ class Waiting:
 
     def add(self, work: Work) -> bool:
         """Queue a proposal. Returns False if there is no room."""
-        if len(self._order.queued) >= WAITING_MAX or self._size_bytes > WAITING_BYTES_MAX:
+        factor = 1 if work.client in self._calls_by_client else 2
+        if self._order.size >= factor * WAITING_MAX or self._size_bytes > factor * WAITING_BYTES_MAX:
             return False
         proposal = work.proposal
         self._order.add(work)
@@ -91,10 +94,16 @@ class Waiting:
             self._size_bytes -= len(retries[0].body)
             retries = retries[1:]
         self._retries[key] = retries
+        if (work := self._unasked.pop(key, None)) is not None:
+            work.unconfirmed_parts = 0
+            self._order.resume(work.client)
 
     def forget(self, proposal: Proposed) -> tuple[Proposed, ...]:
         """The proposal is appended or refused. Returns its retries, which still need a response."""
-        retries = self._retries.pop((proposal.session, proposal.sequence), ())
+        key = proposal.session, proposal.sequence
+        retries = self._retries.pop(key, ())
+        if key in self._unasked:
+            del self._unasked[key]
         client = proposal.session & HOLDER_MASK
         if other_calls := self._calls_by_client.pop(client) - proposal.count:
             self._calls_by_client[client] = other_calls
@@ -103,28 +112,29 @@ class Waiting:
             self._size_bytes -= len(each.body)
         return retries
 
-    def collect_parts(self, group: deque[Work], *, may_divide: bool) -> None:
-        """Move the calls that have their effects from the start of the group to `parts`. A job may finish more meanwhile."""
-        while group:
-            work = group[0]
-            executed = len(work.items)
-            if executed < len(work.calls):
-                if may_divide and executed > work.appended:
-                    self._divide_when_due(work, executed)
-                return
-            group.popleft()
+    def collect_parts(self, group: deque[Work]) -> None:
+        """Move the proposals whose calls all have their effects from the start of the group to `parts`."""
+        while group and len(group[0].items) == len(group[0].calls):
+            work = group.popleft()
             self.parts.append(Part(work.rest, work.items[work.appended :]))
 
-    def _divide_when_due(self, work: Work, executed: int) -> None:
+    def divide(self, work: Work, *, at_once: bool) -> None:
+        """Move the finished calls of a proposal to `parts`, if they have waited long enough. A job may finish more meanwhile."""
+        executed = len(work.items)
+        if not work.proposal.is_divisible or not work.appended < executed < len(work.calls):
+            return
+        if at_once or self._has_waited(work):
+            self._unasked.pop((work.rest.session, work.rest.sequence), None)
+            self.parts.append(work.divide(executed))
+            key = work.rest.session, work.rest.sequence
+            self._retries.setdefault(key, ())
+            self._unasked[key] = work
+
+    def _has_waited(self, work: Work) -> bool:
         now = self._clock.now_ns()
         if not work.divide_ns:
             work.divide_ns = now + PART_NS + PART_CALL_NS * work.rest.count
-        # The rest of a divided proposal is not divisible itself. Only its retry is, so that shows that the sender asks for it.
-        is_awaited = self._last_attempt(work.rest).is_divisible
-        due_ns = work.divide_ns if is_awaited else work.divide_ns + ABSENT_NS
-        if work.proposal.is_divisible and now >= due_ns:
-            self.parts.append(work.divide(executed))
-            self._retries.setdefault((work.rest.session, work.rest.sequence), ())
+        return now >= work.divide_ns + (ABSENT_NS if work.unconfirmed_parts else 0)
 
     def forget_parts(self) -> list[Proposed]:
         """The parts are appended or refused. Returns their retries."""
@@ -140,4 +150,8 @@ class Waiting:
         if with_parts:
             proposals[:0] = [part.proposal for part in self.parts]
             self.parts = []
+        return self.forget_all(proposals)
+
+    def forget_all(self, proposals: Iterable[Proposed]) -> list[Proposed]:
+        """Returns each of them, followed by its retries."""
         return [each for proposal in proposals for each in (proposal, *self.forget(proposal))]

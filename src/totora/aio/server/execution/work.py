@@ -28,6 +28,14 @@ class Part(Struct):
     items: list[bytes]
 
 
+class Spent(Struct):
+    """The time that a job has spent on successive calls of one proposal. command: empty if no code of the user has run."""
+
+    work: Work
+    command: str
+    duration_ns: int
+
+
 class Work:
     """The position of a call is its index in `calls`. The calls before position `len(items)` are executed.
 
@@ -37,7 +45,9 @@ class Work:
     failures: by position, the calls that have hit the time limit, and must not be executed again.
     appended: the number of calls that have left in a `Part`.
     rest: a proposal of the other calls. It is `proposal` itself unless that was divided.
-    began_ns: when the execution of the first call began.
+    unconfirmed_parts: the number of parts that have left since its sender last proposed `rest`.
+    turn_start: the position at which its present or next turn begins. began_ns: when the execution of that call began.
+    must_end: its turn is over, but it cannot be divided. It then fires no further timer.
     divide_ns: when the finished calls stop waiting for the others; 0: none waits.
     safe_ns: none of its calls is late before this time, see `Deadlines`.
     """
@@ -50,10 +60,13 @@ class Work:
         "divide_ns",
         "failures",
         "items",
+        "must_end",
         "names",
         "proposal",
         "rest",
         "safe_ns",
+        "turn_start",
+        "unconfirmed_parts",
     )
 
     def __init__(self, proposal: Proposed) -> None:
@@ -71,16 +84,26 @@ class Work:
         self.failures: Final[dict[int, Failure]] = {}
         self.appended = 0
         self.rest = proposal
+        self.unconfirmed_parts = 0
+        self.turn_start = 0
         self.began_ns = 0
+        self.must_end = False
         self.divide_ns = 0
         shortest_ns = proposal.remaining_ns
         for _, timeout_ns in proposal.timeouts:
             shortest_ns = min(shortest_ns, timeout_ns)
         self.safe_ns: Final = proposal.arrived_ns + shortest_ns // 2
 
-    def discard_effects(self) -> None:
-        """Have the calls that are not appended executed again. The list is a new one, which an abandoned job cannot add to."""
-        self.items = self.items[: self.appended]
+    @property
+    def awaits_failure(self) -> bool:
+        """Whether a call has hit the time limit, and does not have that error as its outcome yet."""
+        return bool(self.failures) and max(self.failures) >= len(self.items)
+
+    def end_turn(self) -> None:
+        """The calls that are not appended will be executed in another turn, even if they have effects now."""
+        self.items = self.items[: self.appended]  # A new list, which an abandoned job cannot add to.
+        self.turn_start = self.appended
+        self.must_end = False
 
     def divide(self, stop: int) -> Part:
         """Take the calls before this position. They get the response, so the rest has no sender until it is proposed again."""
@@ -96,5 +119,6 @@ class Work:
             body=join_payloads(others),
         )
         self.appended = stop
+        self.unconfirmed_parts += 1
         self.divide_ns = 0
         return Part(first, self.items[start:stop])

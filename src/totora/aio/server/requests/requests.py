@@ -197,6 +197,11 @@ class Requests:
     def admit(self) -> None:
         (self._gate or self._machine()).admit()
 
+    def fire_timers(self, payloads: Sequence[bytes], resolve: Resolve) -> None:
+        self._lifecycle.check_open()
+        self._engine.timers.submit(payloads, None, self.deadline_ns(None), resolve)
+        self._flusher.flush_soon()
+
     def renew(self, payload: bytes, timeout_s: float, resolve: Resolve) -> None:
         self._lifecycle.check_open()
         self._engine.renewals.submit((payload,), None, self.deadline_ns(timeout_s), resolve)

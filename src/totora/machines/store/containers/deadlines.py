@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, MutableMapping
+from heapq import merge
 from typing import Generic, Self, TypeVar
 
 from .sorted_keys import SortedKeys
@@ -20,6 +21,7 @@ class Deadlines(Generic[K]):
     def __init__(self, ends: MutableMapping[K, int]) -> None:
         self._ends: MutableMapping[K, int] = ends
         self.hidden: dict[K, None] = {}
+        self._hidden_order: SortedKeys[tuple[int, K]] = SortedKeys()
         self._order: SortedKeys[tuple[int, K]] = SortedKeys((end_ns, key) for key, end_ns in ends.items())
 
     def __reduce__(self) -> tuple[type[Self], tuple[dict[K, int]]]:
@@ -44,12 +46,14 @@ class Deadlines(Generic[K]):
     def _unlist(self, key: K, end_ns: int) -> None:
         if key in self.hidden:
             del self.hidden[key]
+            self._hidden_order.remove((end_ns, key))
         else:
             self._order.remove((end_ns, key))
 
     def hide(self, key: K) -> None:
         self._unlist(key, self._ends[key])
         self.hidden[key] = None
+        self._hidden_order.add((self._ends[key], key))
 
     def show_all(self) -> None:
         for key in list(self.hidden):
@@ -64,6 +68,10 @@ class Deadlines(Generic[K]):
     def in_order(self) -> Iterator[tuple[int, K]]:
         """The deadlines with their keys, the earliest first."""
         return iter(self._order)
+
+    def all_after(self, end_ns: int, key: K) -> Iterator[tuple[int, K]]:
+        """Like `in_order`, for those that follow this deadline, including the hidden ones."""
+        return merge(self._order.after((end_ns, key)), self._hidden_order.after((end_ns, key)))
 
     def earliest(self) -> int | None:
         """The earliest deadline; None: there is none."""

@@ -1,0 +1,93 @@
+"""`TimerPauses`: timers that keep hitting the time limit run less and less often, because each run blocks all commands."""
+
+from __future__ import annotations
+
+from typing import Final, NamedTuple, TypeAlias
+
+from ..classes.timers import REPEATING_IDS
+
+DOUBLINGS_MAX: Final = 6
+"""The longest pause is 64 time limits, which is 53 minutes by default."""
+
+STEP_LIMITS: Final = 4
+"""A timer is postponed by at most so many time limits at once. So it runs soon when a corrected release leads."""
+
+RECORDS_MAX: Final = 1_024
+"""Beyond this, the oldest record is forgotten."""
+
+Key: TypeAlias = int | str
+"""The ID of a repeating timer, or the name of a command for all its timers."""
+
+
+class Record(NamedTuple):
+    """interruptions: how many runs have hit the time limit. until_ns: the end of the pause after the last one."""
+
+    command: str
+    interruptions: int
+    until_ns: int
+
+
+class TimerPauses:
+    """Only the leader knows them. Times are those of commands.
+
+    The first interruption causes no pause, because it may be due to the arguments of one timer, or to a slow moment.
+
+    records: a job changes them in its thread, so other threads read a copy.
+    """
+
+    def __init__(self, limit_ns: int) -> None:
+        self._limit_ns: Final = limit_ns
+        self.records: Final[dict[Key, Record]] = {}
+
+    def postponed_to_ns(self, id: int, command: str, now_ns: int) -> int | None:
+        """The new time of a timer that is due; None: it may run."""
+        ends = (record.until_ns for record in map(self.records.get, (id, command)) if record is not None)
+        until_ns = max(ends, default=0)
+        if until_ns <= now_ns:
+            return None
+        return min(until_ns, now_ns + STEP_LIMITS * self._limit_ns)
+
+    def interrupted(self, id: int, command: str, now_ns: int) -> None:
+        # A repeating timer counts for its command only once. So it does not pause the others, unless they hang too.
+        if id not in self.records:
+            self._count(command, command, now_ns)
+        if id >= REPEATING_IDS:
+            self._count(id, command, now_ns)
+
+    def _count(self, key: Key, command: str, now_ns: int) -> None:
+        former = self.records.pop(key, None)
+        if former is None:
+            self.records[key] = Record(command, 1, now_ns)
+        else:
+            interruptions = former.interruptions + 1
+            self.records[key] = Record(command, interruptions, now_ns + self._pause_ns(interruptions))
+        if len(self.records) > RECORDS_MAX:
+            del self.records[next(iter(self.records))]
+
+    def _pause_ns(self, interruptions: int) -> int:
+        return self._limit_ns << min(interruptions, DOUBLINGS_MAX)
+
+    def ended(self, id: int, command: str, now_ns: int) -> None:
+        """A run has ended within the time limit.
+
+        That alone proves little, because only some of the timers may hang. So a record stays until there has been no
+        interruption for as long as the next pause would take.
+        """
+        for key in id, command:
+            record = self.records.get(key)
+            if record is not None and now_ns >= record.until_ns + self._pause_ns(record.interruptions + 1):
+                del self.records[key]
+
+    def forget(self, id: int, command: str) -> None:
+        """An operator has cancelled this timer, or all timers of this command."""
+        for key, record in list(self.records.items()):
+            if key == id or record.command == command:
+                del self.records[key]
+
+    def paused(self, now_ns: int) -> dict[Key, Record]:
+        """Those that are paused. They count for one more time limit, because their next run has no outcome before that."""
+        return {
+            key: record
+            for key, record in dict(self.records).items()
+            if record.interruptions > 1 and now_ns < record.until_ns + self._limit_ns
+        }
