@@ -21,7 +21,7 @@ from typing import Final
 from bench.harness.folders import scratch
 from bench.harness.options import argument_parser
 from bench.harness.output import emit, reporting_failure
-from bench.workloads.mill import Mill
+from bench.workloads.mill import Mill, start_nodes
 from support.ports import free_addresses
 from support.processes import Processes
 from support.settling import settled
@@ -75,11 +75,8 @@ async def _offer(mills: Sequence[Mill], load: float, seconds: float) -> bool:
 
 async def measure(options: argparse.Namespace, folder: Path) -> bool:
     nodes, mills = free_addresses(3), [Mill() for _ in range(options.clients)]
-    listed = ",".join(f"{id}={host}:{port}" for id, (host, port) in nodes.items())
-    run = [sys.executable, "-m", "totora.cli", "run", "bench.workloads.mill:service", f"--nodes={listed}"]
     with Processes(folder) as processes:
-        for id in nodes:
-            processes.start(id, [*run, f"--id={id}", f"--data={folder / str(id)}"])
+        start_nodes(processes, nodes, folder)
         async with AsyncExitStack() as stack:
             for mill in mills:
                 await settled(await stack.enter_async_context(Client(nodes, objects=[mill])), processes)

@@ -232,6 +232,16 @@ def overload(results: Results) -> str:
     return _columns(results["overload"], "load", columns)
 
 
+def fairness(results: Results) -> str:
+    columns = {
+        "answered_percent": "modest client: answered, %",
+        "median_ms": "p50, ms",
+        "p99_ms": "p99, ms",
+        "flood_per_s": "flood: calls/s",
+    }
+    return _columns(results["fairness"], "clients", columns)
+
+
 def records(results: Results) -> str:
     titles = {
         "seconds": "time, s",
@@ -357,6 +367,7 @@ MEASURED_BY: Final[dict[Block, str]] = {
     sqlite: "sqlite",
     timers: "timers",
     overload: "overload",
+    fairness: "fairness",
     records: "records",
     operations: "operations",
     bulk_operations: "operations",

@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+import sys
 import time
+from collections.abc import Mapping
+from pathlib import Path
 
-from totora import Service, Transactional, command
+from support.processes import Processes
+from totora import Address, Service, Transactional, command
 
-__all__ = ["Mill"]
+__all__ = ["Mill", "start_nodes"]
 
 
 class Mill(Transactional):
@@ -16,6 +20,13 @@ class Mill(Transactional):
     def work(self, seconds: float) -> None:
         time.sleep(seconds)
         self.done += 1
+
+
+def start_nodes(processes: Processes, nodes: Mapping[int, Address], folder: Path) -> None:
+    listed = ",".join(f"{id}={host}:{port}" for id, (host, port) in nodes.items())
+    run = [sys.executable, "-m", "totora.cli", "run", "bench.workloads.mill:service", f"--nodes={listed}"]
+    for id in nodes:
+        processes.start(id, [*run, f"--id={id}", f"--data={folder / str(id)}"])
 
 
 def __getattr__(name: str) -> Service:
