@@ -8,10 +8,11 @@ from pathlib import Path
 
 import pytest
 
-from totora import Context, Service, Settings, Transactional, command, query
+from totora import Context, InvalidRequest, Service, Settings, Transactional, command, query
 from totora.environment import DEV_NODES
 from totora.machines.classes import schedules
 from totora.machines.objects import Objects
+from totora.objects import Queue
 from totora.sim import Cluster
 
 
@@ -29,6 +30,10 @@ class Shop(Transactional):
     @command
     def once(self, name: str) -> int:
         return Context(self).after(1, self.tick, name)
+
+    @command
+    def cancel(self, id: int) -> bool:
+        return Context(self).cancel(id)
 
     @command
     def set_broken(self, is_broken: bool) -> None:
@@ -53,7 +58,10 @@ service = Service(shop)
 
 @pytest.fixture(params=["leader", "all"])
 def cluster(request):
-    with Cluster(1, seed=1, machine=Shop, settings=Settings(execute_on=request.param)) as cluster:
+    def machine():
+        return Objects([Shop(), Queue(str, "jobs")])
+
+    with Cluster(1, seed=1, machine=machine, settings=Settings(execute_on=request.param)) as cluster:
         yield cluster.start().settle()
 
 
@@ -90,12 +98,41 @@ def test_failures_are_bounded_and_saved_and_end_no_repetition(cluster, monkeypat
     cluster.advance(2.3).call(lambda _: shop.set_broken(False))
     assert cluster.advance(1).call(lambda _: shop.seen()) == ["b"]
     for id in cluster.ids:
-        (restored := Objects([Shop()])).restore(cluster.machine(id).snapshot())
+        (restored := Objects([Shop(), Queue(str, "jobs")])).restore(cluster.machine(id).snapshot())
         kept = restored.program.schedules
         assert (kept.failed_runs, dict(kept.periods)) == ({once[1]: 1, repeating: 2}, {repeating: 10**9})
         assert (
             "1 that are no longer kept), and the last one for Shop.tick raised ValueError" in kept.describe()
         )
+
+
+def test_operator_lists_timers_in_pages_and_cancels_them(cluster, monkeypatch):
+    monkeypatch.setattr(schedules, "PENDING_PAGE_MAX", 2)
+    whole = cluster.attach(Objects([shop := Shop(), jobs := Queue(str, "jobs")]))
+    operator = whole.program.schedules
+
+    async def listed(command=""):
+        pages = [await operator.pending(None, command)]
+        while pages[-1].last is not None:
+            pages.append(await operator.pending(pages[-1].last, command))
+        return [(each.id, each.period_ns) for page in pages for each in page.timers]
+
+    async def scenario(_):
+        await jobs.put("later", delay_s=0.5)
+        repeating = await shop.every(2, names=["r"])
+        once = [await shop.once(name) for name in "abc"]
+        assert await listed() == [*((id, 0) for id in once), (repeating, 2 * 10**9)]
+        assert await listed("Shop.once") == []
+        assert [await operator.cancel(once[0], "") for _ in range(2)] == [1, 0]
+        assert await shop.cancel(once[0]) is False, "the leader's next command sees that"
+        with pytest.raises(InvalidRequest, match="delayed job"):
+            await operator.cancel(0, "jobs.(delays).release")
+        assert (await operator.cancel(0, "Shop.tick"), await listed()) == (3, [])
+
+    cluster.call(scenario)
+    assert cluster.advance(5).call(lambda _: shop.seen()) == []
+    assert cluster.call(lambda _: jobs.count()).waiting == 1
+    assert not cluster.machine(1).program.schedules.periods
 
 
 @pytest.mark.parametrize("period_s", [0, -1, 1e-9, float("nan"), float("inf")])
@@ -127,3 +164,23 @@ def test_operator_retries_and_discards():
         service.advance(1)
         assert shop.seen.wait() == ["a", "c"]
         assert "timer" not in totora("status").stdout
+
+
+@pytest.mark.ci
+def test_operator_lists_and_cancels_on_the_command_line():
+    timers = "timers", "--objects=tests.service.test_schedules:service"
+    with service.testing():
+        repeating = shop.every.wait(3_600, names=["a"])
+        other = shop.every.wait(7_200, names=["b"])
+        first, _ = totora(*timers).stdout.splitlines()
+        assert first.startswith(f"{repeating} ")
+        assert first.endswith('Shop.tick(name="a") every 3,600 s')
+        assert totora(*timers, f"--cancel={repeating}").stdout == "cancelled 1 timer\n"
+        listed = json.loads(totora(*timers, "--json", "--command=Shop.tick").stdout)
+        assert (listed["id"], listed["every_s"]) == (other, 7_200)
+        for wrong, code in ("--cancel=Shop.tik", 1), ("--command=Shop.tik", 1), (f"--cancel={2**64}", 2):
+            refused = totora(*timers, wrong)
+            assert (refused.returncode, "Traceback" in refused.stderr) == (code, False)
+        assert json.loads(totora(*timers, "--cancel=Shop.tick", "--json").stdout) == {"cancelled": 1}
+        service.advance(8_000)
+        assert shop.seen.wait() == []

@@ -15,6 +15,9 @@ from ...types import BEHIND, SOURCE_CODE, Address, NodeId, NodeStatus, PeerStatu
 Statuses: TypeAlias = Mapping[NodeId, NodeStatus | RaftError]
 """The status of each node that was asked, or the reason why there is none."""
 
+USAGE_SHOWN_S: Final = 0.5
+"""A leader that has executed commands for less time is nearly idle, so the status leaves out who has sent them."""
+
 _PREFIX: Final = re.compile(r"^(node \d+):")
 
 _FINISHED_CALL: Final = re.compile(r"node \d+ took ")
@@ -91,6 +94,7 @@ def diagnose(found: Statuses, nodes: Mapping[NodeId, Address] | None = None) -> 
     for status in answered:
         lines += _problems_of(status)
     if leader is not None:
+        lines += leader.paused_timers
         lines += _stopped_voters(found, leader)
         lines += _unfinished_replacement(leader, nodes or {})
     lines += _failed_migration(answered)
@@ -151,6 +155,17 @@ def describe_calls(found: Statuses) -> Iterator[str]:
         if count := status.waiting_calls:
             yield f"node {status.id} has {count:,} running or waiting {'call' if count == 1 else 'calls'}"
         yield from filter(_FINISHED_CALL.match, status.slow)
+
+
+def describe_usage(found: Statuses) -> Iterator[str]:
+    """Who has used the leader lately. That is no problem by itself."""
+    leader = leader_of(found)
+    if leader is None:
+        return
+    for kind, busiest in ("clients", leader.busiest_clients), ("commands", leader.busiest_commands):
+        if sum(each.duration_s for each in busiest) >= USAGE_SHOWN_S:
+            listed = ", ".join(f"{each.name} ({each.duration_s:,.1f} s)" for each in busiest)
+            yield f"the busiest {kind} of the last minute: {listed}"
 
 
 def _failed_migration(answered: list[NodeStatus]) -> Iterator[str]:

@@ -12,10 +12,12 @@ from ...session.explain import explain
 from ...storage.snapshots import SnapshotFiles
 from ...types import NodeId, NodeStatus, PeerStatus, UpgradeStatus, format_address
 from ..api.members import lease_s_of, role_of
+from .execution.executor import Executor
 from .health.delays import Delays
 from .peers import Dispute
 from .replica.opening import Opened
 from .replica.replica import Replica
+from .timer_runner import TimerRunner
 
 
 def describe(
@@ -27,7 +29,6 @@ def describe(
     replica: Replica | None,
     delays: Delays,
     upgrade: UpgradeStatus,
-    waiting_calls: int,
 ) -> NodeStatus:
     """The state of a node, for users and monitoring."""
     raft = engine.raft
@@ -72,7 +73,6 @@ def describe(
         snapshot_index=0 if raft.snapshot is None else raft.snapshot.last_included_index,
         lease_s=lease_s_of(configuration),
         upgrade=upgrade,
-        waiting_calls=waiting_calls,
         records_checksum=0 if replica is None else replica.context.local.records_checksum(),
         removed=tuple(id for id in configuration.removed if configuration.member(id) is None),
     )
@@ -89,6 +89,19 @@ def _with_history(status: NodeStatus, files: SnapshotFiles, replica: Replica) ->
     index = oldest.last_included_index
     return msgspec.structs.replace(
         status, history_index=index, history_time_s=files.times_ns.get(index, 0) / 1e9
+    )
+
+
+def with_execution(
+    status: NodeStatus, executor: Executor, timers: TimerRunner | None, now: int
+) -> NodeStatus:
+    is_leader = status.role == "leader"
+    return msgspec.structs.replace(
+        status,
+        waiting_calls=executor.waiting_calls,
+        busiest_clients=executor.usage.busiest_clients(now),
+        busiest_commands=executor.usage.busiest_commands(now),
+        paused_timers=timers.describe_pauses(executor.timer_pauses) if timers and is_leader else (),
     )
 
 

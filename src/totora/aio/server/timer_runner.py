@@ -13,6 +13,7 @@ from ...core.rules import Rule
 from ...errors import ConfigurationError, RaftError
 from ...machines.classes.metadata import name_of_call
 from ...machines.classes.timers import REPEATING_IDS, TIMERS
+from ...machines.effects.timer_pauses import TimerPauses
 from ...machines.program.program import Program
 from ...ports import Timer
 from ...session.groups import LENGTH_BYTES, Appended
@@ -40,6 +41,8 @@ RETRY_NS: Final = 100_000_000
 
 REFUSED_PAUSE_NS: Final = 60_000_000_000
 """Refused repeating timers are tried again after this time."""
+
+PAUSES_SHOWN_MAX: Final = 20
 
 
 class _Round(NamedTuple):
@@ -118,6 +121,23 @@ class TimerRunner(Observer):
             role.utc_ns(self.context.clock.now_ns()) if isinstance(role, Leader) else clocks.latest_utc_ns()
         )
         return max(utc_ns, self.timers.now_ns)
+
+    def describe_pauses(self, pauses: TimerPauses) -> tuple[str, ...]:
+        """Sentences for the status, those about commands first. Any thread may call this."""
+        now_ns = self.query_time_ns()
+        of_commands: list[str] = []
+        of_timers: list[str] = []
+        for key, record in pauses.paused(now_ns).items():
+            left_s = max(0, record.until_ns - now_ns) / 1e9
+            rest = (
+                f"paused for {left_s:,.0f} s, because {record.interruptions:,} runs have hit the time limit: "
+                f"correct the command, or run `totora timers --cancel {key}`"
+            )
+            if isinstance(key, str):
+                of_commands.append(f"the timers for {key} are {rest}")
+            elif key in self.timers.dues:  # A command may have cancelled it.
+                of_timers.append(f"the repeating timer {key} for {record.command} is {rest}")
+        return (*of_commands, *of_timers)[:PAUSES_SHOWN_MAX]
 
     def check(self) -> None:
         """Append the entries that are due, or wait for the next timer."""

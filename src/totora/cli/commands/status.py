@@ -17,6 +17,7 @@ from ...aio.remote.diagnosis import (
     describe_calls,
     describe_margins,
     describe_release,
+    describe_usage,
     diagnose,
     leader_of,
     spare_voters,
@@ -61,13 +62,15 @@ def status(options: ClusterOptions, explain: bool, check: bool) -> None:
     """Print the role, term, and last, commit and applied index of each node, and below them the problems of the cluster, for
     example why it has no leader. If there are snapshots, also the last entry in the newest one and the first entry that is kept.
     With a hold or after an upgrade, also the version of each node, the one in force, and whether going back is possible.
-    It also says how many more failures the cluster survives, and how far back the history for --at reaches.
+    It also says how many more failures the cluster survives, how far back the history for --at reaches, and which clients and
+    commands keep the leader busy.
 
     Without --check, it fails only if no node answers.
 
     --json: an object for each node, with id, address and either error or role, term, leader, last_index, commit_index,
     applied_index, durable_index, cluster_id, store_id, incarnation, volatile, peers, why, slow, member, upgrade, diverged,
     stuck, waiting_calls, abandoned_threads, release, lacks,
+    busiest_clients, busiest_commands, paused_timers,
     unacknowledged, first_index (the first entry that is kept) and snapshot_index (the last entry in the newest snapshot; 0: there
     is none), history_index, history_time_s, and spare_voters (the failures that the cluster survives). With --explain
     one object with sentences.
@@ -100,6 +103,7 @@ def _sentences(found: Statuses, nodes: Mapping[NodeId, Address]) -> list[str]:
         *describe_additions(found),
         *diagnose(found, nodes),
         *describe_calls(found),
+        *describe_usage(found),
     ]
 
 

@@ -1,0 +1,141 @@
+"""Timers take turns like a client, and back off if they hit the time limit."""
+
+import asyncio
+from dataclasses import replace
+from itertools import pairwise
+
+import pytest
+
+from tests.effects.mill import client_at
+from totora import Context, Transactional, command
+from totora.aio.remote.diagnosis import diagnose
+from totora.machines import Objects
+from totora.machines.classes.timers import REPEATING_IDS
+from totora.machines.effects import timer_pauses
+from totora.machines.effects.timer_pauses import TimerPauses
+from totora.sim import World
+from totora.sim.env.sleepers import Sleepers
+
+HANGS_MS = 10**9
+
+
+class Reports(Transactional):
+    def __init__(self, spend=None):
+        self._spend = spend
+        super().__init__()
+
+    @command
+    def repeat(self, period_s: float, duration_ms: int) -> int:
+        return Context(self).every(period_s, self.report, duration_ms)
+
+    @command
+    def plan(self, count: int, duration_ms: int) -> None:
+        for _ in range(count):
+            Context(self).after(0, self.report, duration_ms)
+
+    @command
+    def report(self, duration_ms: int) -> None:
+        self._spend(duration_ms)
+
+    @command
+    def sell(self) -> None:
+        pass
+
+
+def run(scenario):
+    """The time limit is 1 s. `scenario` gets the simulated times and the durations of all runs of timers."""
+    world = World(1, size=1)
+    world.sleepers = Sleepers(world.loop)
+    world.settings = replace(world.settings, command_timeout_s=1, segment_bytes=1 << 20)
+    runs = []
+
+    def spend(duration_ms):
+        runs.append((world.loop.now_ns / 1e9, duration_ms))
+        if duration_ms:
+            world.sleepers.sleep(min(duration_ms, 1_500) * 10**6)
+
+    world.machine = lambda: Objects([Reports(spend)])
+
+    async def whole(_):
+        await world.start_all()
+        node = (await world.elected()).running
+        objects = Objects([reports := Reports()])
+        async with client_at(world, 1, objects):
+            await scenario(node, reports, objects.program.schedules, runs)
+
+    world.run(whole)
+
+
+def gaps_s(runs):
+    began_s = [time_s for time_s, duration_ms in runs if duration_ms == HANGS_MS]
+    return [round(later - earlier) for earlier, later in pairwise(began_s)]
+
+
+def test_repeating_timer_backs_off_alone_until_it_is_cancelled():
+    async def scenario(node, reports, operator, runs):
+        id = await reports.repeat(2, HANGS_MS)
+        await reports.repeat(5, 0)
+        await asyncio.sleep(21)
+        assert gaps_s(runs) == [2, 5, 9]
+        assert sum(duration_ms == 0 for _, duration_ms in runs) == 4
+        (sentence,) = node.status().paused_timers
+        assert sentence.startswith(f"the repeating timer {id} for Reports.report is paused")
+        assert sentence in diagnose({1: node.status()})
+        assert await operator.cancel(id, "") == 1
+        assert node.status().paused_timers == ()
+        await asyncio.sleep(20)
+        assert len(gaps_s(runs)) == 3
+
+    run(scenario)
+
+
+def test_timers_of_one_command_back_off_together_and_none_is_lost():
+    async def scenario(node, reports, _, runs):
+        await reports.plan(3, HANGS_MS)
+        await reports.plan(2, 0)
+        await asyncio.sleep(3)
+        assert node.status().paused_timers[0].startswith("the timers for Reports.report are paused")
+        await reports.sell.using(timeout_s=0.2)()
+        await asyncio.sleep(15)
+        assert gaps_s(runs) == [1, 5]
+        assert ([duration_ms for _, duration_ms in runs[3:]], node.status().paused_timers) == ([0, 0], ())
+
+    run(scenario)
+
+
+def test_slow_timers_take_turns_with_an_operator_who_cancels_them():
+    async def scenario(node, reports, operator, runs):
+        await reports.plan(600, 50)
+        first_index = node.status().last_index
+        for _ in range(10):
+            await asyncio.sleep(0.12)
+            before = len(runs)
+            await reports.sell()
+            assert len(runs) - before <= 2
+        assert node.status().last_index - first_index < 1_000, "few entries fire no timer"
+        assert node.status().busiest_clients[0].name == "timers"
+        cancelled = await operator.cancel.using(timeout_s=0.5)(0, "Reports.report")
+        await asyncio.sleep(1)
+        assert (len(runs) > 20, cancelled + len(runs)) == (True, 600)
+
+    run(scenario)
+
+
+def test_successes_between_interruptions_end_no_back_off():
+    pauses = TimerPauses(1)
+    pauses.interrupted(1, "A.b", 100)
+    pauses.ended(2, "A.b", 101)
+    pauses.interrupted(3, "A.b", 102)
+    assert [pauses.postponed_to_ns(4, name, 102) for name in ("A.b", "A.c")] == [106, None]
+    pauses.ended(4, "A.b", 106 + 8)
+    assert not pauses.records
+
+
+@pytest.mark.parametrize("is_repeating", [False, True])
+def test_pauses_of_many_timers_are_bounded(is_repeating, monkeypatch):
+    monkeypatch.setattr(timer_pauses, "RECORDS_MAX", 4)
+    pauses = TimerPauses(1)
+    for id in range(20):
+        pauses.interrupted(id + REPEATING_IDS * is_repeating, "A.b", 0)
+    assert len(pauses.records) <= 4
+    assert [pauses.postponed_to_ns(99, "A.b", now_ns) for now_ns in (0, 62, 64)] == [4, 64, None]
