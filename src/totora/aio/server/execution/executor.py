@@ -144,6 +144,11 @@ class Executor:
     def usage(self) -> Usage:
         return self._runner.usage
 
+    @property
+    def late_calls(self) -> int:
+        """The number of calls that have failed with Overloaded, because they could not be answered in time."""
+        return self._runner.deadlines.late_calls
+
     def unappended(self) -> list[Proposed]:
         return self._waiting.unappended(self._stage.group)
 
