@@ -78,6 +78,7 @@ def test_follower_applies_a_group_at_once(many):
     [
         "machines/transactions/transaction.py",
         "execution/job.py",
+        "Executor.applied",
         "encode_with_digests",
         "Calls.applied",
         "needed_version",

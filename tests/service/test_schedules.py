@@ -108,7 +108,7 @@ def test_failures_are_bounded_and_saved_and_end_no_repetition(cluster, monkeypat
 
 def test_operator_lists_timers_in_pages_and_cancels_them(cluster, monkeypatch):
     monkeypatch.setattr(schedules, "PENDING_PAGE_MAX", 2)
-    whole = cluster.attach(Objects([shop := Shop(), jobs := Queue(str, "jobs")]))
+    whole = Objects([shop := Shop(), jobs := Queue(str, "jobs")])
     operator = whole.program.schedules
 
     async def listed(command=""):
@@ -117,7 +117,8 @@ def test_operator_lists_timers_in_pages_and_cancels_them(cluster, monkeypatch):
             pages.append(await operator.pending(pages[-1].last, command))
         return [(each.id, each.period_ns) for page in pages for each in page.timers]
 
-    async def scenario(_):
+    async def scenario(node):
+        whole.bind(node)
         await jobs.put("later", delay_s=0.5)
         repeating = await shop.every(2, names=["r"])
         once = [await shop.once(name) for name in "abc"]

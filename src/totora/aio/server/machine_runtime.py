@@ -22,7 +22,7 @@ from .health.application import Application
 from .health.metrics import Metric
 from .job_types import JobTypes
 from .node_links import NodeLinks
-from .observers import Observer, Permanent
+from .observers import Observer
 from .replica.confirmation import Confirmation
 from .replica.context import Context
 from .replica.every_node.replay import replay
@@ -177,7 +177,7 @@ class ObjectsRuntime(MachineRuntime):
         yield Requirements(self.context.engine, self._objects, self.context.guard)
         yield from super().new_observers(requests)
         if self.executor is not None:
-            yield Permanent(self.executor.applied, self.executor.stop)
+            yield self.executor
         yield self.timers
         yield self._application
 

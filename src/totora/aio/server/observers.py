@@ -9,7 +9,7 @@ that every part with work is registered (`sim.checks.waiting`).
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 
 from ...types import LogIndex
 
@@ -39,24 +39,6 @@ class Observer(ABC):
     @abstractmethod
     def stop(self) -> None:
         """The node stops."""
-
-
-class Permanent(Observer):
-    """Passes every slice to a part that each command concerns."""
-
-    def __init__(self, applied: Callable[[LogIndex], None], stop: Callable[[], None]) -> None:
-        self._applied = applied
-        self._stop = stop
-
-    @property
-    def has_work(self) -> bool:
-        return True
-
-    def applied(self, index: LogIndex, /) -> None:
-        self._applied(index)
-
-    def stop(self) -> None:
-        self._stop()
 
 
 class Observers:

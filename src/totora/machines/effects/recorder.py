@@ -6,6 +6,8 @@ import enum
 from collections.abc import Callable
 from typing import Any, Final
 
+from msgspec import Struct
+
 from ...core.batch import Batch
 from ...core.version_numbers import program_of
 from ...errors import CommandInterrupted, InvalidRequest, Overloaded, VersionTooNew
@@ -95,6 +97,16 @@ def _role_of(kind: CallType) -> Role:
     return {KEYS: Role.KEYED, TIMERS: Role.TIMER, RECORDS: Role.IMPORT}.get(
         object_name(kind.replica), Role.OTHER
     )
+
+
+class _DueTimer(Struct, gc=False):
+    """converted: its call in the form of this release. now_ns: the time of its command."""
+
+    id: int
+    due_ns: int
+    call: bytes
+    converted: bytes
+    now_ns: int
 
 
 class _Undecodable(Exception):
@@ -377,56 +389,62 @@ class Recorder:
 
     def _fire(self, id: int) -> Effects:
         """Like `Timers.fire`. Without a `TimerFired` in the effects, the timer stays as it is."""
-        state = self.state
-        timers = state.timers
-        if self.interrupted or not self._may_fire():
-            return Effects(state.changes)
+        has_time = not self.interrupted and self._may_fire()
+        if has_time and (timer := self._choose_timer(id)) is not None:
+            self._run_timer(timer)
+        return Effects(self.state.changes)
+
+    def _choose_timer(self, id: int) -> _DueTimer | None:
+        """The timer that the entry for this one runs; None: it runs none."""
+        timers = self.state.timers
         pending = timers.pending(id)
         if pending is None:  # It has fired or was cancelled since this entry was made.
-            return Effects(state.changes)
+            return None
         due_ns, call = pending
-        now_ns = self._now_ns
-        if now_ns is None:
-            now_ns = self._now_ns = self._read_time()
-        if due_ns > now_ns:
-            return Effects(state.changes)
+        if self._now_ns is None:
+            self._now_ns = self._read_time()
+        if due_ns > self._now_ns:
+            return None
         earliest = timers.earliest(id, due_ns)
         if earliest != id:
-            id = earliest
             due_ns, call = timers.pending(earliest) or pending
         try:
-            converted, state.caller = timers.read(id, call)
+            converted, self.state.caller = timers.read(earliest, call)
         except Mismatch:  # A former leader has sent this entry. `TimerRunner` sets the timer aside.
-            return Effects(state.changes)
+            return None
+        return _DueTimer(earliest, due_ns, call, converted, self._now_ns)
 
-        self._name = name_of_call(call)
+    def _run_timer(self, timer: _DueTimer) -> None:
+        """Remove it, set its next run if it repeats, and execute its command."""
+        state = self.state
+        self._name = name_of_call(timer.call)
         # The command of a retried timer may be gone. It then fails again.
         role = self._roles.get(self._name, Role.USER)
         is_executed_here = role is Role.USER or self._name in self._undeclared
         self._count_job(role)
-        timers.remove(id)
-        state.changes.append(TimerFired(id, is_executed=is_executed_here))
-        next_run = timers.next_run(id, due_ns, call, now_ns)
+        state.timers.remove(timer.id)
+        state.changes.append(TimerFired(timer.id, is_executed=is_executed_here))
+        next_run = state.timers.next_run(timer.id, timer.due_ns, timer.call, timer.now_ns)
         if next_run is not None:
             state.keep([next_run], [], {})
-        if is_executed_here and not self._postpone_if_paused(id, call, now_ns):
-            try:
-                self._execute_timer(id, due_ns, call, converted)
-            except _POSTPONING as error:
-                self._postpone(id, call, now_ns, error)
-                raise
-            except CommandInterrupted:
-                self._pauses.interrupted(id, self._name, now_ns)
-                raise
-            if self._pauses.records:
-                self._pauses.ended(id, self._name, now_ns)
-        return Effects(state.changes)
+        if not is_executed_here or (self._pauses.records and self._postpone_if_paused(timer)):
+            return
+        try:
+            self._execute_timer(timer.id, timer.due_ns, timer.call, timer.converted)
+        except _POSTPONING as error:
+            self._postpone(timer.id, timer.call, timer.now_ns, error)
+            raise
+        except CommandInterrupted:
+            self._pauses.interrupted(timer.id, self._name, timer.now_ns)
+            raise
+        if self._pauses.records:
+            self._pauses.ended(timer.id, self._name, timer.now_ns)
 
-    def _postpone_if_paused(self, id: int, call: bytes, now_ns: int) -> bool:
+    def _postpone_if_paused(self, timer: _DueTimer) -> bool:
         """Like `_postpone`. Returns whether the timer is paused."""
-        due_ns = self._pauses.postponed_to_ns(id, self._name, now_ns) if self._pauses.records else None
+        due_ns = self._pauses.postponed_to_ns(timer.id, self._name, timer.now_ns)
         if due_ns is not None:
-            self.state.commit([TimerSet(id, due_ns, call, 0)], [], {})
+            self.state.commit([TimerSet(timer.id, due_ns, timer.call, 0)], [], {})
         return due_ns is not None
 
     def _read_time(self) -> int:

@@ -32,6 +32,7 @@ from ....machines.objects import Objects
 from ....machines.store.effects import GROUP_MAX
 from ....ports import CallThreads
 from ....types import LogIndex, Term
+from ..observers import Observer
 from ..peers import Peers
 from ..replica.confirmation import Confirmation
 from ..replica.context import Context
@@ -53,7 +54,7 @@ POLL_NS: Final = 10_000_000
 """While it cannot go on, it looks again at this interval, and whenever entries are applied."""
 
 
-class Executor:
+class Executor(Observer):
     """Gets every proposal of a leader whose program runs commands once.
 
     Each call is executed on the effects of all earlier ones. So if one of those does not reach the log, the leader's state is
@@ -101,6 +102,11 @@ class Executor:
         self._is_advancing = False
 
     # -- questions
+
+    @property
+    def has_work(self) -> bool:
+        """`abandon` frees all that a former leader has."""
+        return isinstance(self._raft.role, Leader)
 
     @property
     def is_active(self) -> bool:
@@ -152,14 +158,14 @@ class Executor:
     def unappended(self) -> list[Proposed]:
         return self._waiting.unappended(self._stage.group)
 
-    def outcomes_at(self, index: LogIndex, term: Term) -> list[object] | None:
-        """The outcomes of a committed batch, if this leader knows them before it has applied it, and may tell them."""
+    # -- events
+
+    def take_outcomes(self, index: LogIndex, term: Term) -> list[object] | None:
+        """Give away the outcomes of a committed batch, if this leader knows them before it has applied it, and may tell them."""
         gate = self._context.gate
         if gate.refusal is not None or gate.calls.is_held:
             return None
         return self._appender.answers.take(index, term)
-
-    # -- events
 
     def add(self, proposals: list[Proposed]) -> None:
         """Queue these proposals, unless they are retries or need no execution."""
@@ -200,8 +206,6 @@ class Executor:
 
     def applied(self, index: LogIndex) -> None:
         """The entries up to this index are applied."""
-        if not isinstance(self._raft.role, Leader) and not self._waiting.calls:
-            return  # `abandon` frees all that a former leader has.
         if self._appender.answers.batches:
             self._appender.answers.forget(index)
         stage = self._stage
@@ -348,28 +352,34 @@ class Executor:
             self._engine.refuse(proposal, "transfer")
 
     def _append_finished(self) -> None:
-        """Give the appender the calls that have their effects, unless it still has earlier ones. Then let it take one step."""
-        appender = self._appender
-        was_appending = appender.appending is not None
-        if not was_appending and isinstance(self._stage, Executing):
-            self._begin_appending(self._stage)
-        if appender.appending is None:
-            return
-        if not appender.step():
-            self._drop_state()  # It has the effects of a call that the core has refused.
-        if appender.appending is None:
-            if retries := self._waiting.forget_parts():
-                self.add(retries)
-            if was_appending:
-                self._append_bypassing()
+        """Go on with the effects that the appender has. If it has none, give it the calls that have their effects."""
+        if self._appender.appending is not None:
+            is_complete = self._append_step()
+            if is_complete:
+                self._append_bypassing()  # They could not come between the pieces.
+        elif isinstance(self._stage, Executing):
+            has_begun = self._begin_appending(self._stage)
+            if has_begun:
+                self._append_step()
 
-    def _begin_appending(self, stage: Executing) -> None:
+    def _append_step(self) -> bool:
+        """Returns whether the appender is free again."""
+        if not self._appender.step():
+            self._drop_state()  # It has the effects of a call that the core has refused.
+        if self._appender.appending is not None:
+            return False
+        if retries := self._waiting.forget_parts():
+            self.add(retries)
+        return True
+
+    def _begin_appending(self, stage: Executing) -> bool:
+        """Returns whether the appender has got any calls."""
         first = stage.group[0]
         if len(first.items) == first.appended:
-            return
+            return False
         if stage.origin != self._current_origin() or self._context.gate.refusal is not None:
             self._drop_state()  # The calls were executed on a state that is outdated or wrong.
-            return
+            return False
         self._waiting.collect_parts(stage.group)
         if not stage.group:
             self._end_group(stage.finish())
@@ -377,9 +387,11 @@ class Executor:
             is_turn_over = self._is_turn_over(stage)
             if is_turn_over or not stage.is_short:  # Otherwise it is not worth another message of the sender.
                 self._waiting.divide(stage.group[0], at_once=is_turn_over)
-        if self._waiting.parts:
-            basis, _ = stage.origin
-            self._appender.begin(self._waiting.parts, basis)
+        if not self._waiting.parts:
+            return False
+        basis, _ = stage.origin
+        self._appender.begin(self._waiting.parts, basis)
+        return True
 
     def _report_when_due(self) -> None:
         """Tell the senders that their calls wait for commands. A leader that waits for anything else may be stuck."""

@@ -23,9 +23,10 @@ ROUND_NS: Final = 500_000_000
 
 
 class Job:
-    """Executes calls in their order. It changes only its recorder's state, and the lists of items that it began with.
+    """Executes calls in their order. Their effects go only to its recorder's state, and to the lists of items that it began with.
 
-    So the event loop can abandon it at any time, even if it never ends.
+    So the event loop can abandon it at any time, even if it never ends. Until then, it also sets `Work.began_ns`, notes each
+    call in `Attempts`, and counts the late ones.
 
     began_ns: the present time.
     warnings: to be logged on the event loop.
@@ -62,6 +63,10 @@ class Job:
         self.error: Exception | None = None
         self.spent: Final[list[Spent]] = []
 
+        # Durations are times of `awake_ns`, and deadlines are times of `now_ns`. Each call reads only the first clock.
+        self._awake_ns = 0
+        self._offset_ns = 0
+
         # The current call:
         self._work = works[0]
         self._position = 0
@@ -89,44 +94,57 @@ class Job:
         recorder.enter(
             self._moment, self._begin, self._may_fire, self._refuse_if_late, gets_signals=self.is_short
         )
-        awake_ns = self._clock.awake_ns()
-        until_ns = awake_ns + SLICE_NS
-        # Deadlines are times of `now_ns`. With this offset, one reading of a clock is enough for each call.
-        offset_ns = self._began_ns - awake_ns
-        spent: Spent | None = None
+        self._awake_ns = self._clock.awake_ns()
+        self._offset_ns = self._began_ns - self._awake_ns
+        until_ns = self._awake_ns + SLICE_NS
         for work, items in self._works:
-            if len(items) == work.turn_start:
-                if recorder.state.is_uncertain:
-                    return  # The next proposal needs a new state.
-                recorder.state.room_bytes = EFFECTS_BYTES_MAX
-                work.began_ns = awake_ns
-            if work.failures:
-                # The failures among its appended calls count too, although an earlier recorder may have had them.
-                earlier_failures = sum(position < len(items) for position in work.failures)
-                recorder.interrupted = max(recorder.interrupted, earlier_failures)
-            self._work = work
+            if not self._begin_proposal(work, len(items)):
+                return
             for position in range(len(items), len(work.calls)):
                 self._position = position
-                self._began_ns = awake_ns + offset_ns
+                self._began_ns = self._awake_ns + self._offset_ns
                 self._command = ""
                 item = recorder.record(work.calls[position], work.proposal.matches)
                 if current.is_expired:
                     return  # The job is abandoned, and its state is dropped.
-                if self._attempts.running is not None:
-                    self._attempts.executed(len(item), is_in_group=not self.is_short)
-                items.append(item)
-                if recorder.interrupted and len(items) == len(work.calls):
-                    # The next command may end the process too, so it waits until this outcome is committed.
-                    recorder.state.is_uncertain = True
-                began_ns = awake_ns
-                awake_ns = self._clock.awake_ns()
-                if spent is None or spent.work is not work or spent.command != self._command:
-                    spent = Spent(work, self._command, 0)
-                    self.spent.append(spent)
-                spent.duration_ns += awake_ns - began_ns
+                self._end_call(item, items)
                 # A call that has hit the time limit has used up the turn of its client.
-                if awake_ns >= until_ns or position in work.failures:
+                if self._awake_ns >= until_ns or position in work.failures:
                     return
+
+    def _begin_proposal(self, work: Work, position: int) -> bool:
+        """Go on with its call at this position. Returns False if that needs a new state."""
+        recorder = self._recorder
+        if position == work.turn_start:
+            if recorder.state.is_uncertain:
+                return False
+            recorder.state.room_bytes = EFFECTS_BYTES_MAX
+            work.began_ns = self._awake_ns
+        if work.failures:
+            # The failures among its appended calls count too, although an earlier recorder may have had them.
+            earlier_failures = sum(failed < position for failed in work.failures)
+            recorder.interrupted = max(recorder.interrupted, earlier_failures)
+        self._work = work
+        return True
+
+    def _end_call(self, item: bytes, items: list[bytes]) -> None:
+        """Give the effects of the current call to the event loop, and note its duration."""
+        work = self._work
+        if self._attempts.running is not None:
+            self._attempts.executed(len(item), is_in_group=not self.is_short)
+        items.append(item)
+        if self._recorder.interrupted and len(items) == len(work.calls):
+            # The next command may end the process too, so it waits until this outcome is committed.
+            self._recorder.state.is_uncertain = True
+
+        ended_ns = self._clock.awake_ns()
+        duration_ns = ended_ns - self._awake_ns
+        self._awake_ns = ended_ns
+        last = self.spent[-1] if self.spent else None
+        if last is not None and last.work is work and last.command == self._command:
+            last.duration_ns += duration_ns
+        else:
+            self.spent.append(Spent(work, self._command, duration_ns))
 
     def spent_until(self, now: int) -> list[Spent]:
         """Like `spent`, with the call that is still running."""

@@ -24,6 +24,9 @@ PART_CALL_NS: Final = 100_000
 """Finished calls wait this long for the others of their proposal, plus the second time for each of those. Their sender
 must propose the rest again, which is not worth it for short commands."""
 
+PART_NS_MAX: Final = 600_000_000
+"""The sender then proposes the rest before it counts as silent (`order.SILENT_NS`), which would make the leader wait for it."""
+
 ABSENT_NS: Final = 1_000_000_000
 """They wait this much longer if the sender has not asked for them, because the session table keeps few batches for it."""
 
@@ -133,7 +136,7 @@ class Waiting:
     def _has_waited(self, work: Work) -> bool:
         now = self._clock.now_ns()
         if not work.divide_ns:
-            work.divide_ns = now + PART_NS + PART_CALL_NS * work.rest.count
+            work.divide_ns = now + min(PART_NS + PART_CALL_NS * work.rest.count, PART_NS_MAX)
         return now >= work.divide_ns + (ABSENT_NS if work.unconfirmed_parts else 0)
 
     def forget_parts(self) -> list[Proposed]:
