@@ -25,13 +25,13 @@ from bench.workloads.mill import Mill, start_nodes
 from support.ports import free_addresses
 from support.processes import Processes
 from support.settling import settled
+from support.waiting import eventually
 from totora import Client, NotAppended, OutcomeUnknown
 
 __all__ = ["main"]
 
 COMMAND_S: Final = 0.02
 MODEST_PER_S: Final = 10
-WARM_UP_S: Final = 0.5
 
 ANSWERED_MIN: Final = 0.99
 """The target: the share of the modest client's calls that succeed beside the flood."""
@@ -81,7 +81,7 @@ class _Flood:
                 caller.result()  # It has failed.
         before = sum(each <= began_s for each in self.answered_s)
         count = len(self.answered_s) - before
-        if not (before and count):
+        if not count:
             return 0.0
         return count / (self.answered_s[-1] - self.answered_s[before - 1])
 
@@ -106,7 +106,7 @@ async def measure(options: argparse.Namespace, folder: Path) -> bool:
 
             flood = _Flood(busy, options.queued)
             try:
-                await asyncio.sleep(WARM_UP_S)
+                await eventually("the flood has an answer", lambda: flood.answered_s)
                 began_s = time.monotonic()
                 await asyncio.sleep(options.seconds)
                 absent = dict.fromkeys(("answered_percent", "median_ms", "p99_ms"))

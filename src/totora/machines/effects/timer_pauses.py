@@ -41,8 +41,8 @@ class TimerPauses:
 
     def postponed_to_ns(self, id: int, command: str, now_ns: int) -> int | None:
         """The new time of a timer that is due; None: it may run."""
-        ends = (record.until_ns for record in map(self.records.get, (id, command)) if record is not None)
-        until_ns = max(ends, default=0)
+        records = self.records.get(id), self.records.get(command)
+        until_ns = max((each.until_ns for each in records if each is not None), default=0)
         if until_ns <= now_ns:
             return None
         return min(until_ns, now_ns + STEP_LIMITS * self._limit_ns)

@@ -198,7 +198,7 @@ class OverloadWorkload:
         async with client:
             while self.world.loop.now_ns < until_ns:
                 await self._flood(rng, handle, pick(rng, (1, 20)), self.patience_s)
-                await self.world.sleep(4 * rng.random())
+                await self.world.sleep(12 * rng.random())
 
     async def _flood(
         self, rng: random.Random, handle: MillObjects, duration_ms: int, timeout_s: float
