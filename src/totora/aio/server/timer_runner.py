@@ -13,6 +13,7 @@ from ...core.rules import Rule
 from ...errors import ConfigurationError, RaftError
 from ...machines.classes.metadata import name_of_call
 from ...machines.classes.timers import REPEATING_IDS, TIMERS
+from ...machines.effects.timer_pauses import TimerPauses
 from ...machines.program.program import Program
 from ...ports import Timer
 from ...session.groups import LENGTH_BYTES, Appended
@@ -29,6 +30,9 @@ ENTRIES_MAX: Final = 512
 LOADED_ENTRIES_MAX: Final = 16_384
 """The same limit while timers must keep up with a load."""
 
+ENTRIES_MIN: Final = 16
+"""The smallest limit while timers are too slow for their turn."""
+
 WAIT_MIN_NS: Final = 1_000_000
 WAIT_MAX_NS: Final = 1_000_000_000
 """The time is read again at least this often, because the clocks may be corrected."""
@@ -37,6 +41,8 @@ RETRY_NS: Final = 100_000_000
 
 REFUSED_PAUSE_NS: Final = 60_000_000_000
 """Refused repeating timers are tried again after this time."""
+
+PAUSES_SHOWN_MAX: Final = 20
 
 
 class _Round(NamedTuple):
@@ -74,6 +80,10 @@ class TimerRunner(Observer):
         self._is_sending = False
         self._sent_index: LogIndex = 0
         self._full_round: _Round | None = None
+        self._last_round: dict[int, int] = {}
+        """The times of the timers whose entries were sent last, by their IDs."""
+        self._turn_entries = LOADED_ENTRIES_MAX
+        """So many entries are likely to be of use within one turn of the timers."""
         program.group.on_timer = self.register
 
     @property
@@ -119,6 +129,23 @@ class TimerRunner(Observer):
         )
         return max(utc_ns, self.timers.now_ns)
 
+    def describe_pauses(self, pauses: TimerPauses) -> tuple[str, ...]:
+        """Sentences for the status, those about commands first. Any thread may call this."""
+        now_ns = self.query_time_ns()
+        of_commands: list[str] = []
+        of_timers: list[str] = []
+        for key, record in pauses.paused(now_ns).items():
+            left_s = max(0, record.until_ns - now_ns) / 1e9
+            rest = (
+                f"paused for {left_s:,.0f} s, because {record.interruptions:,} runs have hit the time limit: "
+                f"correct the command, or run `totora timers --cancel {key}`"
+            )
+            if isinstance(key, str):
+                of_commands.append(f"the timers for {key} are {rest}")
+            elif key in self.timers.dues:  # A command may have cancelled it.
+                of_timers.append(f"the repeating timer {key} for {record.command} is {rest}")
+        return (*of_commands, *of_timers)[:PAUSES_SHOWN_MAX]
+
     def check(self) -> None:
         """Append the entries that are due, or wait for the next timer."""
         self._stop_waiting()
@@ -157,8 +184,19 @@ class TimerRunner(Observer):
         )
         return max(count, min(others + max(0, added), LOADED_ENTRIES_MAX))
 
+    def _review_last_round(self) -> None:
+        """The entries after the end of a turn do nothing but fill the log. So send about as many as have fired."""
+        sent = self._last_round
+        self._last_round = {}
+        fired = sum(self.timers.dues.get(id) != due_ns for id, due_ns in sent.items())
+        if fired < len(sent):
+            self._turn_entries = max(2 * fired, ENTRIES_MIN)
+        elif sent:
+            self._turn_entries = min(2 * self._turn_entries, LOADED_ENTRIES_MAX)
+
     def _send_due(self, now_ns: int) -> None:
-        count = self._count_max()
+        self._review_last_round()
+        count = min(self._count_max(), self._turn_entries)
         due = self.timers.due(now_ns, count + 1)
         if self._sets_aside(due):
             self._wait(WAIT_MIN_NS)
@@ -169,9 +207,10 @@ class TimerRunner(Observer):
         count = max(1, min(count, room))
         full_round = _Round(self.context.raft.log.last_index + count, len(self.timers.dues) - count)
         self._full_round = full_round if len(due) > count else None
+        self._last_round = {id: self.timers.dues[id] for id, _ in due[:count]}
         self._is_sending = True
         try:
-            self._requests.submit(payloads[:count], None, None, self._sent)
+            self._requests.fire_timers(payloads[:count], self._sent)
         except RaftError as error:
             self._sent(error)
 
