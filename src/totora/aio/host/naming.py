@@ -24,6 +24,7 @@ Kind = Literal[
     "migration",
     "migration at the leader",
     "hook",
+    "check",
 ]
 
 _REMEDIES: Final[dict[Kind, str]] = {
@@ -46,6 +47,8 @@ _REMEDIES: Final[dict[Kind, str]] = {
     "start it with a corrected migration",
     "migration at the leader": "Commands wait meanwhile. The attempt fails when --migration-timeout, or "
     "Settings.migration_timeout_s, is over",
+    "check": "It decodes stored values with the code of this release. Timers or later entries wait at this node meanwhile. If "
+    "that never ends, correct the code that runs when such a value is created, and restart the node",
     "hook": "This node answers nothing meanwhile. If that never ends, stop the node with two signals, and start it with "
     "corrected code",
 }

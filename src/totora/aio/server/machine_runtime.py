@@ -12,6 +12,7 @@ from ...machines.program.signature import Signature, index_parameter
 from ...schema.catalog import Catalog
 from ...schema.schema import Schema
 from ...wire.entries import EntryCodec
+from ..host.task_runner import TaskRunner
 from .apply.applier import Applier
 from .apply.local_machine import LocalMachine, LocalObjects
 from .apply.progress import Surroundings
@@ -129,6 +130,7 @@ class ObjectsRuntime(MachineRuntime):
             around = replace(
                 around,
                 new_threaded=lambda calls, host: ThreadedQueries(objects, calls, node.supervisor, host),
+                tasks=TaskRunner(node.supervisor),
             )
         super().__init__(local, replace(around, read_time=self._query_time_ns), node, links)
         context, replica = self.context, self.replica

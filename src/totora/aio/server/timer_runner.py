@@ -22,6 +22,7 @@ from .observers import Observer
 from .replica.context import Context
 from .requests.releases import Releases
 from .requests.requests import Requests
+from .timer_arguments import TimerArguments
 
 ENTRIES_MAX: Final = 512
 """So many entries are appended at once. The next ones follow when these are executed, so other commands go in between."""
@@ -67,6 +68,7 @@ class TimerRunner(Observer):
         self._pause_ends_ns = 0
         self._rejected: Final[set[int]] = set()
         """Those whose arguments a validator has rejected. Interfaces do not show whether another release accepts them."""
+        self._arguments: Final = TimerArguments(context, program, self.check)
         self._is_stopped = False
         self._wake_up: Timer | None = None
         self._awaited_ns: int | None = None
@@ -116,7 +118,7 @@ class TimerRunner(Observer):
         """Append the entries that are due, or wait for the next timer."""
         self._stop_waiting()
         local, progress, raft = self.context.local, self.context.progress, self.context.raft
-        if self._is_sending or raft.role_name != "leader" or local.is_dry_run:
+        if self._is_sending or self._arguments.is_busy or raft.role_name != "leader" or local.is_dry_run:
             return
         # The entries that were sent last are one batch.
         is_executed = max(progress.command_index, progress.restored_index) >= self._sent_index
@@ -152,7 +154,9 @@ class TimerRunner(Observer):
 
     def _send_due(self, now_ns: int) -> None:
         count = self._count_max()
-        due = self.timers.due(now_ns, count + 1)
+        due = self._arguments.checked(self.timers.due(now_ns, count + 1))
+        if not due:  # Their arguments are being checked, and `check` follows.
+            return
         if self._sets_aside(due):
             self._wait(WAIT_MIN_NS)
             return
@@ -179,16 +183,11 @@ class TimerRunner(Observer):
             return False
         changed = [id for id, name in due if not types.is_unchanged(id, name, own)]
         found = dict.fromkeys(id for id in changed if types.mismatch(id, self.timers.calls[id], own))
-        local, calls = self.context.local, self.timers.calls
-        for command in dict.fromkeys(name for _, name in due):
-            ids = (id for id, name in due if name == command and id not in found)
-            problems = local.state.values.problems_in_timers(
-                command, ids, lambda id: types.read(id, calls[id], own)[0]
-            )
-            self._rejected.update(problems)
-            for id, problem in problems.items():
+        for id, command in due:
+            if problem := self._arguments.problems.get(id):
+                self._rejected.add(id)
                 found[id] = None
-                local.time.failed(command, ConfigurationError(problem))
+                self.context.local.time.failed(command, ConfigurationError(problem))
         if refused := self._program.refused_timers:
             again = [id for id, _ in due if refused.pop(id, None) == self.timers.dues[id]]
             self._refused.update(again)

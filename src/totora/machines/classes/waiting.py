@@ -37,7 +37,12 @@ def not_yet(replica: Replicated, why: str, *, key: Hashable = None, prefix: str 
     if prefix is not None and (key is not None or not isinstance(prefix, str)):
         raise TypeError("not_yet takes either a key, or a prefix that is a string")
     hash(key)  # An unhashable key must fail the query, not the node.
-    return Topic(object_here(replica).__totora__.waiters, key, prefix).not_yet(why)
+    own = object_here(replica).__totora__
+    if replica.__totora_transactional__:
+        # The event loop hashes and compares these, so they must not have methods of the user.
+        key = QueriesWoken.of(own.name, key).woken
+        prefix = None if prefix is None else str.__str__(prefix)
+    return Topic(own.waiters, key, prefix).not_yet(why)
 
 
 def wake(replica: Replicated, key: Hashable = None) -> None:

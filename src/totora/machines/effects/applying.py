@@ -53,16 +53,23 @@ class EffectsApplier:
         self._program: Final = program
         self._tables: Final = program.stores
         self._database: Final = program.database
+        self._usability: Final = program.usability
         self._before_catalog: Final = ChangesBeforeCatalog(program)
         """The changes of one entry can begin or end the catalog, so each change chooses anew."""
 
     def start(self, effects: Effects) -> object:
         """Apply the effects, and return the outcome of their call. Raises `steps.Unfinished` if there are many."""
         changes = effects.changes
-        if len(changes) == 1 and type(changes[0]) is RowsWritten:  # The usual command.
+        is_one_step = not self._database.observers  # Otherwise this release may have to check the rows.
+        if is_one_step and len(changes) == 1 and type(changes[0]) is RowsWritten:  # The usual command.
             self._write(changes[0])
             return _outcome_of(effects)
-        if len(changes) == 2 and type(changes[0]) is TimerFired and type(changes[1]) is RowsWritten:
+        if (
+            is_one_step
+            and len(changes) == 2
+            and type(changes[0]) is TimerFired
+            and type(changes[1]) is RowsWritten
+        ):
             self._fire(changes[0])  # The same command, called by a timer.
             self._write(changes[1])
             self._program.timers.end_firing()
@@ -80,6 +87,8 @@ class EffectsApplier:
                 yield from apply_change(self._program, cast(CatalogChange, change))
             else:
                 yield self._apply(change)
+                if self._usability.unread:
+                    yield from self._usability.read_written()
         self._program.timers.end_firing()
         if key is None:
             return _outcome_of(effects)
@@ -115,6 +124,7 @@ class EffectsApplier:
                 yield from apply_change(self._program, change)
             else:
                 yield self._apply(change)
+                yield from self._usability.read_written()
 
     def _apply(self, change: Change) -> int:
         """Make one change. Returns the number of items for `steps`."""

@@ -8,7 +8,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Container, Iterable, Iterator, Mapping
 from contextlib import suppress
-from typing import Any, Final
+from functools import partial
+from itertools import takewhile
+from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
@@ -36,7 +38,8 @@ from ..store.changes import (
 from ..store.containers.rows import Rows
 from ..store.database import Database, StoredTable, lost_in_conversion
 from ..store.effects import EffectsReader, RowRange
-from ..store.steps import Steps, finish
+from ..store.steps import Steps, finish, portions
+from ..store.tasks import as_task
 from ..transactions.indexes.definitions import Definitions
 from ..values.layout import layout_of
 from ..values.row_codec import RowCodec
@@ -65,6 +68,7 @@ class Usability:
     """code_of: gives the fingerprint of the code that decodes the values of a name; 0: there is none.
     is_edited: whether the other members have another release. A new host has no former program that would show this.
     findings: for each name whose values are all known to this release.
+    unread: the writes that the findings lack. Whoever changes the database must run `read_written` before the next change.
     """
 
     def __init__(self, release: Release, database: Database) -> None:
@@ -72,6 +76,7 @@ class Usability:
         self._database: Final = database
         self.code_of: Callable[[Name], int] = lambda name: 0
         self.findings: dict[Name, Findings] = {}
+        self.unread: list[Callable[[], Steps[None]]] = []
         self.is_edited: Callable[[], bool] = lambda: False
         self._compared: object = None
         self._was_edited = False
@@ -180,17 +185,23 @@ class Usability:
 
     def follow(self, change: CatalogChange | None = None) -> Steps[None]:
         """The database has got this change; None: it was restored."""
+        if change is None or self._database.catalog is None:
+            self.findings = {}
+            self.unread = []
         if self._database.catalog is None:
-            self.findings = {}
             return
-        if change is None:
-            self.findings = {}
+        yield from self.read_written()
         if isinstance(change, NameChange):
             names = [(change.owner, change.attribute)]
         else:
             names = [name for name in self._release.places if name not in self.findings]
         for name in names:
             yield from self._observe(name)
+
+    def read_written(self) -> Steps[None]:
+        """Add the values of the last change to the findings. Decoding them may run code of the user, so it is a step."""
+        while self.unread:
+            yield from self.unread.pop(0)()
 
     def _observe(self, name: Name) -> Steps[None]:
         """Renew the findings of a name. If its types do not decide, read its values, now and when they are written."""
@@ -226,7 +237,7 @@ class Usability:
         # Accepted values stay accepted. The change may have repaired a rejected one.
         are_accepted = known is not None and not known.rejected
         yield from reader.read(() if are_accepted else None)
-        self._database.observers[name] = lambda keys: finish(reader.read(keys))
+        self._database.observers[name] = lambda keys: self.unread.append(partial(reader.read, keys))
 
     def after(self, batches: Iterable[Batch]) -> Usability:
         """The same for the end of a log whose remaining batches these are. It applies them to a copy."""
@@ -263,6 +274,7 @@ class Usability:
             elif isinstance(change, CatalogChange):
                 finish(database.change(change))
                 finish(self.follow(change))
+            finish(self.read_written())
 
     def corrected(self, former: Catalog) -> Catalog:
         """The catalog of a data directory, without what its programs had and their cluster never did."""
@@ -279,6 +291,16 @@ class Usability:
         return self._database.catalog
 
 
+class _Verdict(NamedTuple):
+    """rejection: why this release would not keep a value. filled: the indexed fields that only decoding gives it."""
+
+    rejection: str | None = None
+    filled: tuple[str, ...] = ()
+
+
+_KEPT: Final = _Verdict()
+
+
 class _Reader:
     """Decodes values of one name as this release would, and keeps its findings up to date. rounds: an int became a float."""
 
@@ -288,6 +310,8 @@ class _Reader:
         self._database = database
         self._name = name
         self._store = place.store
+        self._hint = place.hint
+        self._task_name = f"the check of {place.attribute.label}"
         self._found = found
         attribute = place.attribute
         agreed = database.agreed[name]
@@ -314,34 +338,41 @@ class _Reader:
         if keys is None:
             found.rejected.clear()
             found.unindexed.clear()
-        for key, value in self._events(keys) if table is None else _rows(table, keys):
-            found.rejected.pop(key, None)
-            found.unindexed.pop(key, None)
-            if value and (reason := self._rejection(key, value)):
-                found.rejected[key] = reason
-            yield 1
+        for values in portions(self._events(keys) if table is None else _rows(table, keys)):
+            verdicts = yield from as_task(self._task_name, self._hint, partial(self._judge_all, values))
+            for (key, _), verdict in zip(values, verdicts, strict=True):
+                found.rejected.pop(key, None)
+                found.unindexed.pop(key, None)
+                if verdict.rejection:
+                    found.rejected[key] = verdict.rejection
+                if verdict.filled:
+                    found.unindexed[key] = None
+                    found.fields.update(verdict.filled)
         if not found.unindexed:
             found.fields.clear()
 
     def filled(self, key: Any, row: bytes) -> bytes:
         """A row with the indexed fields that decoding gives it."""
-        if self._store and not self._rejection(key, row) and key in self._found.unindexed:
+        if self._store and self._judge(key, row).filled:
             with suppress(InvalidRequest):
                 return self._store.encode(key, self._store.codec.decode(row), Checks.EITHER)
         return row
 
     def _events(self, latest: Iterable[int] | None) -> Iterator[tuple[int, bytes | None]]:
         stream = self._database.streams[self._name]
-        rejected = self._found.rejected
-        while rejected and (first := next(iter(rejected))) <= stream.history.dropped:
-            yield first, None
+        dropped = takewhile(lambda position: position <= stream.history.dropped, self._found.rejected)
+        yield from [(position, None) for position in dropped]
         if latest is None:
             positions = (each for run, _ in stream.history.runs(len(stream.events)) for each in run)
             yield from zip(positions, stream.events, strict=True)
         else:
             yield from zip(latest, stream.events[-1:], strict=False)
 
-    def _rejection(self, key: Any, stored: bytes) -> str | None:
+    def _judge_all(self, values: list[tuple[Any, bytes | None]]) -> list[_Verdict]:
+        """This may run in another thread, so it uses neither the database nor the findings."""
+        return [self._judge(key, value) if value else _KEPT for key, value in values]
+
+    def _judge(self, key: Any, stored: bytes) -> _Verdict:
         try:
             if self._store is not None and self._store.keys is not None:
                 self._store.keys.new(key)
@@ -350,25 +381,24 @@ class _Reader:
             if self._fitting is not None:
                 self._fitting(stored)
             if is_changed(self._codec.from_stored(data), value, self._layout):
-                return "decoding changes it"
+                return _Verdict("decoding changes it")
         except MemoryError:
             raise
         except Unfit:
-            return "a float would round it"
+            return _Verdict("a float would round it")
         except Exception as error:  # `__post_init__` may raise anything.
-            return f"decoding rejects it with {error!r:.200}"
-        if self._indexes is not None:
-            self._note_unindexed(key, self._indexes, data, value)
-        return None
+            return _Verdict(f"decoding rejects it with {error!r:.200}")
+        if self._indexes is None:
+            return _KEPT
+        return _Verdict(filled=tuple(self._filled_fields(self._indexes, data, value)))
 
-    def _note_unindexed(self, key: Any, indexes: Definitions, data: bytes, value: Any) -> None:
+    def _filled_fields(self, indexes: Definitions, data: bytes, value: Any) -> Iterator[str]:
         """An index is built from the stored bytes, so it would miss what decoding fills in."""
         stored = indexes.fields_in(data)
         decoded = indexes.fields_in(self._to_stored(encode(value)))
         for field, order in indexes.orders.items():
             if order.pack(getattr(stored, field, None)) != order.pack(getattr(decoded, field, None)):
-                self._found.unindexed[key] = None
-                self._found.fields.add(field)
+                yield field
 
 
 def _rows(table: StoredTable, keys: Iterable[Any] | None) -> Iterator[tuple[Any, bytes | None]]:

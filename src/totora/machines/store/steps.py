@@ -23,22 +23,25 @@ STEP_ITEMS: Final = 256
 
 
 class Unfinished(Exception):
-    """Raised in place of a result if the work needs more steps."""
+    """Raised in place of a result if the work needs more steps. last: what they have yielded last, such as a `Task`."""
 
-    def __init__(self, steps: Steps[Any]) -> None:
+    def __init__(self, steps: Steps[Any], last: int = STEP_ITEMS) -> None:
         self.steps: Final = steps
+        self.last: Final = last
 
 
 def advance(steps: Steps[T]) -> T:
     """Run one step, and return the result if it was the last. Otherwise raises Unfinished."""
     count = 0
+    last = 0
     try:
         while count < STEP_ITEMS:
-            count += next(steps)
+            last = next(steps)
+            count += last
     except StopIteration as end:
         result: T = end.value
         return result
-    raise Unfinished(steps)
+    raise Unfinished(steps, last)
 
 
 def finish(steps: Generator[object, None, T]) -> T:

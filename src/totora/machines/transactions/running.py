@@ -15,6 +15,7 @@ from ...core.batch import Batch
 from ...errors import ConfigurationError
 from ..store.database import Version
 from ..store.steps import STEP_ITEMS, Steps, Unfinished, advance
+from ..store.tasks import Task
 
 T = TypeVar("T")
 
@@ -182,11 +183,11 @@ def marked_steps(running: Running, steps: Steps[T]) -> Steps[T]:
         RUNNING[running] = None
         try:
             return advance(steps)
-        except Unfinished:
-            pass
+        except Unfinished as unfinished:
+            last = unfinished.last
         finally:
             del RUNNING[running]
-        yield STEP_ITEMS
+        yield last if type(last) is Task else STEP_ITEMS
 
 
 def require_moment(what: str) -> Moment:

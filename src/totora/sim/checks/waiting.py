@@ -45,7 +45,7 @@ def _has_answer(query: Query, runner: QueryRunner) -> bool:
     if topic and topic.reports_progress:
         return False  # A watch that is not woken loses the change, which its workload finds.
     try:
-        runner.ask(query.ask.message) if isinstance(query.ask, ThreadedQuery) else query.ask()
+        runner.ask(query.ask.decoded()) if isinstance(query.ask, ThreadedQuery) else query.ask()
     except Exception as error:
         return not isinstance(error, NotYet)
     return True

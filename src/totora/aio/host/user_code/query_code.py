@@ -11,9 +11,9 @@ from typing import Any, Final
 
 from ....machines.classes.call_types import CallType
 from ....machines.classes.replicated import Call, Replicated
+from .passive import CONSTANTS
 from .program import is_of_user, is_reserved
 from .references import each_once, enclosed_in, loaded_by, module_of, names_in, variables_of, wrapped_by
-from .short_code import CONSTANTS
 
 VALUES_MAX: Final = 20_000
 """A query that refers to more values is assumed to use plain objects."""

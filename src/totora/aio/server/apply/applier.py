@@ -21,6 +21,7 @@ from ....core.skipping import skips_to
 from ....errors import ConfigurationError, ProtocolError
 from ....machines.saving.reuse import require_former_set_up
 from ....machines.store.steps import Steps
+from ....machines.store.tasks import Task
 from ....machines.transactions.running import marked_steps
 from ....ports import Timer
 from ....types import LogIndex
@@ -322,7 +323,9 @@ class Applier:
 
     @property
     def _has_queries(self) -> bool:
-        return self.queries.has_ready and not self.progress.is_restoring
+        stage = self.progress.stage
+        awaits_task = isinstance(stage, InSteps) and stage.awaits_task
+        return self.queries.has_ready and not self.progress.is_restoring and not awaits_task
 
     def _execute_entries(self) -> bool:
         """Execute entries for one slice. Returns whether there is nothing more to do."""
@@ -350,6 +353,8 @@ class Applier:
             return steps
         stage = self.progress.stage
         if isinstance(stage, InSteps):
+            if stage.awaits_task:
+                return 0
             self._advance(stage)
             return 1
         if isinstance(stage, InBatch):
@@ -371,8 +376,18 @@ class Applier:
     def _advance(self, stage: InSteps) -> None:
         """Run up to the next `yield`, which follows a whole step (`marked_steps`)."""
         self.progress.stage = stage
-        if next(stage.steps, None) is None:
+        step = next(stage.steps, None)
+        if step is None:
             self.progress.stage = stage.then
+        elif type(step) is Task and self._around.tasks is not None:
+            # It has no time limit, because the entry is committed, and cannot fail.
+            on_end = partial(self._task_ended, stage)
+            stage.awaits_task = not self._around.tasks.run(step, self.progress.applied_index, on_end)
+
+    def _task_ended(self, stage: InSteps) -> None:
+        """If a snapshot has replaced the state meanwhile, nobody continues this stage."""
+        stage.awaits_task = False
+        self.wake()
 
     # -- beginning a batch
 

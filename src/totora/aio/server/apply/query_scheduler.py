@@ -14,7 +14,7 @@ from .local_machine import LocalMachine
 from .long_calls import LongCalls
 from .parked import Caller, Query
 from .query_runner import QueryRunner
-from .threaded_queries import Host, ThreadedQueries, ThreadedQuery
+from .threaded_queries import EncodedQuery, Host, ThreadedQueries, ThreadedQuery
 
 
 class QueryScheduler:
@@ -46,13 +46,16 @@ class QueryScheduler:
         """The time that queries have taken outside a slice. The applier resets it after each slice."""
 
     def decode(self, query: bytes) -> Any:
-        """Decode a query of a client. Raises InvalidRequest."""
+        """Decode a query of a client, or leave that to its thread. Raises InvalidRequest."""
         if self._codec is None:
             self._codec = EntryCodec(self._query_type, name="the machine's query type")
         try:
-            return self._codec.decode(query)
-        except ValueError as error:
-            raise InvalidRequest(f"this is not a query of the state machine: {error}") from error
+            message = None if self.threaded is None else self.threaded.message_to_decode_later(query)
+        except (ValueError, RecursionError) as error:
+            raise _invalid(error) from error
+        if message is None:
+            return _decoded(self._codec, query)
+        return EncodedQuery(message, partial(_decoded, self._codec, query))
 
     def judge(self, query: object) -> tuple[bool, bool]:
         """Whether a query is code of totora, and whether it is provably short."""
@@ -72,7 +75,7 @@ class QueryScheduler:
 
     def prepare(self, query: object, caller: Caller | None) -> Callable[[], object]:
         """The function `Query.ask`, whose type says whether the query runs in a thread."""
-        if self.threaded is None or not (method := self.threaded.method_of(query)).is_transactional:
+        if self.threaded is None or not (method := self.threaded.method_of(query)).may_get_thread:
             return partial(self.runner.ask, query)
         if method.is_short:
             return partial(self.runner.ask, query, caller is not None)
@@ -118,3 +121,14 @@ class QueryScheduler:
                 return
             if continues_query and self.runner.unfinished is None:  # Commands go before the next long query.
                 return
+
+
+def _decoded(codec: EntryCodec[Any], query: bytes) -> Any:
+    try:
+        return codec.decode(query)
+    except ValueError as error:
+        raise _invalid(error) from error
+
+
+def _invalid(error: Exception) -> InvalidRequest:
+    return InvalidRequest(f"this is not a query of the state machine: {error}")

@@ -52,10 +52,14 @@ class InThread(Struct):
 
 
 class InSteps(Struct):
-    """A command, or the preparation of a batch, has begun. The state is not consistent until its steps end."""
+    """A command, or the preparation of a batch, has begun. The state is not consistent until its steps end.
+
+    awaits_task: the last step was a `Task`, which still runs in a thread.
+    """
 
     steps: Steps[None]
     then: BetweenBatches | InBatch
+    awaits_task: bool = False
 
 
 class Lent(Struct):

@@ -113,14 +113,15 @@ class StoredValues:
         """The types after a saved state and its later batches. None: they have no catalog, or this program has plain classes."""
         return None
 
-    def problems_in_timers(
-        self, command: str, ids: Iterable[int], call_of: Callable[[int], bytes]
-    ) -> dict[int, str]:
-        """Those of these timers whose arguments the code rejects or changes. The calls have the form of this release."""
-        if (source := self._sources.get(f"timers {command}")) is None or not source.code.classes:
-            return {}
-        with marked():
-            return dict(_problems_in(source, (("timer", id, call_of(id)) for id in ids)))
+    def checks_timers_of(self, command: str) -> bool:
+        """Whether code of the user could reject or change the arguments of this command."""
+        source = self._sources.get(f"timers {command}")
+        return source is not None and bool(source.code.classes)
+
+    def problem_in_timer(self, id: int, command: str, call: bytes) -> str | None:
+        """How that code rejects or changes a call in the form of this release. Use it within `marked`, in any thread."""
+        source = self._sources[f"timers {command}"]
+        return next(_problems_in(source, iter([("timer", id, call)])), None)
 
     def problems(self) -> tuple[str, ...]:
         """The first value of each object or command that the code rejects or changes, edited or not."""
@@ -204,11 +205,11 @@ class ObjectValues(StoredValues):
 
 def _problem_in(source: _Source) -> str | None:
     with marked():
-        return next((problem for _, problem in _problems_in(source, source.values())), None)
+        return next(_problems_in(source, source.values()), None)
 
 
-def _problems_in(source: _Source, values: _Values) -> Iterator[tuple[Any, str]]:
-    """Each with its key. Use it within `marked`."""
+def _problems_in(source: _Source, values: _Values) -> Iterator[str]:
+    """Use it within `marked`."""
     if not source.code.classes:
         return
     decode, layout = decoder_of(source.hint), layout_of(source.hint)
@@ -226,11 +227,8 @@ def _problems_in(source: _Source, values: _Values) -> Iterator[tuple[Any, str]]:
                 continue
             classes, verb, cause = source.code.classes, "changes", ""
         yield (
-            key,
-            (
-                f"the __post_init__ or a validator of {' or '.join(kind.__name__ for kind in classes)} {verb} "
-                f"one of {source.description} ({what} {_shown(key)}{cause}): {source.remedy}"
-            ),
+            f"the __post_init__ or a validator of {' or '.join(kind.__name__ for kind in classes)} {verb} "
+            f"one of {source.description} ({what} {_shown(key)}{cause}): {source.remedy}"
         )
 
 

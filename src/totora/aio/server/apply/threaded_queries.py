@@ -12,21 +12,24 @@ from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, replace
-from functools import partial
-from typing import TYPE_CHECKING, Final, cast
+from functools import cached_property, partial
+from typing import TYPE_CHECKING, Final, NamedTuple, cast
 
-from ....errors import NodeStopped, NotYet, RaftError, Unavailable
-from ....machines.classes.metadata import numbers_of, waiters_of
+from ....errors import NodeStopped, NotYet, QueryFailed, RaftError, Unavailable
+from ....machines.classes.call_types import CallType
+from ....machines.classes.metadata import name_of_call, numbers_of, waiters_of
 from ....machines.classes.state_version import StateVersion
 from ....machines.classes.waiters import Wakes, topic_of
 from ....machines.transactions.query_view import QueryView
 from ....machines.transactions.running import HERE
 from ....ports import CallInterrupted, Clock
 from ....types import LogIndex
+from ....wire.client import error_of, failure
 from ....wire.results import EncodedAnswer, encode_answer
 from ...api.execution import Execution
 from ...host.naming import REPEAT_NS, Activity
 from ...host.supervisor import WAIT_NS, SupervisedCall, Supervisor, Terms
+from ...host.user_code.passive import is_passive, is_passive_value
 from ...host.user_code.query_code import may_use_plain_objects
 from ...host.user_code.short_code import is_short
 from ...system.rate_limit import RateLimiter
@@ -50,16 +53,23 @@ GROUP_MAX: Final = 256
 class Method:
     """What is known about a query method.
 
-    is_own: it is code of totora. is_short: see `short_code.is_short`. is_transactional: it gets a thread unless it is short.
+    is_own: it is code of totora. is_short: see `short_code.is_short`. may_get_thread: it gets a thread unless it is short.
     is_pinned: see `QueryView`. running: its slow calls.
     """
 
     name: str
     is_own: bool
     is_short: bool
-    is_transactional: bool
+    may_get_thread: bool
     is_pinned: bool
     running: int = 0
+
+
+class EncodedQuery(NamedTuple):
+    """A query whose arguments are not passive, so its thread decodes them. decode: raises InvalidRequest."""
+
+    message: type
+    decode: Callable[[], object]
 
 
 class ThreadedQuery:
@@ -76,6 +86,9 @@ class ThreadedQuery:
         self.answer: object = None
         self.error: Exception | None = None
         self.waits_until_ns: int | None = None
+
+    def decoded(self) -> object:
+        return self.message.decode() if isinstance(self.message, EncodedQuery) else self.message
 
     def __call__(self) -> object:
         answer, error, self.answer, self.error = self.answer, self.error, None, None
@@ -124,14 +137,27 @@ class _Group:
         threaded = _threaded(query)
         HERE.call.view, HERE.call.is_for_client = threaded.view, query.caller is not None
         try:
-            answer = self._objects.query(threaded.message)
-            threaded.answer = answer if query.caller is None else EncodedAnswer(encode_answer(answer))
+            threaded.answer = self._answer_of(threaded, is_for_client=query.caller is not None)
         except Exception as error:
             threaded.error = error
         except BaseException as error:  # A query has no effect, so it need not end the process.
             is_ours = isinstance(error, CallInterrupted)
             threaded.error = RuntimeError(f"{threaded.method.name} raised {type(error).__name__}")
             threaded.error.__cause__ = None if is_ours else error
+
+    def _answer_of(self, threaded: ThreadedQuery, *, is_for_client: bool) -> object:
+        """Describing or encoding an outcome may run code of the user too. So the event loop gets one that needs neither."""
+        try:
+            answer = self._objects.query(threaded.decoded())
+        except QueryFailed as error:
+            answer = error
+        except RaftError as error:
+            if is_for_client and not is_passive_value(error):
+                raise error_of(failure(0, error)) from None  # This is all that the client would get of it.
+            raise
+        except Exception as error:
+            answer = QueryFailed(error)
+        return EncodedAnswer(encode_answer(answer)) if is_for_client else answer
 
 
 @dataclass(slots=True, eq=False)
@@ -194,24 +220,50 @@ class ThreadedQueries:
         self._former_index: LogIndex = 0
         self._logged: Final = RateLimiter(REPEAT_NS)
 
-    def method_of(self, message: object) -> Method:
+    def method_of(self, query: object) -> Method:
+        message = query.message if type(query) is EncodedQuery else type(query)
         try:
-            return self._methods[type(message)]
+            return self._methods[message]
         except KeyError:
-            method = self._methods[type(message)] = self._analyze(type(message))
+            method = self._methods[message] = self._analyze(message)
             return method
 
     def _analyze(self, message: type) -> Method:
-        kind, is_own = self._objects.kind_of_query(message), self._objects.is_own_query(message)
+        kind = self._objects.kind_of_query(message)
+        if self._may_run_code_for_export(kind):
+            # It belongs to no object with versions, so commands wait for it.
+            return Method(message.__name__, is_own=False, is_short=False, may_get_thread=True, is_pinned=True)
+        is_own = self._objects.is_own_query(message)
         is_transactional = kind.replica.__totora_transactional__
         has_plain = not all(each.__totora_transactional__ for each in self._objects.listed.values())
         return Method(
             message.__name__,
             is_own=is_own,
             is_short=(is_transactional or not is_own) and is_short(kind),
-            is_transactional=is_transactional,
+            may_get_thread=is_transactional,
             is_pinned=is_transactional and has_plain and may_use_plain_objects(kind),
         )
+
+    def _may_run_code_for_export(self, kind: CallType) -> bool:
+        """The description of the records compares each attribute with its initial value. All else of an export uses bytes."""
+        program = self._objects.program
+        if kind.replica is not program.records or kind.method.name != "describe":
+            return False
+        places = program.release.places.values()
+        return not all(is_passive(each.hint) for each in places if each.store and each.store.keys is None)
+
+    @cached_property
+    def _decoded_later(self) -> dict[str, type]:
+        """By their names, the messages of the transactional queries whose arguments are not passive."""
+        return {
+            message.__name__: message
+            for message, kind in self._objects.program.queries.items()
+            if kind.replica.__totora_transactional__ and not is_passive(message)
+        }
+
+    def message_to_decode_later(self, query: bytes) -> type | None:
+        """The type of an encoded query, if only its thread may decode it. Raises ValueError, RecursionError."""
+        return self._decoded_later.get(name_of_call(query)) if self._decoded_later else None
 
     def took_long(self, name: str) -> None:
         """A call was slow. If it is a query that looked short, the next ones no longer count as short."""

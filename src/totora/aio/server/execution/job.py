@@ -12,6 +12,7 @@ from ....machines.transactions.running import CurrentCall, Moment
 from ....ports import Clock
 from ...api.execution import Execution
 from ...host.attempts import Attempts, Call
+from ...host.user_code.passive import passive_error
 from .deadlines import Deadlines
 from .work import Work
 
@@ -147,6 +148,9 @@ class Job:
             self._attempts.blocked(self.call)
 
     def _warn(self, *values: object, **fields: object) -> None:
+        for details in values:
+            if isinstance(details, dict) and "exc_info" in details:  # The event loop formats this error.
+                details["exc_info"] = passive_error(details["exc_info"])
         self.warnings.append(partial(_warn_with, values, fields))
 
 

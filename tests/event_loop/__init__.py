@@ -1,0 +1,1 @@
+"""Which code of the user runs on the event loop of a node."""

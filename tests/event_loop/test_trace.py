@@ -1,0 +1,224 @@
+"""Traces the event loops of a leader and a follower. The only code of the user there is that of calls which are proven short."""
+
+import asyncio
+import importlib.util
+import json
+import sys
+import threading
+from collections import defaultdict
+from concurrent.futures import Future
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+
+import pytest
+
+from support.ports import free_addresses
+from support.settling import agreed_leader
+from support.waiting import HANG_S, eventually_in_thread
+from tests.nodes import QUICK
+from tests.records.shop import Running, saved
+from totora import Client, Node, NotYet
+
+SOURCE = Path(__file__).with_name("program.py").read_text()
+EDITED = SOURCE.replace("LIMIT = 1_000", "LIMIT = 2_000").replace("# ADDED", "added: Record | None = None")
+MODULE = "traced_program"
+
+WITHOUT_CODE = {"PlainDataclass", "PlainStruct", "PlainModel"}
+SHORT = {(record, method) for record in WITHOUT_CODE for method in ("put", "get", "count")}
+"""The calls that must run on an event loop, so the trace is known to see it."""
+
+
+def load(file):
+    """Each node and client needs objects of its own."""
+    spec = importlib.util.spec_from_file_location(MODULE, file)
+    sys.modules[MODULE] = program = importlib.util.module_from_spec(spec)
+    spec.loader.exec_module(program)
+    return program
+
+
+class Trace:
+    """short: by node, the calls of `SHORT` that its event loop ran. others: any other code, with the callers in totora."""
+
+    def __init__(self, files):
+        self._files = {*map(str, files), "<edited>"}
+        self.short = defaultdict(set)
+        self.others = defaultdict(set)
+
+    def of_node(self, id):
+        files = self._files
+
+        def trace(frame, event, _):
+            if frame.f_code.co_filename in files:
+                self._note(id, frame)
+
+        return trace
+
+    def _note(self, id, frame):
+        code = frame.f_code
+        if ".Shelf." in code.co_qualname:
+            call = frame.f_locals["self"].__totora__.name, code.co_name
+            if call[0] in WITHOUT_CODE:
+                self.short[id].add(call)
+                return
+        callers = []
+        while frame := frame.f_back:
+            if frame.f_globals.get("__name__", "").startswith("totora."):
+                callers.append(frame.f_code.co_qualname)
+        self.others[" < ".join(callers[:12])].add(code.co_qualname)
+
+
+@contextmanager
+def traced(node, trace):
+    """Run a node on an event loop of its own, which is traced from the start of the node to its end."""
+    started = Future()
+
+    async def serve():
+        stop = asyncio.Event()
+        sys.settrace(trace)
+        async with node:
+            started.set_result((asyncio.get_running_loop(), stop))
+            await stop.wait()
+
+    async def awaited(call):
+        return await call()
+
+    def run():
+        try:
+            asyncio.run(serve())
+        except Exception as error:
+            started.set_exception(error)
+
+    thread = threading.Thread(target=run)
+    thread.start()
+    loop, stop = started.result(HANG_S)
+    try:
+        yield lambda call: asyncio.run_coroutine_threadsafe(awaited(call), loop).result(HANG_S)
+    finally:
+        loop.call_soon_threadsafe(stop.set)
+        thread.join(HANG_S)
+
+
+class Cluster(ExitStack):
+    def __init__(self, folder, trace):
+        super().__init__()
+        self._folder = folder
+        self._trace = trace
+        self._running = {}
+        self._nodes = {}
+        self.addresses = free_addresses(2)
+
+    def start(self, id, file):
+        """Stop the node first if it runs."""
+        if id in self._running:
+            self._running[id].close()
+        folder = self._folder / f"node-{id}"
+        node = Node(id, self.addresses, objects=load(file).objects, data_dir=folder, settings=QUICK)
+        self._running[id] = self.enter_context(ExitStack())
+        self._nodes[id] = node, self._running[id].enter_context(traced(node, self._trace.of_node(id)))
+
+    def lead(self, id):
+        nodes = {id: node for id, (node, _) in self._nodes.items()}
+        eventually_in_thread(
+            "a leader", lambda: agreed_leader({id: nodes[id].status() for id in nodes}, nodes)
+        )
+        node, run = self._nodes[id]
+        run(lambda: node.transfer(id))
+
+    def take_snapshots(self):
+        for node, run in self._nodes.values():
+            run(node.snapshot)
+
+    def client(self, id, file):
+        """The objects of a client that knows only this node."""
+        program = load(file)
+        self.enter_context(Client({id: self.addresses[id]}, objects=program.objects, settings=QUICK))
+        return program
+
+
+def write(program, number):
+    for record, shelf in program.shelves.items():
+        shelf.put.wait("a", number)
+        shelf.keep.wait(record(number=number))
+        shelf.plan.wait(record(number=number))
+    for shelf in program.shelves.values():
+        eventually_in_thread(
+            "the timer has run", lambda shelf=shelf: shelf.get.wait("timer").number == number
+        )
+
+
+def read(program):
+    for record, shelf in program.shelves.items():
+        assert shelf.count.wait(record(number=1)) == 2
+        assert shelf.get.wait("a").number > 0
+    for name in program.ERRORS:
+        with pytest.raises(type(program.error_of(name)) if "not yet" not in name else NotYet):
+            program.desk.refuse.using(timeout_s=0.3 if "not yet" in name else HANG_S).wait(name)
+
+
+def fail_and_wait(program):
+    desk = program.desk
+    for name in program.ERRORS:
+        with pytest.raises(type(program.error_of(name))):
+            desk.fail.wait(name)
+        desk.fail_later.wait(name)
+    for key in "record", "text", "prefix":
+        desk.wait_for.wait(len(program.ERRORS), key)
+        with pytest.raises(NotYet):
+            desk.wait_for.using(timeout_s=0.3).wait(1_000, key)
+
+
+def use_ready_made_objects(program):
+    program.desk.send.wait()
+    program.jobs.put.wait(program.PostInit())
+    for _ in range(2):
+        with next(iter(program.jobs)) as task:
+            assert task.value.number == 0
+    program.values.put.wait("a", program.PostInit())
+
+
+def export_and_import(address, file):
+    host, port = address
+    commands = Running([], (f"--nodes={host}:{port}", f"--objects={MODULE}:objects", f"--timeout={HANG_S}"))
+    records = commands.records()
+    edited = [each for each in records if each["object"] in ("PostInit", "Compared", "values")]
+    for each in edited:
+        each["value"]["number"] += 1
+    commands.run("import", saved(file, edited))
+    assert json.dumps(commands.records()) != json.dumps(records)
+
+
+@pytest.mark.ci
+def test_event_loops_run_only_code_that_is_proven_short(tmp_path, monkeypatch):
+    monkeypatch.setitem(sys.modules, MODULE, None)  # The last program is removed at the end.
+    first = tmp_path / "first.py"
+    first.write_text(SOURCE)
+    second = tmp_path / "second.py"
+    second.write_text(EDITED)
+    trace = Trace([first, second])
+
+    with Cluster(tmp_path, trace) as cluster:
+        cluster.start(1, first)
+        cluster.start(2, first)
+        cluster.lead(1)
+        writer = cluster.client(1, first)
+        write(writer, 1)
+        read(writer)
+        fail_and_wait(writer)
+        use_ready_made_objects(writer)
+        read(cluster.client(2, first))
+        for id, address in cluster.addresses.items():
+            export_and_import(address, tmp_path / f"records-{id}.jsonl")
+        cluster.take_snapshots()
+
+        # The follower checks the rows of the former release. As a leader, it then changes the catalog.
+        cluster.start(2, second)
+        cluster.lead(1)
+        write(writer, 2)
+        cluster.lead(2)
+        cluster.start(1, second)
+        write(writer, 3)
+        cluster.take_snapshots()
+
+    assert not trace.others, "\n".join(f"{sorted(code)}\n    {where}" for where, code in trace.others.items())
+    assert trace.short[1] >= SHORT
+    assert trace.short[2] >= {call for call in SHORT if call[1] != "put"}
