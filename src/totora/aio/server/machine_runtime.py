@@ -59,6 +59,7 @@ class MachineRuntime:
         self.executor: Executor | None = None
         self.timers: TimerRunner | None = None
         self.admission: Admission | None = None
+        self.application: Application | None = None
 
     def _new_context(self, local: LocalMachine, around: Surroundings) -> Context:
         applier = Applier(local, around, self._node.settings)
@@ -148,6 +149,7 @@ class ObjectsRuntime(MachineRuntime):
             self.admission.puts.add_former_types(stored)
         self._objects = objects
         self._application = Application(objects, context.progress, context.clock)
+        self.application = self._application
 
     def _add_types(self, values: dict[str, Schema]) -> None:
         """Workers need a type before its first job, so it cannot wait for the next tick."""

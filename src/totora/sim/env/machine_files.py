@@ -15,6 +15,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Final, NamedTuple, TypeAlias
 
+from ...aio.system.files import read_locked_file
 from ...ports import Random
 from .sampling import pick
 
@@ -43,7 +44,7 @@ def read_image(directory: Path) -> Image:
         elif path.is_dir():
             image[name] = None
         elif path.is_file():
-            image[name] = path.read_bytes()
+            image[name] = read_locked_file(path)
     return image
 
 
