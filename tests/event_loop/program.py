@@ -149,13 +149,6 @@ class WithMetaclass(metaclass=Counting):
     number: int = 0
 
 
-@record
-@dataclass
-class WithDefault:
-    number: int = 0
-    text: str = Text("a")
-
-
 scope = {}
 exec(compile("def __post_init__(self): pass", "<edited>", "exec"), scope)  # noqa: S102
 record(dataclasses.make_dataclass("Executed", [("number", int, 0)], namespace=scope))

@@ -83,6 +83,7 @@ UNKNOWN = {
     "excluded if": model(int, Field(exclude_if=program.same)),
     "unknown setting": model(str, regex_engine="python-re"),
     "zone of the user": model(datetime, datetime(2020, 1, 1, tzinfo=Zone())),
+    "default": dataclasses.make_dataclass("Row", [("text", str, program.Text("a"))]),
     "unknown base": dataclasses.make_dataclass("Row", [("number", int)], bases=(Mapping,)),
     "unknown type": program.Checker,
 }

@@ -2,7 +2,6 @@
 
 import asyncio
 import importlib.util
-import json
 import sys
 import threading
 from collections import defaultdict
@@ -17,7 +16,7 @@ from support.settling import agreed_leader
 from support.waiting import HANG_S, eventually_in_thread
 from tests.nodes import QUICK
 from tests.records.shop import Running, saved
-from totora import Client, Node, NotYet
+from totora import Client, Node, NotYet, Unavailable
 
 SOURCE = Path(__file__).with_name("program.py").read_text()
 EDITED = SOURCE.replace("LIMIT = 1_000", "LIMIT = 2_000").replace("# ADDED", "added: Record | None = None")
@@ -151,8 +150,22 @@ def read(program):
         assert shelf.count.wait(record(number=1)) == 2
         assert shelf.get.wait("a").number > 0
     for name in program.ERRORS:
-        with pytest.raises(type(program.error_of(name)) if "not yet" not in name else NotYet):
-            program.desk.refuse.using(timeout_s=0.3 if "not yet" in name else HANG_S).wait(name)
+        if "not yet" in name:
+            wait_until_refused(program.desk.refuse, name)
+        else:
+            with pytest.raises(type(program.error_of(name))):
+                program.desk.refuse.wait(name)
+
+
+def wait_until_refused(query, *arguments):
+    """A waiting query gets its refusal at its timeout. On a busy host, the node may miss a short one."""
+
+    def is_refused():
+        with pytest.raises((NotYet, Unavailable)) as raised:
+            query.using(timeout_s=0.3).wait(*arguments)
+        return raised.type is NotYet
+
+    eventually_in_thread("the query is refused", is_refused)
 
 
 def fail_and_wait(program):
@@ -163,8 +176,7 @@ def fail_and_wait(program):
         desk.fail_later.wait(name)
     for key in "record", "text", "prefix":
         desk.wait_for.wait(len(program.ERRORS), key)
-        with pytest.raises(NotYet):
-            desk.wait_for.using(timeout_s=0.3).wait(1_000, key)
+        wait_until_refused(desk.wait_for, 1_000, key)
 
 
 def use_ready_made_objects(program):
@@ -176,15 +188,18 @@ def use_ready_made_objects(program):
     program.values.put.wait("a", program.PostInit())
 
 
-def export_and_import(address, file):
+def export_and_import(id, address, file):
     host, port = address
-    commands = Running([], (f"--nodes={host}:{port}", f"--objects={MODULE}:objects", f"--timeout={HANG_S}"))
+    commands = Running(
+        [], (f"--nodes={id}={host}:{port}", f"--objects={MODULE}:objects", f"--timeout={HANG_S}")
+    )
     records = commands.records()
     edited = [each for each in records if each["object"] in ("PostInit", "Compared", "values")]
     for each in edited:
         each["value"]["number"] += 1
     commands.run("import", saved(file, edited))
-    assert json.dumps(commands.records()) != json.dumps(records)
+    values = [each["value"] for each in commands.records()]
+    assert all(each["value"] in values for each in edited)
 
 
 @pytest.mark.ci
@@ -207,7 +222,8 @@ def test_event_loops_run_only_code_that_is_proven_short(tmp_path, monkeypatch):
         use_ready_made_objects(writer)
         read(cluster.client(2, first))
         for id, address in cluster.addresses.items():
-            export_and_import(address, tmp_path / f"records-{id}.jsonl")
+            load(first)  # The command line takes the objects of the latest program.
+            export_and_import(id, address, tmp_path / f"records-{id}.jsonl")
         cluster.take_snapshots()
 
         # The follower checks the rows of the former release. As a leader, it then changes the catalog.

@@ -12,6 +12,7 @@ import inspect
 import sys
 from datetime import date, datetime, time, timedelta, timezone
 from decimal import Decimal
+from traceback import format_exception
 from types import (
     BuiltinFunctionType,
     FunctionType,
@@ -112,7 +113,11 @@ def passive_error(error: Exception) -> Exception:
     """An error that the event loop may log: this one, or one with its text and traceback. It runs code of the user."""
     if is_passive_value(error):
         return error
-    return RemoteError(describe_error(error)).with_traceback(error.__traceback__)
+    replacement = RemoteError(describe_error(error)).with_traceback(error.__traceback__)
+    cause = error.__cause__ if error.__suppress_context__ else error.__context__
+    if cause is not None:
+        replacement.__cause__ = RemoteError("".join(format_exception(cause)))
+    return replacement
 
 
 def require(holds: object) -> None:
