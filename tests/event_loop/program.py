@@ -35,7 +35,7 @@ def same(value):
 
 
 def zero():
-    return 0
+    return 0 * LIMIT
 
 
 class Checker:
@@ -345,17 +345,26 @@ class Desk(Transactional):
             raise not_yet(self, "too early", **keys[key])
 
 
+STORED = PlainModel, PostInit, Compared, Guarded, StructPostInit, Overriding, Factory
+"""The code of the other records runs only when a command creates or prints one, so a smaller class is enough for them."""
+
+
 def shelf_of(Record):  # noqa: N803
     class Shelf(Transactional):
         rows: Table[str, Record]
-        latest: Record | None = None
-        kept = Events(Record)
-        # ADDED
 
         @command
         def put(self, key: str, number: int) -> str:
             self.rows[key] = Record(number=number)
             return f"{self.rows[key]}"
+
+    if Record not in STORED:
+        return Shelf(Record.__name__)
+
+    class FullShelf(Shelf):
+        latest: Record | None = None
+        kept = Events(Record)
+        # ADDED
 
         @command
         def keep(self, value: Record) -> Record:
@@ -381,10 +390,11 @@ def shelf_of(Record):  # noqa: N803
         def count(self, value: Record) -> int:
             return len(self.rows)
 
-    return Shelf(Record.__name__)
+    return FullShelf(Record.__name__)
 
 
 shelves = {kind: shelf_of(kind) for kind in RECORDS.values()}
+full_shelves = {kind: shelves[kind] for kind in STORED}
 desk = Desk()
 jobs = Queue(PostInit, "jobs")
 values = Dict(PostInit, "values")

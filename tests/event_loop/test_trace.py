@@ -23,7 +23,7 @@ EDITED = SOURCE.replace("LIMIT = 1_000", "LIMIT = 2_000").replace("# ADDED", "ad
 MODULE = "traced_program"
 
 WITHOUT_CODE = {"PlainDataclass", "PlainStruct", "PlainModel"}
-SHORT = {(record, method) for record in WITHOUT_CODE for method in ("put", "get", "count")}
+SHORT = {*((record, "put") for record in WITHOUT_CODE), ("PlainModel", "get"), ("PlainModel", "count")}
 """The calls that must run on an event loop, so the trace is known to see it."""
 
 
@@ -54,7 +54,7 @@ class Trace:
 
     def _note(self, id, frame):
         code = frame.f_code
-        if ".Shelf." in code.co_qualname:
+        if "Shelf." in code.co_qualname:
             call = frame.f_locals["self"].__totora__.name, code.co_name
             if call[0] in WITHOUT_CODE:
                 self.short[id].add(call)
@@ -135,18 +135,19 @@ class Cluster(ExitStack):
 
 
 def write(program, number):
-    for record, shelf in program.shelves.items():
+    for shelf in program.shelves.values():
         shelf.put.wait("a", number)
+    for record, shelf in program.full_shelves.items():
         shelf.keep.wait(record(number=number))
         shelf.plan.wait(record(number=number))
-    for shelf in program.shelves.values():
+    for shelf in program.full_shelves.values():
         eventually_in_thread(
             "the timer has run", lambda shelf=shelf: shelf.get.wait("timer").number == number
         )
 
 
 def read(program):
-    for record, shelf in program.shelves.items():
+    for record, shelf in program.full_shelves.items():
         assert shelf.count.wait(record(number=1)) == 2
         assert shelf.get.wait("a").number > 0
     for name in program.ERRORS:
