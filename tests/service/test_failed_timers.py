@@ -18,6 +18,7 @@ from totora import (
     command,
     query,
 )
+from totora.errors import RemoteError
 from totora.machines.classes import late_chains
 
 
@@ -77,7 +78,10 @@ def test_error_of_a_timer_keeps_its_class_and_traceback(base, caplog):
                 service.advance(61)
             assert [each.filename for each in warned] == [__file__]
             (record,) = (each for each in caplog.records if getattr(each, "event", "") == "timer_failed")
-            assert (record.levelno, record.fields["cause"], record.exc_info[0]) == (logging.ERROR, name, kind)
+            # The event loop formats `exc_info`, so it must not get an error whose text runs code of the user.
+            logged = RemoteError if (base, kind) == (Transactional, OddError) else kind
+            assert (record.levelno, record.fields["cause"]) == (logging.ERROR, name)
+            assert record.exc_info[0] is logged
             assert traceback.extract_tb(record.exc_info[2])[-1].name == "ring"
             assert record.fields["traceback"].endswith("in ring")
             assert "exc_info" not in record.fields
