@@ -281,9 +281,18 @@ class Deploy:
             if self.hosts.version() < program.version and self.must_finalize(program):
                 raise Failure("allowed version refused", self.hosts.any_node().status().upgrade)
 
-    async def join(self, program):
-        """Returns whether a new host has become a voter."""
+    async def start_by_mistake(self, id, program):
+        """The operator notices the wrong release of a new host before adding it."""
+        refusal = await self.hosts.start(id, program)
+        self.note(f"node {id} with release {program.number} by mistake: {refusal or 'started'}")
+        await self.world.sleep(1)
+        await self.hosts[id].stop()
+
+    async def join(self, program, mistake=None):
+        """Returns whether a new host has become a voter. mistake: see `Step`."""
         hosts, id = self.hosts, self.hosts.new_host()
+        if mistake is not None:
+            await self.start_by_mistake(id, self.programs[mistake])
         if not (refusal := await hosts.start(id, program)):
             try:
                 await hosts.any_node().members.add(id, hosts[id].address, voter=False)
@@ -295,11 +304,22 @@ class Deploy:
                 await hosts[id].stop()
                 with suppress(RaftError):
                     await hosts.any_node().members.remove(id)
+                if mistake is not None:
+                    await self.require_reusable(id)
         # The manual advises to start new members with the previous release after a baseline.
         self.note_start(id, program, refusal, may_refuse=program.baseline > 1 and program is not self.current)
         if not refusal:
             await hosts.set_members([*hosts.members, id])
         return not refusal
+
+    async def require_reusable(self, id):
+        """A host whose release was refused when it joined can start with that of the cluster."""
+        program = self.common_release()
+        # A `Baseline` refuses a log that ends before its version.
+        if program is self.current and program.baseline == 1:
+            if refusal := await self.hosts.start(id, program):
+                raise Failure("allowed release refused", f"node {id}, after a refused one: {refusal}")
+            await self.hosts[id].stop()
 
     async def upgrade_totora(self):
         """The program stays. A restart and calls come while the leader copies the rows for the first catalog."""
@@ -364,7 +384,7 @@ class Deploy:
     async def replace(self, step):
         hosts, old = self.hosts, self.member(step)
         self.note(f"replace node {old} by a new host")
-        if not await self.join(self.target(step, old)):
+        if not await self.join(self.target(step, old), step.mistake):
             return
         *members, new = hosts.members
         await hosts[new].running.members.remove(old)

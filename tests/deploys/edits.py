@@ -114,6 +114,10 @@ def use_sending(program, edit):
     return replace(program, saves=True, sends=True), None
 
 
+def use_pruning(program, edit):
+    return replace(program, prunes=True), None
+
+
 # -- additions
 
 
@@ -284,6 +288,16 @@ def set_baseline(program, edit):
     return replace(program, baseline=version, migrations=migrations), None
 
 
+def replace_migration(program, edit):
+    """Two branches have chosen the same number, and the merge keeps only the later one."""
+    kept = tuple(each for each in program.migrations if each[1] != program.parent.version)
+    return add_migration(replace(program, migrations=kept), edit)
+
+
+def rename_migration(program, edit):
+    return replace(program, renames_migrations=True), None
+
+
 STORED = ("Row", "Part", "Job")
 
 KINDS = {
@@ -341,4 +355,9 @@ PARTS = {
     "use saving": use_saving,
 }
 EDITS = PARTS | {kind: function for kind, (function, _) in (KINDS | ADDITIONS).items()}
-EDITS["use sending"] = use_sending
+EDITS |= {
+    "use sending": use_sending,
+    "use pruning": use_pruning,
+    "replace migration": replace_migration,
+    "rename migration": rename_migration,
+}

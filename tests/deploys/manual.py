@@ -34,6 +34,12 @@ def _allows_change(program, change):
             return is_marked and program.baseline == program.parent.version
         case ["add", *_]:
             return is_marked or slot.kind == "Queue"
+        case ["rename", "migration"]:
+            return True
+        case ["replace", "migration"]:
+            return False
+        case ["remove", "field"] if slot.owner in ("Row", "Part"):
+            return is_marked
         case ["rename", *_]:
             return slot.owner in ("Parameters", "Color") or (
                 change.mark != "missing" and slot.owner != "Service"
@@ -87,7 +93,8 @@ def allows_return(program, *, is_in_force):
 
 
 def allows_plain_writes(program):
-    """Whether a new row with default values must be accepted throughout the deploy of an allowed release."""
+    """Whether the calls that `Outcome.is_plain` describes must be accepted throughout the deploy of an allowed release."""
     return all(
-        each.kind.startswith(("add", "rename")) and "derived" not in each.kind for each in program.changes
+        each.kind.startswith(("add", "rename", "remove field")) and "derived" not in each.kind
+        for each in program.changes
     )

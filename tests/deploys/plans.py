@@ -31,6 +31,7 @@ class Step:
     release: what the host or the worker runs. None: the host keeps its release, or calls by itself.
     seed: chooses a call. In a restart, that call runs at the same time; 0: none does.
     clears: the call writes a false value, or deletes a row.
+    mistake: a release with which a new host is started first, and stopped before it is added. None: it is not.
     """
 
     action: str
@@ -38,6 +39,7 @@ class Step:
     release: int | None = None
     seed: int = 0
     clears: bool = False
+    mistake: int | None = None
 
 
 @dataclass(frozen=True)
@@ -80,6 +82,12 @@ class Plan:
 
 def generate(seed, kinds=tuple(KINDS)):
     """kinds: the edits from which the seed chooses."""
+    # No seed that has found a fault has one of these remainders, so those keep their plans.
+    if seed % 11 == 0 and "add migration" in kinds:
+        return _MergingGenerator(seed, kinds).plan()
+    if seed % 11 == 1:
+        of_fields = [each for each in kinds if each in ("add field", "remove field")]
+        return _Generator(seed, of_fields or kinds, is_careless=True).plan()
     return _Generator(seed, kinds).plan()
 
 
@@ -89,10 +97,13 @@ def generate_additive(seed, kinds=tuple(ADDITIONS)):
 
 
 class _Generator:
+    """is_careless: commands prune rows whatever the releases are, and each new host gets a wrong release first."""
+
     is_additive = False
 
-    def __init__(self, seed, kinds):
+    def __init__(self, seed, kinds, *, is_careless=False):
         self.seed = seed
+        self.is_careless = is_careless
         self.rng = rng = random.Random(seed)
         # These edits are the most common ones in real programs.
         common = ("add field", "add attribute", "add table", "add member", "remove field", "rename field")
@@ -109,6 +120,9 @@ class _Generator:
         self.has_workers, self.is_busy = rng.random() < 0.4, rng.random() < 0.3
         self.edit_seeds = iter(rng.sample(range(1, 1000), 100))
         self.releases, self.steps = [], []
+        if is_careless:
+            self.ways.append("replace")
+            self.calls_max = 6
 
     def some(self, options, share):
         return [each for each in options if self.rng.random() < share]
@@ -125,11 +139,11 @@ class _Generator:
         edits = tuple(Edit(each, next(self.edit_seeds)) for each in dict.fromkeys(first))
         # This draws no random number, so the seeds that have found faults keep their plans.
         sends = self.seed % 7 in (1, 5) and not self.is_additive
-        self.release(None, edits + (Edit("use sending", 0),) * sends)
-        self.calls(rng.choice((0, 0, 3, 6)))
-        current = 0
-        for _ in range(rng.choice((1, 1, 2, 3) if self.size > 1 else (3, 5))):
-            current = self.deploy(current)
+        edits += (Edit("use sending", 0),) * sends
+        edits += (Edit("use pruning", 0),) * self.is_careless
+        self.release(None, edits)
+        self.calls(8 if self.is_careless else rng.choice((0, 0, 3, 6)))
+        self.deploy_all()
         style = rng.choice(("dataclass", "dataclass", "struct", "pydantic"))
         return Plan(
             self.seed,
@@ -141,6 +155,11 @@ class _Generator:
             self.size,
             first_rules=7 if self.seed % 5 == 4 and RULES > 7 else None,
         )
+
+    def deploy_all(self):
+        current = 0
+        for _ in range(self.rng.choice((1, 1, 2, 3) if self.size > 1 else (3, 5))):
+            current = self.deploy(current)
 
     def edits(self):
         kinds = self.rng.choices(self.kinds, k=self.rng.choice((1, 1, 2, 3)))
@@ -180,7 +199,11 @@ class _Generator:
             self.steps.append(Step("lead", hosts[-1]))
         for host in hosts[:count]:
             running[host] = release
-            self.steps.append(Step(rng.choice(self.ways), host, release, self.is_busy * rng.randrange(10**6)))
+            step = Step(rng.choice(self.ways), host, release, self.is_busy * rng.randrange(10**6))
+            if self.is_careless and step.action == "replace":
+                others = [each for each in range(len(self.releases)) if each != release]
+                step = replace(step, mistake=rng.choice(others))
+            self.steps.append(step)
             if self.events and rng.random() < 0.5:
                 action = rng.choice(self.events)
                 target = None
@@ -202,11 +225,36 @@ class _Generator:
             self.steps.append(Step("call", rng.randrange(3), worker, rng.randrange(1, 10**6), clears))
 
 
+class _MergingGenerator(_Generator):
+    """A merged branch brings a migration whose number is in force. The next release corrects the number."""
+
+    def __init__(self, seed, kinds):
+        super().__init__(seed, kinds, is_careless=True)
+        self.calls_max = 2
+
+    def deploy_all(self):
+        rng = self.rng
+        running = [0] * self.size
+        current = self.deploy_one(running, 0, Edit("add migration", next(self.edit_seeds)))
+        if tidying := rng.choice(("set baseline", "set baseline", "rename migration", None)):
+            current = self.deploy_one(running, current, Edit(tidying, next(self.edit_seeds)))
+        merged = Edit(rng.choice(("add migration", "replace migration")), next(self.edit_seeds), "stale")
+        self.roll(running, self.release(current, (merged,)), 1)
+        self.deploy_one(running, current, replace(merged, kind="add migration", mark="right"))
+
+    def deploy_one(self, running, old, edit):
+        new = self.release(old, (edit,))
+        self.roll(running, new, 3)
+        self.steps.append(Step("finalize"))
+        return new
+
+
 class _AdditiveGenerator(_Generator):
     is_additive = True
 
     def __init__(self, seed, kinds):
-        super().__init__(seed, kinds)
+        # As in `generate`, the seeds that have found faults keep their plans.
+        super().__init__(seed, kinds, is_careless=seed % 3 != 1)
         self.kinds += self.rng.choices(kinds, k=2)
         self.has_workers, self.running = True, [0] * self.size
 

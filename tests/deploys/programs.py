@@ -72,6 +72,8 @@ class Program:
     migrations: the ID of the field that each one fills, and its version.
     post_init: what `Row.__post_init__` does with `number`: "checks", "rejects" or "clamps".
     saves: whether a command takes a `Row`. sends: whether callers also pass it rows that they have not read.
+    prunes: whether a command deletes one row and creates another.
+    renames_migrations: whether the methods of its migrations have other names than at first.
     """
 
     style: str
@@ -88,6 +90,8 @@ class Program:
     post_init: str | None = None
     saves: bool = False
     sends: bool = False
+    prunes: bool = False
+    renames_migrations: bool = False
 
     def of(self, *owners):
         return [each for each in self.slots if each.owner in owners and not each.removed]

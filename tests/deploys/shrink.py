@@ -30,7 +30,9 @@ def _without_releases(plan):
         numbers |= {None: None, number: plan.releases[number].parent}
         releases = [replace(each, parent=numbers[each.parent]) for each in _with(plan.releases, number)]
         steps = [
-            replace(each, release=numbers[each.release]) for each in plan.steps if each.release != number
+            replace(each, release=numbers[each.release], mistake=numbers[each.mistake])
+            for each in plan.steps
+            if each.release != number
         ]
         yield replace(plan, releases=tuple(releases), steps=tuple(steps))
 

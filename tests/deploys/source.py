@@ -111,6 +111,20 @@ def save(self, text: str, key: int, row: Row) -> str:
     self.rows[key] = row
     return self.last"""
 
+PRUNING = """
+@command
+def prune(self, text: str) -> str:
+    way, old, new, value = self.begin(text)
+    if way == "update":
+        self.rows[old] = changed(self.rows[old], ["number"], value)
+        return self.last
+    if way == "pop":
+        self.rows.pop(old)
+    else:
+        del self.rows[old]
+    self.rows[new] = built(value)
+    return self.last"""
+
 TIMER = """
 @command
 def ring(self, key: int, job: Job) -> None:
@@ -137,8 +151,8 @@ def all_{id}(self) -> dict[int, Row]:
     return dict(self.{id}.items())"""
 
 MIGRATION = """
-@migration({version}, table="rows")
-def fill_{id}(self, key: int, row: Row) -> None:
+@migration({version}, table="rows"{renamed})
+def {method}(self, key: int, row: Row) -> None:
     self.rows[key] = changed(row, ["{id}"], 100 + key)
 
 @migration({version})
@@ -204,6 +218,12 @@ def _class(program, name):
     )
 
 
+def _migration(program, id, version):
+    if program.renames_migrations:
+        return MIGRATION.format(id=id, version=version, method=f"set_{id}", renamed=f", renamed='fill_{id}'")
+    return MIGRATION.format(id=id, version=version, method=f"fill_{id}", renamed="")
+
+
 def _shop(program):
     forms = {
         "attribute": "{0}: {1} = {2}",
@@ -221,13 +241,14 @@ def _shop(program):
     lines += [
         f"\n@command(since={n})\ndef new_in_{n}(self) -> None: ..." for n in range(2, program.version + 1)
     ]
-    lines += [MIGRATION.format(id=id, version=version) for id, version in program.migrations]
+    lines += [_migration(program, id, version) for id, version in program.migrations]
     lines += [
         f"\n@migration({n})\ndef narrow_{n}(self) -> None: ..."
         for n in program.narrowed_in
         if n > program.baseline
     ]
     lines += [SAVING] * program.saves
+    lines += [PRUNING] * program.prunes
     for slot in program.of("Shop"):
         if slot.kind == "timers":
             lines.append(TIMER.format(id=slot.id))

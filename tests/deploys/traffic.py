@@ -23,7 +23,8 @@ RECEIPT = Slot("receipt", "receipt", "Shop", "result", ("Receipt",))
 
 @dataclass
 class Outcome:
-    """is_plain: the call adds a row with default values. is_excused: it may fail whatever the releases are."""
+    """is_plain: the call adds a row with default values, and may delete one, or it changes only `number`.
+    is_excused: it may fail whatever the releases are."""
 
     call: str
     error: Exception | None = None
@@ -47,6 +48,9 @@ class Traffic:
             options["save"] = options["save again"] = lambda: self._save(caller, seed)
         if caller.program.sends:
             options["send"] = options["send again"] = lambda: self._send_row(caller, seed)
+        if caller.program.prunes and self.model.keys("rows"):
+            options["prune"] = lambda: self._prune(caller, seed)
+            options["update"] = lambda: self._update(caller, seed)
         for slot in caller.program.of("Shop", "Service"):
             if slot.kind in PUT_BY_CALLERS:
                 options[slot.id] = lambda slot=slot: self._put(caller, slot, seed)
@@ -203,6 +207,35 @@ class Traffic:
             self.model.write(program, path, value)
         is_excused = isinstance(error, NotUnique) and self._may_be_duplicate(path, value)
         return Outcome(f"sends {path} = {value}", error, is_excused=is_excused)
+
+    async def _prune(self, caller, seed):
+        """Delete a row, with or without reading it, and create one with default values under its key or another one."""
+        keys = self.model.keys("rows")
+        old = choose(keys, seed)
+        new = choose([old, *(each for each in KEYS if each not in keys)], seed, "key")
+        way = choose(("del", "pop"), seed)
+        values = [each.value(each.slot("rows"), seed, share=0) for each in self.programs]
+        text = self._text([(way, old, new, value) for value in values])
+        writer, _, error = await self._execute(lambda: caller.shop.prune(text))
+        if writer:
+            self.model.delete(("rows", old))
+            self.model.write(writer, ("rows", new), values[writer.number])
+        is_excused = isinstance(error, NotUnique) and any(
+            self._may_be_duplicate(("rows", new), value) for value in values
+        )
+        return Outcome(f"replaces row {old} by a new row {new} ({way})", error, True, is_excused)
+
+    async def _update(self, caller, seed):
+        """Change a field that every release has."""
+        key = choose(self.model.keys("rows"), seed)
+        number = choose(range(NUMBER_MAX + 1), seed, "number")
+        text = self._text([("update", key, key, number)] * len(self.programs))
+        writer, _, error = await self._execute(lambda: caller.shop.prune(text))
+        path = "rows", key, "number"
+        if writer:
+            self.model.write(writer, path, number)
+        is_excused = isinstance(error, NotUnique) and self._may_be_duplicate(path, number)
+        return Outcome(f"updates row {key} with number={number}", error, True, is_excused)
 
     async def _put(self, caller, slot, seed):
         target, path = caller.objects.get(slot.id, caller.shop), (slot.id, self.number)

@@ -110,6 +110,7 @@ def open_node(
         )
         recovered = log.recover()
         try:
+            directory.check_without_version()
             directory.begin()
         except BaseException:
             log.close()

@@ -11,8 +11,8 @@ from msgspec.structs import asdict
 
 from ..core.version_numbers import program_of
 from ..errors import ConfigurationError
-from ..machines.classes.metadata import lifetime_of, value_types_of
-from ..machines.classes.migrations import migrations_of, table_of
+from ..machines.classes.metadata import value_types_of
+from ..machines.classes.migrations import first_name_of, migrations_of, table_of
 from ..machines.classes.replicated import Method, Replicated
 from ..machines.objects import Objects
 from ..machines.saving.logged import usability_in
@@ -176,7 +176,7 @@ class _Code:
             case "class":
                 self._declare(missing, *_header(type(self._objects[missing.name])))
             case "migration":
-                self._lines.update(self._migrations(self._objects[missing.name], missing.value))
+                self._lines.update(self._migrations(self._objects[missing.name], missing.key))
             case "objects" if missing.keyword == "Baseline":
                 self._baseline = max(self._baseline, int(missing.value or 0))
                 self._lines["in objects="] = _Line("Baseline", str(self._baseline))
@@ -220,10 +220,10 @@ class _Code:
             "@command", since=method.since, changed=changed, added=dict(method.added), removed=method.removed
         )
 
-    def _migrations(self, replica: Replicated, declared: object) -> Iterable[tuple[str, _Line]]:
+    def _migrations(self, replica: Replicated, first_name: str) -> Iterable[tuple[str, _Line]]:
         kind = type(replica)
-        for name, version in migrations_of(kind, program_of(lifetime_of(replica).since)).items():
-            if version == declared:
+        for name in migrations_of(kind):
+            if first_name_of(kind, name) == first_name:
                 line = _Line("@migration", str(self._version), table=table_of(getattr(kind, name)) or 0)
                 yield f"above {_base_with(kind, name).__name__}.{name}", line
 

@@ -41,8 +41,14 @@ def _extended_records(base: Schema, extended: Schema, *, is_stored: bool) -> Ite
     for pair in SchemaComparison(base, extended, Use.STATE).record_pairs:
         if is_stored and (pair.former.is_closed or pair.was_hashed):
             continue
-        if _keeps_its_fields(pair):
+        if _keeps_its_fields(pair) or (not is_stored and _adds_only_removed_fields(pair)):
             yield pair
+
+
+def _adds_only_removed_fields(pair: RecordPair) -> bool:
+    """Whether the base is a later release that declares their removal. So its own new fields are not these under other names."""
+    removed = dict(pair.former.removed)
+    return all(field.name in removed for field in pair.new_fields)
 
 
 def _keeps_its_fields(pair: RecordPair) -> bool:

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from ..core.version_numbers import includes, program_of
 from ..errors import ConfigurationError
 from .compatibility import SchemaComparison, Use
+from .migration_history import Migration, MigrationHistory
 from .schema import Schema
 
 CATALOG_BYTES_MAX: Final = 16 << 20
@@ -99,6 +100,7 @@ class ObjectTypes(msgspec.Struct, frozen=True, omit_defaults=True):
     initial: the encoded initial values of the attributes, if they are small.
     values: all types with which its values may have been stored, the current one last.
     migrations: the version of each migration.
+    named_migrations: the same migrations with their names. Release 0.6.0 stores none.
     unlogged: only in data directories and backups: those of `values` that were replaced while the log had no catalog. A later
         catalog lacks them, because it begins with the types that all members have then.
     """
@@ -109,6 +111,7 @@ class ObjectTypes(msgspec.Struct, frozen=True, omit_defaults=True):
     initial: dict[str, bytes] = msgspec.field(default_factory=dict)
     is_transactional: bool = False
     unlogged: tuple[ValueType, ...] = ()
+    named_migrations: tuple[Migration, ...] = ()
 
     def includes(self, former: ObjectTypes) -> bool:
         """Whether these attributes can have all values that the former ones can."""
@@ -157,6 +160,7 @@ class Catalog(msgspec.Struct, frozen=True, omit_defaults=True):
         lack a part of it.
     leaders: only in the log: the digests of the latest releases that have led in its version, and have declared their additions.
     first_versions: only in the log: for the leases and each part of a queue, the earliest version whose entries may use it.
+    history: only in the log, data directories and backups. None: release 0.6.0 or an earlier one wrote this catalog last.
     """
 
     commands: dict[str, Command] = msgspec.field(default_factory=dict)
@@ -170,6 +174,17 @@ class Catalog(msgspec.Struct, frozen=True, omit_defaults=True):
     required: Catalog | None = None
     leaders: tuple[int, ...] = ()
     first_versions: dict[str, int] = msgspec.field(default_factory=dict)
+    history: MigrationHistory | None = None
+
+    @property
+    def migrations(self) -> tuple[Migration, ...]:
+        return tuple(each for types in self.objects.values() for each in types.named_migrations)
+
+    def history_after(self, former: MigrationHistory | None, in_force: int) -> MigrationHistory:
+        """The history to store with this program. Without a former one, its migrations count as those that have run."""
+        if former is None:
+            return MigrationHistory(self.migrations, complete_after=self.baseline)
+        return former.continued(self.migrations, in_force)
 
     def objects_in(self, version: int) -> dict[str, ObjectTypes]:
         """The objects, without those that a later version adds."""
@@ -200,7 +215,11 @@ class Catalog(msgspec.Struct, frozen=True, omit_defaults=True):
             for name, each in self.objects.items()
         }
         return replace(
-            self, commands=commands, objects=objects, releases=self._releases_after(former, version)
+            self,
+            commands=commands,
+            objects=objects,
+            releases=self._releases_after(former, version),
+            history=self.history_after(former.history, program_of(version)) if objects else None,
         )
 
     def _releases_after(self, former: Catalog, version: int) -> dict[int, Release]:

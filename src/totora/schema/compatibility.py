@@ -78,6 +78,7 @@ class SchemaComparison:
     next_version: the version to suggest in declarations.
     baseline: declarations of additions up to this version may be left out.
     in_force: the version in force; None: the one before `next_version`.
+    are_calls_converted: the types are those of calls that a leader converts, so a remedy may be to declare a removal.
 
     compared: the indexes of each former record and the one that replaces it; empty: the types are equal.
     conflicts: the changes that are not allowed. Whether the following are allowed depends on the data:
@@ -99,6 +100,7 @@ class SchemaComparison:
         baseline: int = 1,
         *,
         in_force: int | None = None,
+        are_calls_converted: bool = False,
     ) -> None:
         self._former = former
         self._now = now
@@ -106,6 +108,7 @@ class SchemaComparison:
         self._next_version = next_version
         self._baseline = baseline
         self._in_force = next_version - 1 if in_force is None else in_force
+        self._are_calls_converted = are_calls_converted
         self._is_exact = use in (Use.ENTRIES, Use.MEMBERS)
         self.compared: Final[set[tuple[int, int]]] = set()
         self.added: Final[set[str]] = set()
@@ -418,6 +421,14 @@ class SchemaComparison:
         )
         return is_declared and not self._is_exact
 
+    def _allows_removal(self, now: Record, field: Field) -> bool:
+        """Whether `removed=` would allow a record to lose this field."""
+        if not self._is_exact:
+            return True
+        is_declared = field.name in dict(now.removed)
+        # The previous release must be able to read the calls of the new one, so the field needs a constant default.
+        return self._are_calls_converted and not (now.is_call or is_declared or field.is_needed_from(None))
+
     def _removed(
         self,
         former: Record,
@@ -436,7 +447,7 @@ class SchemaComparison:
         if successor is not None:
             remedies.append(f"renamed={ {successor.attribute: field.name} }")
             missing.append(Missing("type", now.label, "renamed", successor.attribute, field.name))
-        if not self._is_exact:
+        if self._allows_removal(now, field):
             remedies.append(f"removed={ {field.name: self._next_version} }")
             missing.append(Missing("type", now.label, "removed", field.name))
         choices = " or ".join(f"@evolved({remedy})" for remedy in remedies)
@@ -462,7 +473,7 @@ class SchemaComparison:
         steps = [] if is_constant else ["give it a constant default"]
         missing = list[Missing]()
         if self._is_exact:
-            is_call = "." in now.label  # The message type of a call is named after the object and the method.
+            is_call = now.is_call
             steps.append(
                 f"write @command({added})" if is_call else f"write @evolved({added}) above {now.label}"
             )

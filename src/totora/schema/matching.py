@@ -162,7 +162,7 @@ class Matching(Fitting):
                 self.moves |= own.omits_defaults and written.default != read.default
                 self._compare(written.kind, read.kind, _named(other, read))
                 continue
-            if read.is_needed_from(None) and not (read.optional and _is_call(other)):
+            if read.is_needed_from(None) and not (read.optional and other.is_call):
                 self.conflicts.append(_only_one_has(other, read))
             is_added_again = read.since > dict(own.removed).get(read.name, read.since)
             if read.optional and (is_added_again or read.name not in self._in_force.removed(own)):
@@ -265,20 +265,15 @@ def reads(writer: bytes, reader: bytes, value: bytes) -> bool:
     return True
 
 
-def _is_call(record: Record) -> bool:
-    """The message type of a call is named after the object and the method."""
-    return "." in record.label
-
-
 def _would_compute(writer: Record, written: Field, read: Field) -> bool:
     """Whether the reader would invent a field that a value lacks. Parameters and omitted defaults have no factories."""
     is_omitted = writer.omits_defaults and written.default == COMPUTED
-    return read.default == COMPUTED and not (is_omitted or _is_call(writer))
+    return read.default == COMPUTED and not (is_omitted or writer.is_call)
 
 
 def _named(record: Record, field: Field) -> str:
     name = field.attribute or field.name
-    return f"the parameter `{name}`" if _is_call(record) else f"`{record.label}.{name}`"
+    return f"the parameter `{name}`" if record.is_call else f"`{record.label}.{name}`"
 
 
 def _only_one_has(record: Record, field: Field) -> str:

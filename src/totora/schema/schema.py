@@ -106,6 +106,11 @@ class Record(msgspec.Struct, frozen=True, omit_defaults=True):
     since: int = 1
     removed: tuple[tuple[str, int], ...] = ()
 
+    @property
+    def is_call(self) -> bool:
+        """The message type of a call is named after the object and the method."""
+        return "." in self.label
+
 
 class Schema(msgspec.Struct, frozen=True, omit_defaults=True, dict=True):
     """One type. Fields refer to records by index, because a type may contain itself."""

@@ -11,6 +11,7 @@ from ..core.version_numbers import includes, joined, library_of, program_of
 from .catalog import Catalog, Command, ObjectTypes, ValueType
 from .compatibility import Difference, SchemaComparison, Use
 from .conflicts import Conflict, Missing
+from .migration_history import Migration
 
 
 def command_remedy(version: int) -> str:
@@ -29,11 +30,14 @@ class Upgrade:
 
     version: the version in force. What later versions declare has not been used yet, so it may change freely.
     next_version: the one for missing declarations: that of the new release, which is not in force yet.
+    is_logged: the log has a catalog, so a leader converts the calls of other releases.
     """
 
-    def __init__(self, former: Catalog, now: Catalog, version: int) -> None:
+    def __init__(self, former: Catalog, now: Catalog, version: int, *, is_logged: bool = False) -> None:
         self._former = former
         self._now = now
+        self._is_logged = is_logged
+        self._in_force = program_of(version)
         if not now.version:
             # Without a state machine, an addition can be used at once. Compare those that both programs know.
             version = min(_latest_declared(former), _latest_declared(now))
@@ -57,9 +61,13 @@ class Upgrade:
 
     def object_conflicts(self) -> Iterator[Conflict]:
         """Those of migrations, and of the values of dictionaries, sets and queues."""
+        if (history := self._former.history) is not None:
+            yield from map(
+                self._skipped, history.skipped(self._now.migrations, self._now.baseline, self._in_force)
+            )
         for name, types in self._former.objects_in(self._version).items():
             if name in self._now.objects:
-                yield from self._migrations(name, types, self._now.objects[name])
+                yield from self._counted_migrations(name, types, self._now.objects[name])
                 yield from self._values(name, types.values, self._now.objects[name].values)
 
     def removal_conflicts(self, names: Container[str]) -> Iterator[Conflict]:
@@ -145,7 +153,9 @@ class Upgrade:
     def _arguments(self, name: str) -> Iterator[Conflict]:
         former = self._former.commands[name].schema.at(self._program)
         now = self._now.commands[name].schema.at(self._program)
-        conflicts = SchemaComparison(former, now, Use.ENTRIES, self.next_version, self._baseline).conflicts
+        conflicts = SchemaComparison(
+            former, now, Use.ENTRIES, self.next_version, self._baseline, are_calls_converted=self._is_logged
+        ).conflicts
         if conflicts and not self._now.needs_marks:
             latest = self._now.commands[name].schema
             conflicts = SchemaComparison(former, latest, Use.VALUES, self.next_version).conflicts
@@ -222,22 +232,48 @@ class Upgrade:
             (Missing("command", name, "since"),) if self._now.objects else (),
         )
 
-    def _migrations(self, name: str, former: ObjectTypes, now: ObjectTypes) -> Iterator[Conflict]:
+    # -- migrations
+
+    def _skipped(self, migration: Migration) -> Conflict:
+        owner = migration.owner
+        text = (
+            f"{owner} has a new migration, `{migration.name}`, which would never run, because version {self._in_force} is "
+            f"in force: write @migration({self.next_version})"
+        )
+        if owner not in self._former.objects:
+            text += f", or Since({self.next_version}, ...) around the new object"
+        elif (first_name := self._gone_name(migration)) is not None:
+            text += (
+                f"; if it is `{first_name}` under another name, write "
+                f"@migration({migration.number}, renamed={first_name!r}) instead"
+            )
+        return Conflict(text, (Missing("migration", owner, "", migration.name),))
+
+    def _gone_name(self, migration: Migration) -> str | None:
+        """That of a migration with the same object and number which has run, and which the new program lacks."""
+        kept = {each.identity for each in self._now.migrations}
+        for each in self._former.history.migrations if self._former.history else ():
+            if (each.owner, each.number) == (migration.owner, migration.number) and each.identity not in kept:
+                return each.name
+        return None
+
+    def _counted_migrations(self, name: str, former: ObjectTypes, now: ObjectTypes) -> Iterator[Conflict]:
         for version in sorted({*former.migrations, *now.migrations}):
-            more = now.migrations.count(version) - former.migrations.count(version)
-            if not more or not self._baseline < version <= self._program:
+            if not self._baseline < version <= self._program:
                 continue
-            if more > 0:
-                # The catalog has no names that would tell the new migration from others of its version.
-                missing = (
-                    () if version in former.migrations else (Missing("migration", name, "", value=version),)
-                )
-                yield Conflict(
-                    f"{name} has a new migration, but version {version} is in force: write @migration({self.next_version})",
-                    missing,
-                )
-            else:
+            more = now.migrations.count(version) - former.migrations.count(version)
+            if more < 0:
                 yield self._deleted(f"a migration of {name}", version)
+            elif more > 0 and self._former.history is None:
+                yield self._unnamed_migration(name, version, is_only_one=version not in former.migrations)
+
+    def _unnamed_migration(self, owner: str, version: int, *, is_only_one: bool) -> Conflict:
+        """For data of release 0.6.0. It has no names that would tell a new migration from others of its version."""
+        new = (each for each in self._now.objects[owner].named_migrations if each.version == version)
+        return Conflict(
+            f"{owner} has a new migration, but version {version} is in force: write @migration({self.next_version})",
+            tuple(Missing("migration", owner, "", each.name) for each in new if is_only_one),
+        )
 
     # -- values
 

@@ -124,6 +124,8 @@ def describe_additions(found: Statuses) -> Iterator[str]:
             yield _about(
                 ids, f"release {release}" + f", which lacks and keeps {', '.join(lacks)}" * bool(lacks)
             )
+    for status in answered:
+        yield from (f"node {status.id}: {each}" for each in status.possible_copies)
 
 
 def _problems_of(status: NodeStatus) -> Iterator[str]:

@@ -123,6 +123,7 @@ def _with_state(status: NodeStatus, replica: Replica) -> NodeStatus:
         jobs_set_aside=jobs,
         release=release,
         lacks=lacks,
+        possible_copies=replica.context.local.possible_copies(),
         failed_timers=None
         if replica.context.progress.is_restoring
         else replica.context.local.failed_timers(),

@@ -63,6 +63,10 @@ EVENTS: Final[Mapping[str, str]] = {
         "has used: split the work into commands of about 1,000 lookups, or freeze the records"
     ),
     "large_attribute": "encodes all of {attribute} in each command that uses it, and it has more than 64 KiB: make it a Table",
+    "possible_copy": (
+        "executed {command}, which deleted a record and created one of its class. If that is a copy, it has lost {field}, "
+        "which the release of the leader or the caller lacks: store the record that was read instead"
+    ),
     "catalog_stored": "has all stored types and rows from the log since entry {index:,}, so the program may change again",
     "release_unusable": "answers no calls: {why}",
     "unmarked_conversion": "may diverge during this upgrade: {cause}",

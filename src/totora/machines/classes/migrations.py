@@ -10,6 +10,7 @@ from ...core.version_numbers import program_of
 from ...deferred import is_asynchronous, is_generator
 from ...errors import ConfigurationError
 from ...schema.evolution import require_version
+from ...schema.migration_history import Migration
 from .marks import note_mark
 from .parameters import function_signature
 
@@ -17,6 +18,7 @@ F = TypeVar("F", bound=Callable[..., None])
 
 _ATTRIBUTE: Final = "__totora_migration__"
 _TABLE: Final = "__totora_migrated_table__"
+_FIRST_NAME: Final = "__totora_migration_name__"
 
 
 class MigrationFailed(ConfigurationError):
@@ -37,7 +39,7 @@ def timed_out(name: str, version: int, limit_s: float, place: str) -> MigrationF
     )
 
 
-def migration(version: int, *, table: str | None = None) -> Callable[[F], F]:
+def migration(version: int, *, table: str | None = None, renamed: str | None = None) -> Callable[[F], F]:
     """Mark a method that converts the state for a version of your program.
 
     It takes effect once, at the same entry on all nodes, when every member has that version, and before its first
@@ -49,6 +51,7 @@ def migration(version: int, *, table: str | None = None) -> Callable[[F], F]:
 
     table: the name of a `Table`. The method is then called with the key and the value of each row. The node does this
         in short steps, so that a large table causes no election. All calls together are one transaction.
+    renamed: the first name of the method, if it has another one now. The cluster remembers by name which migrations have run.
 
     Example::
 
@@ -60,6 +63,10 @@ def migration(version: int, *, table: str | None = None) -> Callable[[F], F]:
                 user.name = user.name.lower()
     """
     require_version(version, "@migration")
+    if renamed is not None and not (type(renamed) is str and renamed.isidentifier()):
+        raise ConfigurationError(
+            f"renamed= of @migration must be the first name of the method, not {renamed!r}"
+        )
 
     def mark(function: F) -> F:
         if not _is_plain_method(function, 1 if table is None else 3):
@@ -69,6 +76,7 @@ def migration(version: int, *, table: str | None = None) -> Callable[[F], F]:
             )
         setattr(function, _ATTRIBUTE, version)
         setattr(function, _TABLE, table)
+        setattr(function, _FIRST_NAME, renamed)
         note_mark(function, "migration")
         return function
 
@@ -78,6 +86,11 @@ def migration(version: int, *, table: str | None = None) -> Callable[[F], F]:
 def table_of(function: object) -> str | None:
     """The table for whose rows a migration is called; None: it is called once."""
     return getattr(function, _TABLE, None)
+
+
+def first_name_of(kind: type, method: str) -> str:
+    """The name under which the cluster remembers a migration of this class."""
+    return getattr(getattr(kind, method), _FIRST_NAME, None) or method
 
 
 def _is_deferred(function: object) -> bool:
@@ -112,3 +125,18 @@ def migrations_of(kind: type, since: int = 1) -> dict[str, int]:
         if inspect.isfunction(member) and hasattr(member, _ATTRIBUTE)
     }
     return {name: max(declared[name], since) for name in sorted(declared, key=declared.__getitem__)}
+
+
+def named_migrations(owner: str, kind: type, since: int) -> tuple[Migration, ...]:
+    """`migrations_of` for the catalog of an object. Raises ConfigurationError if two could not be told apart there."""
+    numbers = migrations_of(kind)
+    found: list[Migration] = []
+    for method, version in migrations_of(kind, since).items():
+        new = Migration(owner, first_name_of(kind, method), numbers[method], version)
+        if new in found:
+            raise ConfigurationError(
+                f"two migrations of {kind.__name__} have the number {new.number} and the first name {new.name!r}: "
+                "write renamed= only on the method that had this name"
+            )
+        found.append(new)
+    return tuple(found)

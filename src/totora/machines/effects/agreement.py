@@ -362,11 +362,11 @@ def _of_values(name: Name, agreed: Agreed, schema: Schema) -> Schema:
 def _hidden(declared: Schema, agreed: Agreed, version: int) -> set[str]:
     """The classes of which this program lacks stored fields.
 
+    That includes those whose removal it declares. They stay until the version of the removal is in force.
+
     Empty if the rows may have other unknown fields too. `_Check` then refuses to change those rows.
     """
-    if _pending_removals(declared, version) or any(
-        _loses_fields(each, declared, version) for each in agreed.earlier
-    ):
+    if any(_loses_fields(each, declared, version) for each in agreed.earlier):
         return set()
     found = SchemaComparison(agreed.schema, declared, Use.STATE)
     records = agreed.schema.records

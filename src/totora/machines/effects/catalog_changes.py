@@ -16,6 +16,7 @@ from ...errors import VersionTooNew
 from ...schema.additions import Additions, addable_objects, has_other_classes, with_added_fields
 from ...schema.catalog import VALUES, Catalog
 from ...schema.compatibility import SchemaComparison, Use
+from ...schema.migration_history import MigrationHistory
 from ...schema.reading import with_first_defaults
 from ...schema.schema import Schema
 from ..classes.finished import call_hook
@@ -141,8 +142,8 @@ class CatalogChanges:
             # Without marks no release returns, so none needs to know which parts it may lack.
             required = (catalog.required or catalog) if self._release.needs_marks else None
             yield CatalogAgreed(replace(self._catalog(), required=required).encode())
-        elif self._is_in_force(catalog) and not is_outnumbered and self._leaders() != catalog.leaders:
-            yield CatalogAgreed(replace(catalog, leaders=self._leaders()).encode())
+        elif self._is_in_force(catalog) and not is_outnumbered and (led := self._as_led(catalog)) != catalog:
+            yield CatalogAgreed(led.encode())
 
     # -- what the members allow
 
@@ -240,6 +241,18 @@ class CatalogChanges:
     def _may_add(self, catalog: Catalog) -> bool:
         return self._is_in_force(catalog) and self.knows_all
 
+    def _as_led(self, catalog: Catalog) -> Catalog:
+        """The catalog with this leader, and with a history of migrations if release 0.6.0 has written it."""
+        led = replace(catalog, leaders=self._leaders())
+        # A release that lacks an object does not know which migrations that object has had.
+        if catalog.history is None and self.knows_all:
+            return replace(led, history=self._history())
+        return led
+
+    def _history(self) -> MigrationHistory:
+        former = self._database.catalog or Catalog()
+        return self._program.release.catalog.history_after(former.history, former.version)
+
     def _leaders(self) -> tuple[int, ...]:
         catalog = self._database.catalog
         former = catalog.leaders if catalog and catalog.version == self._version else ()
@@ -316,6 +329,7 @@ class CatalogChanges:
             withdrawn=self._program.release.removals(),
             leaders=self._leaders(),
             first_versions=first,
+            history=self._history(),
         )
 
     def _first_version(self, name: str) -> int:

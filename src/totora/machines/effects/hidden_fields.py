@@ -1,15 +1,15 @@
 """`HiddenFields`: keeps the values of fields that the leader or the caller of a command lacks (docs/design/calls.md).
 
 They stay with the record that was read, wherever it is stored. A new record under an existing key or attribute takes those
-of the one that it replaces. A command that drops a record with such values, and creates one of its class, is refused,
-because that may be a copy.
+of the one that it replaces. A deletion removes them. If the command has read them, and creates a record of that class, it
+may have made a copy without them, which is reported.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Container, Iterator
 from itertools import takewhile
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
@@ -25,6 +25,14 @@ from ..values.parts import Part, Parts
 from ..values.written.check import Checks, failure_of
 from .agreement import is_only_read
 from .callers import CallerRefused, LeaderRefused, reset_text
+
+
+class _Overwritten(NamedTuple):
+    """A row that a command has assigned without reading or deleting it."""
+
+    place: str
+    former: Part
+    now: Part
 
 
 class TracedDraft(Draft):
@@ -68,12 +76,17 @@ class HiddenFields:
         self.arguments: Final[list[Part]] = []
         self.messages: Final[list[tuple[EventEmitted | JobAdded, Part]]] = []
         self.timers: Final[list[tuple[TimerSet | TimerRepeats, Part]]] = []
+        self.possible_copies: Final[set[str]] = set()
+        """The fields whose values a copy may have lost, such as "Ping.body". `complete` finds them."""
         self._rows: Final[dict[tuple[RowStore, Any], Part]] = {}
+        """Those that the command has read."""
+        self._overwritten: Final[list[_Overwritten]] = []
         self.read: Final[dict[int, Part]] = {}
         """By the `id` of the object, which the part keeps alive."""
         self._given: Final[set[tuple[str, str, bytes]]] = set()
         """What decoding has put into the lacked fields of the arguments. It counts as a default."""
         self._stored: Final[set[Part]] = set()
+        """The records that were read, or are inside a kept value, and are stored again."""
         self._updated: Final[dict[Part, Part]] = {}
         """The new record for each one that it replaces."""
         self._in_rows: Final[dict[int, Part]] = {}
@@ -104,8 +117,8 @@ class HiddenFields:
                 (key, self._row(draft, key, row, draft.is_cleared or key in removed)) for key, row in rows
             ]
         # A message does not count as keeping a record, because a row may still have got a copy in its place.
-        stored, updated = self._stored.copy(), self._updated.copy()
-        self._in_rows.update((id(each.value), each) for each in updated.values() if not each.is_shared)
+        kept = self._stored | self._updated.keys()
+        self._in_rows.update((id(each.value), each) for each in self._updated.values() if not each.is_shared)
         for change, part in self.messages:
             if isinstance(change, JobAdded):
                 change.value = self._completed(part, None, change.queue)
@@ -114,15 +127,38 @@ class HiddenFields:
         for each in (each for _, call in self.timers for each in call):
             if (source := self.read.get(id(each.value))) is None:
                 self._note_created(each)
-            elif lost := source.hidden & source.used.keys():
+            elif lost := (source.hidden - source.removed) & source.used.keys():
                 raise _refusal(source, min(lost), "a timer")
-        # A new record in the place of a moved one may be the copy of a third one, even of one without values.
-        doubled = {each.label: each for each in stored & updated.keys() if each.used}
-        for place, part in self._replaced(encoded) if self._created else ():
-            if part.label in self._created and part not in stored and part not in updated:
-                source = part if part.used else doubled.get(part.label, part)
-                if lost := source.used.keys() - self._created[part.label]:
-                    raise _refusal(source, min(lost), place)
+        for row in self._overwritten:
+            self._require_whole_update(row, kept)
+        for part in self._read_and_changed(encoded):
+            if part not in kept:
+                self.possible_copies.update(map(part.name_of, self._missing_in_new_records(part)))
+
+    def _require_whole_update(self, row: _Overwritten, kept: set[Part]) -> None:
+        """An update keeps what it does not name. That is impossible for the records of a list, because they have no keys."""
+        new_classes = {each.label for each in row.now if id(each.value) not in self.read}
+        for part in row.former:
+            if (
+                part not in kept
+                and part.label in new_classes
+                and (lost := self._missing_in_new_records(part))
+            ):
+                raise _refusal(part, min(lost), row.place)
+
+    def _missing_in_new_records(self, part: Part) -> set[str]:
+        """The lacked fields that have a value in this record, and none in a new record of its class."""
+        if part.label not in self._created:
+            return set()
+        return part.used.keys() - self._created[part.label]
+
+    def _read_and_changed(self, encoded: list[tuple[Draft, Encoded]]) -> Iterator[Part]:
+        """The parts of the rows that the command has read, and then written or deleted."""
+        for draft, rows in encoded:
+            changed = {*draft.removed, *(key for key, _ in rows)}
+            for (store, key), row in self._rows.items():
+                if store is draft.store and (draft.is_cleared or key in changed):
+                    yield from row
 
     def require_complete_jobs(self) -> None:
         """A worker takes each default in a job for a value, and may save it. Raises LeaderRefused or CallerRefused."""
@@ -149,10 +185,14 @@ class HiddenFields:
                 yield TimerTyped(change.id, name_of_call(change.call), partial, is_partial=True)
 
     def _unknown(self, message: Part) -> Iterator[tuple[Part, str]]:
-        """The fields of its new records that nobody has set, though a row may have a value for them."""
+        """The fields of its new records that nobody has set, though a row may have a value for them.
+
+        A removed field does not count, because the release that declares its removal makes such messages for good.
+        """
         for part in message:
             if part.label in self._classes and id(part.value) not in self.read:
-                yield from ((part, name) for name in sorted(part.lacked.keys() - self._set_in(part)))
+                unset = part.lacked.keys() - part.removed - self._set_in(part)
+                yield from ((part, name) for name in sorted(unset))
 
     def _former(self, store: RowStore, key: Any) -> Part | None:
         if (part := self._rows.get((store, key))) is None and (row := self._before[store.table].get(key)):
@@ -161,9 +201,10 @@ class HiddenFields:
 
     def _row(self, draft: Draft, key: Any, row: bytes, is_deleted: bool) -> bytes:
         store = draft.store
-        if (former := None if is_deleted else self._former(store, key)) is not None:
-            self._rows[store, key] = former
+        former = None if is_deleted else self._former(store, key)
         part = self._parts_of(store).of(row, draft.written.get(key))
+        if former is not None and (store, key) not in self._rows:
+            self._overwritten.append(_Overwritten(store.name_of(key), former, part))
         self._written.update(id(each.value) for each in part if each.value is not None)
         replaced = draft.replaced.get(key, former) if isinstance(draft, TracedDraft) else former
         completed, old = (
@@ -217,19 +258,6 @@ class HiddenFields:
             self._created[part.label] = self._created.get(part.label, names) & names
         return names
 
-    def _replaced(self, encoded: list[tuple[Draft, Encoded]]) -> Iterator[tuple[str, Part]]:
-        """The former parts of the rows that are written or deleted."""
-        passed = {each.label for each in self.arguments}
-        for draft, rows in encoded:
-            store, written = draft.store, dict(rows)
-            cleared = (key for keys, _ in self._before[store.table].spans() for key in keys)
-            for key in cleared if draft.is_cleared else (*draft.removed, *written):
-                # Without a read or an argument, the new row under a deleted key cannot be a copy.
-                is_renewed = key in written and (store, key) not in self._rows
-                for each in self._former(store, key) or ():
-                    if not is_renewed or each.label in passed:
-                        yield store.name_of(key), each
-
 
 def _without(record: Record, fields: set[tuple[str, str]]) -> Record:
     """No positional field moves."""
@@ -251,5 +279,5 @@ def _moved(source: Part, target: Part, name: str, place: str) -> bytes:
 
 
 def _refusal(part: Part, name: str, place: str) -> Exception:
-    text = reset_text(part.name_of(name), place)
+    text = reset_text(f"`{part.name_of(name)}`", place)
     return LeaderRefused(0, text) if name in part.hidden else CallerRefused(text)

@@ -314,6 +314,8 @@ class CheckedTransaction(Transaction):
                 partial_types += self._fields.partial_timers()
         types = leader.timers.types_for(self.changes)
         leader.commit([*self.changes, *types, *partial_types], encoded, self.staged)
+        if self._fields is not None:
+            leader.program.possible_copies.report(leader.command, self._fields.possible_copies)
 
 
 def _counted(program: Program) -> Iterator[tuple[object, tuple[str, ...]]]:

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from ...core.version_numbers import program_of
 from ...schema.declarations import Declarations, Fact, facts_of
 from ..classes.metadata import is_ready_made, lifetime_of, value_types_of
-from ..classes.migrations import migrations_of, table_of
+from ..classes.migrations import first_name_of, migrations_of, table_of
 from ..classes.replicated import Replicated
 from ..values.attributes import state_of
 from .release import Release
@@ -32,7 +32,7 @@ def _facts_of(name: str, replica: Replicated) -> Iterator[Fact]:
     marks = {"added": since, "removed": own.removed, "converted": replica.__totora_converted__}
     yield from (Fact(version, (name, what)) for what, version in marks.items() if version > 1)
     for method, version in migrations_of(kind, since).items():
-        yield Fact(version, (name, "migration", method, table_of(getattr(kind, method))))
+        yield Fact(version, (name, "migration", first_name_of(kind, method), table_of(getattr(kind, method))))
     if (values := value_types_of(replica).stored) is not None:
         yield from facts_of(values.schema, (name,))
     if not is_ready_made(kind):

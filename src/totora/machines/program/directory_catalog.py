@@ -1,6 +1,6 @@
 """The catalog of a data directory, where the log has one too. That of the log decides, but lacks the ready-made commands.
 
-The directory records each program that was started on it, also one that the cluster never ran.
+The directory records each program that was started on it, also one that joined the cluster and could not use its data.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ def directory_conflicts(stored: Catalog, now: Catalog, logged: Catalog, version:
     if logged.version >= program_of(version):
         stored = replace(stored, commands=_ready_made_commands(stored))
         now = replace(now, commands=_ready_made_commands(now))
-    return Upgrade(stored, now, version).conflicts()
+    return Upgrade(stored, now, version, is_logged=True).conflicts()
 
 
 def corrected(stored: Catalog, logged: Catalog) -> Catalog:
@@ -39,7 +39,15 @@ def corrected(stored: Catalog, logged: Catalog) -> Catalog:
         classes = {name: types for name, types in logged.objects.items() if types.is_transactional}
         commands = _ready_made_commands(result) | logged.commands
         result = replace(result, commands=commands, objects=result.objects | classes)
-    return result
+        result = replace(result, history=None)
+    return _with_logged_history(result, logged)
+
+
+def _with_logged_history(stored: Catalog, logged: Catalog) -> Catalog:
+    """Only the directory knows the migrations of a version whose catalog the log does not have yet."""
+    if logged.history is None or (stored.history is None and stored.version > logged.version):
+        return stored
+    return replace(stored, history=logged.history.continued(stored.migrations, logged.version))
 
 
 def _without_unused_objects(stored: Catalog, logged: Catalog) -> Catalog:

@@ -38,6 +38,7 @@ from ..transactions.indexes.declaration import declarations_in
 from ..values.attributes import state_of
 from ..values.checksums import fingerprint
 from .kept_queues import KeptQueues
+from .possible_copies import PossibleCopies
 from .records.lacked import lacked_data
 from .records.records import Records
 from .release import Release
@@ -72,6 +73,7 @@ class Program:
         self.timer_types: Final = TimerTypes()
         self.refused_timers: Final[dict[int, int]] = {}
         """The new times of the timers that this release has postponed because it lacks a field. They are set aside then."""
+        self.possible_copies: Final = PossibleCopies()
         self.objects: Final = _by_name([*replicas, *self._common_objects()])
         self.listed: Final = _by_name(replicas)
         self.stores: Final = tables_of(self.objects)

@@ -23,7 +23,7 @@ from ...schema.translation import Rewriter, ToStored, is_default
 from ...schema.upgrade import Upgrade
 from ...schema.wide_values import exceeds_floats
 from ..classes.metadata import is_ready_made, lifetime_of, object_name, value_types_of
-from ..classes.migrations import migrations_of
+from ..classes.migrations import named_migrations
 from ..classes.replicated import Replicated, is_plain
 from ..values.attributes import PART, Attribute, read_part, state_of
 from ..values.unset_fields import has_added_fields
@@ -49,14 +49,16 @@ def types_of(replica: Replicated, version: int, *, gets_jobs: bool = False) -> O
     kind, values = type(replica), value_types_of(replica).stored
     attributes = () if is_ready_made(kind) else state_of(kind).attributes.values()
     initial = {attribute.stored: attribute.encoded_initial for attribute in attributes}
+    migrations = named_migrations(object_name(replica), kind, program_of(lifetime_of(replica).since))
     return ObjectTypes(
         {attribute.stored: attribute.schema for attribute in attributes},
         ()
         if values is None
         else (msgspec.structs.replace(values, version=program_of(version), is_compared=gets_jobs),),
-        tuple(migrations_of(kind, program_of(lifetime_of(replica).since)).values()),
+        tuple(each.version for each in migrations),
         {name: value for name, value in initial.items() if 0 < len(value) <= INITIAL_BYTES_MAX},
         kind.__totora_transactional__,
+        named_migrations=migrations,
     )
 
 

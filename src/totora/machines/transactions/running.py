@@ -151,6 +151,10 @@ class Running(Protocol):
         """Report that a command reads this index so often that its time grows quadratically."""
         ...
 
+    def possible_copy(self, command: str, field: str) -> None:
+        """Report that this command may have copied a record without the value of a field that a release lacks."""
+        ...
+
     def may_have_older_members(self, version: int) -> bool:
         """Whether a member may have had an earlier version of the program when the current entry was appended."""
         ...

@@ -31,6 +31,7 @@ class Part:
     items: its fields by name, the values of a dictionary by their encoded keys, and all else by position.
     inner: the parts among them.
     lacked: the fields that a release lacks. hidden: the names of those that this program lacks.
+    removed: the hidden ones whose removal this program declares.
     used: the values of the lacked fields, except for defaults.
     is_deleted: a command has deleted its key.
     is_shared: its object is the default of a field, so unrelated records have it too.
@@ -44,6 +45,7 @@ class Part:
         self.inner: Final[dict[Any, Part]] = {}
         self.lacked: Final[dict[str, Field]] = {}
         self.hidden: Final[set[str]] = set()
+        self.removed: Final[set[str]] = set()
         self.used: Final[dict[str, bytes]] = {}
 
     def __iter__(self) -> Iterator[Part]:
@@ -54,7 +56,7 @@ class Part:
         return iter(found)
 
     def name_of(self, field: str) -> str:
-        return f"`{self.label}.{self.lacked[field].attribute}`"
+        return f"{self.label}.{self.lacked[field].attribute}"
 
     def delete(self) -> None:
         self.is_deleted = True
@@ -134,6 +136,7 @@ class Parts(Rewriter):
         items = zip(names, _ITEMS(part.data), strict=False) if own.in_order else _FIELDS(part.data).items()
         part.items, value = {name: bytes(each) for name, each in items}, part.value
         part.hidden.update(each.name for each in hidden)
+        part.removed.update(part.hidden & dict(own.removed).keys())
         for field in (*hidden, *(each for each in own.fields if (own.label, each.name) in self._lacked)):
             part.lacked[field.name] = field
             if field.name in part.items and not has_default(field, part.items[field.name]):

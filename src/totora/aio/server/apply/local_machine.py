@@ -171,6 +171,9 @@ class LocalMachine:
     def failed_timers(self) -> str | None:
         return None
 
+    def possible_copies(self) -> tuple[str, ...]:
+        return ()
+
     def records_checksum(self) -> int:
         return 0
 
@@ -284,6 +287,9 @@ class LocalObjects(LocalMachine):
 
     def failed_timers(self) -> str | None:
         return self.objects.program.schedules.describe()
+
+    def possible_copies(self) -> tuple[str, ...]:
+        return self.objects.program.possible_copies.describe()
 
     def set_aside(self) -> tuple[int, int]:
         jobs = (len(each.jobs) for each in self.replicas.values() if isinstance(each, SetAside))

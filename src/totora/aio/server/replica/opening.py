@@ -144,15 +144,19 @@ def open_store(
     directory = open_directory(ports.disk, ports.random, node_id, configuration, entries.types)
     with ExitStack() as stack:
         stack.callback(directory.release)
-        entries.stored = directory.identity.catalog
         if own_data is None:
             files = _Files(directory, ports, settings, stack)
         else:
             files = _FilesBesideData(directory, ports, settings, stack, own_data)
         recovered = files.recovered
+        # The first release has stored no types. Its first entries must show whether the program has the right ones.
+        if not recovered.last_index and directory.identity.catalog is not None:
+            directory.forget_programs()
+        entries.stored = directory.identity.catalog
         must_decode = directory.must_decode
 
         # Refuse a program that cannot use this directory, before its identity is changed.
+        directory.check_without_version()
         _require_compatible(directory, recovered, settings)
         if must_decode:
             require_decodable(ports.disk.path, files.store, recovered, entries)

@@ -107,8 +107,11 @@ class FormChanged(Struct, frozen=True):
 
 
 class NarrowedWithoutMigration(Struct, frozen=True):
+    """was_widened: the release allows all that the version began with, so it may be a previous one that is to return."""
+
     attribute: str
     difference: Difference
+    was_widened: bool
 
 
 class FirstDefaultLost(Struct, frozen=True):

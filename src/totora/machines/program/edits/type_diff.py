@@ -33,8 +33,10 @@ class TypeDiff:
             yield kinds.TypeChanged(self._attribute, difference)
 
     def narrowed_types(self) -> Iterator[kinds.Problem]:
+        required = self._agreed.required
         for difference in narrowed(self._agreed.schema, self._now):
-            yield kinds.NarrowedWithoutMigration(self._attribute, difference)
+            was_widened = required is None or not narrowed(required, self._now)
+            yield kinds.NarrowedWithoutMigration(self._attribute, difference, was_widened)
 
     def losses(self) -> Iterator[kinds.Problem]:
         """The edits that lose stored data even if the release has a migration."""

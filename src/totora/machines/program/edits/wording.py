@@ -46,6 +46,11 @@ def describe(problem: kinds.Problem, version: int, next_version: int) -> Conflic
                 f"{attribute}: the type was {former} and is now {now}, which is stored in another way: "
                 f"keep the former type, and fill a new field or attribute in a @migration({next_version})"
             )
+        case kinds.NarrowedWithoutMigration(attribute, difference, was_widened=True):
+            return Conflict(
+                f"{attribute}: {difference}: another release may have stored such values, so going back to this type is not "
+                f"possible: keep the wider type until you have changed them, and then add a @migration({next_version})"
+            )
         case kinds.NarrowedWithoutMigration(attribute, difference):
             return Conflict(
                 f"{attribute}: {difference}: keep the wider type, or narrow it in a release whose class has a "

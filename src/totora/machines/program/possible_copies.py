@@ -1,0 +1,32 @@
+"""`PossibleCopies`: the commands that may have copied a record without a lacked field (`effects.hidden_fields`)."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Final
+
+from ..transactions.running import running_here
+
+SHOWN_MAX: Final = 16
+"""The status has this many of them. The log names all."""
+
+
+class PossibleCopies:
+    """Those that this process has executed as the leader. They are no replicated state."""
+
+    def __init__(self) -> None:
+        self._found: tuple[tuple[str, str], ...] = ()
+        """Each command with a field. It is replaced as a whole, because another thread reads it."""
+
+    def report(self, command: str, fields: Iterable[str]) -> None:
+        for field in sorted(fields):
+            if (command, field) not in self._found and len(self._found) < SHOWN_MAX:
+                self._found += ((command, field),)
+            if (running := running_here()) is not None:
+                running.possible_copy(command, field)
+
+    def describe(self) -> tuple[str, ...]:
+        return tuple(
+            f"{command} deleted a record and created one of its class; if that is a copy, it has lost {field}"
+            for command, field in self._found
+        )

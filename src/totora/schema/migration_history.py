@@ -1,0 +1,50 @@
+"""`MigrationHistory`: which migrations have run on some data (docs/design/rules.md#which-migrations-have-run)."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+import msgspec
+
+
+class Migration(msgspec.Struct, frozen=True, array_like=True):
+    """One migration of a program.
+
+    owner: the name of its object.
+    name: the first name of its method.
+    number: the one in `@migration`.
+    version: the one with which it runs. That is later than `number` if a later version adds the object.
+    """
+
+    owner: str
+    name: str
+    number: int
+    version: int
+
+    @property
+    def identity(self) -> tuple[str, str, int]:
+        """It lacks `version`, which changes when a `Baseline` allows deleting the `Since` of the object."""
+        return self.owner, self.name, self.number
+
+
+class MigrationHistory(msgspec.Struct, frozen=True):
+    """migrations: each has run if its version is in force. They stay when a `Baseline` deletes their code.
+
+    complete_after: the `Baseline` of the program with which this history began. Migrations up to it may be missing.
+    """
+
+    migrations: tuple[Migration, ...]
+    complete_after: int
+
+    def continued(self, migrations: Iterable[Migration], in_force: int) -> MigrationHistory:
+        """With the migrations of another program for the versions that are not in force. Those may still be corrected."""
+        past = (each for each in self.migrations if each.version <= in_force)
+        future = (each for each in migrations if each.version > in_force)
+        return MigrationHistory((*past, *future), self.complete_after)
+
+    def skipped(self, migrations: Iterable[Migration], baseline: int, in_force: int) -> list[Migration]:
+        """The migrations of a program that have not run, and never would. baseline: that of the program."""
+        have_run = {each.identity for each in self.migrations if each.version <= in_force}
+        unknown = (each for each in migrations if each.version <= in_force and each.identity not in have_run)
+        # A program from before the first `Baseline` may return with the migrations that this has deleted.
+        return [each for each in unknown if not baseline < each.version <= self.complete_after]
