@@ -143,7 +143,7 @@ def test_old_caller_resets_no_field(base):
     Cluster(base).run(scenario, NOTE)
 
 
-# What a command does with the order of an old caller, and whether that could reset a note.
+# What a command does with the order of an old caller, and whether that is an update which could not keep a note.
 WRITES = [
     ("self.feed.insert(0, order)", False),
     ("self.feed.reverse()", False),
@@ -153,12 +153,12 @@ WRITES = [
     ("self.feed.append(self.rows.pop(1)); self.rows[2] = order", False),
     ("self.rows.clear()", False),
     ("self.feed = [order]", True),
-    ("self.feed[0] = order; self.feed[1].note = 'other'", True),
+    ("self.feed[0] = order; self.feed[1].note = 'other'", False),
     ("self.feed.append(self.rows[1]); self.rows[1] = order", False),
-    ("del self.rows[1]; self.rows[2] = order", True),
-    ("del self.rows[1]; self.feed.append(order)", True),
-    ("del self.feed[0]; self.rows[2] = order", True),
-    ("self.rows.clear(); self.rows[2] = order", True),
+    ("del self.rows[1]; self.rows[2] = order", False),
+    ("del self.rows[1]; self.feed.append(order)", False),
+    ("del self.feed[0]; self.rows[2] = order", False),
+    ("self.rows.clear(); self.rows[2] = order", False),
 ]
 WRITING = """feed: list[Order]
     rows: Table[int, Order]
@@ -173,7 +173,7 @@ WRITING = """feed: list[Order]
 """ + "".join(f"        if how == {how!r}: {how}\n" for how, _ in WRITES)
 
 
-def test_old_caller_may_move_or_delete_a_value_but_not_replace_its_record():
+def test_old_caller_may_move_or_delete_a_value_but_not_overwrite_it_unread():
     async def scenario(cluster):
         (old, *_), refused = await cluster.client(edited("# methods", WRITING)), []
         for how, _ in WRITES:

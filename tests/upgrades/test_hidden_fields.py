@@ -11,6 +11,8 @@ import pytest
 
 from tests.upgrades.callers import Cluster
 from totora import InvalidRequest, VersionTooNew
+from totora.aio.remote.diagnosis import describe_additions
+from totora.machines.program.possible_copies import PossibleCopies
 
 PROGRAM = """
 from dataclasses import dataclass
@@ -239,7 +241,10 @@ both_sides = pytest.mark.parametrize("lacking", ["leader", "caller"])
 @pytest.mark.parametrize(
     ("style", "rounds"), [("dataclass", 1), *(pytest.param(each, 4, marks=pytest.mark.ci) for each in STYLES)]
 )
-def test_random_commands_are_exact_or_refused(style, rounds, lacking):
+def test_random_commands_are_exact_and_possible_copies_are_reported(style, rounds, lacking, monkeypatch):
+    reported = set()
+    monkeypatch.setattr(PossibleCopies, "report", lambda self, command, fields: reported.update(fields))
+
     async def scenario(shop, jobs, old):
         choice, names, position = Random(style + lacking), shop.names(), shop.sent.position
         events, added = [], [value async for _, value in jobs.items()]
@@ -250,14 +255,13 @@ def test_random_commands_are_exact_or_refused(style, rounds, lacking):
             is_swapped = "over" in end and bool(set(steps) & set(MOVES[:4]))
             creates = bool(re.search("given|copy|Card", end))
             may_lose = creates and bool(notes_in(before) - notes_in(model.state()))
-            try:
-                await old.do(case, code, given_by(old.names()))
-            except (InvalidRequest, VersionTooNew):
-                assert may_lose or is_swapped, code
-                assert await shop.state(case) == before, code
-                continue
-            assert await shop.state(case) == model.state(), code
-            assert not may_lose or ("copy" in end and "del " in code), code  # A row is no copy of a card.
+            reported.clear()
+            await old.do(case, code, given_by(old.names()))
+            # Inside a row, several assignments to one place count as one. The model counts each.
+            if not is_swapped:
+                assert await shop.state(case) == model.state(), code
+                is_row_of_cards = "copy" in end and "del " in code  # A row is no copy of a card.
+                assert bool(reported) == may_lose or is_row_of_cards, code
             events += model.events
             added += model.jobs
         assert [value async for _, value in jobs.items()] == added
@@ -272,10 +276,9 @@ def test_random_commands_are_exact_or_refused(style, rounds, lacking):
 @both_sides
 def test_deleted_row_passes_nothing_on(lacking):
     async def scenario(shop, _, old):
-        with pytest.raises((InvalidRequest, VersionTooNew), match=r"Card\.note.*spare\[0\]"):
-            await old.keep(old.names()["Card"](1))
-        with pytest.raises((InvalidRequest, VersionTooNew), match=r"Card\.note"):
-            await old.do(0, "spare.clear(); spare[1] = given.main", given_by(old.names()))
+        await old.keep(old.names()["Card"](1))
+        assert (await shop.state(0))[1] == {"n": 1, "note": ""}
+        await shop.do(0, "spare[0] = Card(1, 'again')")
         await old.renew()
         assert (await shop.state(0))[1] == {"n": 7, "note": ""}
 
@@ -334,6 +337,10 @@ class Shop(Transactional):
         del self.orders[id]
         self.orders[id + 1] = order
 
+    @command
+    def copy(self, id: int) -> None:
+        self.orders[id + 1] = Order(self.orders.pop(id).count)
+
     @query
     def get(self, id: int) -> Order | None:
         return self.orders.get(id)
@@ -359,10 +366,55 @@ def test_caller_that_lacks_a_field_does_not_reset_it():
         try:
             await old.save(0, old.Order(count=2))
             assert await shop.get(0) == shop.Order(count=2, paid=70)
-            with pytest.raises(InvalidRequest):
-                await old.move(0, old.Order(count=2))
-            assert await shop.get(0) == shop.Order(count=2, paid=70)
         finally:
             await cluster.clients[0].stop()
+
+    cluster.world.run(scenario)
+
+
+@pytest.mark.parametrize("mark", ["", "@evolved(removed={'paid': 2})\n"])
+def test_leader_that_lacks_or_removes_a_field_updates_and_deletes_rows(mark):
+    """It reports the one command that has read the record which it deletes."""
+    with_field = ORDERS.replace("# field", "paid: int = 0")
+    without = ORDERS.replace("class Order", f"from totora import evolved\n{mark}class Order")
+    cluster = Cluster()
+
+    async def deploy(source):
+        await cluster.start(source, 1, 2, 3, hold=True)
+        await cluster.world.elected()
+        await cluster.world.sleep(3)
+        return cluster.objects[1][0]
+
+    def reports():
+        return [each for status in cluster.statuses() for each in status.possible_copies]
+
+    async def scenario(world):
+        await deploy(with_field if mark else without)
+        shop = await deploy(with_field)
+        for id in 0, 10, 20:
+            await shop.save(id, shop.Order(count=1, paid=70))
+
+        shop = await deploy(without)
+        await shop.save(0, shop.Order(count=2))
+        await shop.move(10, shop.Order(count=3))
+        assert not reports()
+        await shop.copy(20)
+        (report,) = reports()
+        assert re.search(r"Shop\.copy.*Order\.paid", report)
+        assert any(
+            report in line for line in describe_additions({each.id: each for each in cluster.statuses()})
+        )
+        logged = [
+            (each["command"], each["field"]) for *_, event, each in world.log if event == "possible_copy"
+        ]
+        assert logged == [("Shop.copy", "Order.paid")]
+
+        shop = await deploy(with_field)
+        assert [await shop.get(id) for id in (0, 10, 11, 21)] == [
+            shop.Order(count=2, paid=70),
+            None,
+            shop.Order(count=3),
+            shop.Order(count=1),
+        ]
 
     cluster.world.run(scenario)

@@ -330,15 +330,13 @@ def test_removed_field_keeps_its_value_until_its_version_is_in_force(name):
         await cluster.lead(1)
         await cluster.shop().use()
         await cluster.lead(3)
-        for command in cluster.shop(3).double, cluster.shop(3).drop, cluster.shop(3).sell:
-            with pytest.raises(VersionTooNew, match=rf"\.{field} has a value.*finalize"):
-                await command(1)
-        assert await cluster.agreed() == "({1: 200}, 11)"
+        await cluster.shop(3).double(1)
+        assert await cluster.agreed() == "({1: 400}, 11)"
         assert await cluster.shop(1).is_used()
         await cluster.start(new, 1, 2, 3)
         await cluster.lead(3)
         await cluster.shop(3).double(1)
-        assert await cluster.agreed() == "({1: 400}, 11)"
+        assert await cluster.agreed() == "({1: 800}, 11)"
 
     run(scenario, changed(ADDITIONS[addition], edit))
 

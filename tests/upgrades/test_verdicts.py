@@ -8,12 +8,13 @@ from typing import get_args
 
 import pytest
 from msgspec.msgpack import encode
+from msgspec.structs import replace
 
 from tests.upgrades.edits import EDITS, objects_of
 from tests.upgrades.guide import documented
-from tests.upgrades.logs import Log
+from tests.upgrades.logs import Log, directory_catalog
 from tests.upgrades.transactional_edits import OWN_EDITS, transactional
-from totora import VersionTooNew
+from totora import ConfigurationError, VersionTooNew
 from totora.core.rules import Rule
 from totora.machines.program.edits import kinds
 from totora.machines.program.edits.judging import conflicts_of_marks
@@ -24,6 +25,7 @@ from totora.machines.program.program import Program
 from totora.machines.store.changes import JobAdded
 from totora.schema.catalog import Release
 from totora.schema.conflicts import Missing
+from totora.schema.upgrade import Upgrade
 
 
 def program_of(source):
@@ -103,10 +105,14 @@ PARTS = {
 }
 
 
+def method_of(migration):
+    """migration: its number, or the name of its method and the arguments of its mark."""
+    name, arguments = (f"to_{migration}", migration) if isinstance(migration, int) else migration
+    return f"    @migration({arguments})\n    def {name}(self) -> None: ..."
+
+
 def shop(*, migrations=(), **parts):
-    methods = "\n".join(
-        f"    @migration({each})\n    def to_{each}(self) -> None: ..." for each in migrations
-    )
+    methods = "\n".join(map(method_of, migrations))
     assert parts.keys() <= PARTS.keys()
     return program_of(SHOP.format(**PARTS | parts, methods=methods))
 
@@ -184,7 +190,98 @@ def test_new_migration_needs_a_version_that_is_not_in_force():
     log = Log(shop(more=queue), version=2)
     assert not log.conflicts(shop(more=queue, migrations=[3]))
     conflicts = log.conflicts(shop(more=queue, migrations=[2]))
-    assert missing(conflicts) == {Missing("migration", "Shop", "", value=2)}
+    assert missing(conflicts) == {Missing("migration", "Shop", "", "to_2")}
+
+
+MERGED = ("merged", 2)
+NEW_OBJECT = "type('Coupons', (Shop,), {})()"
+
+
+def texts(conflicts):
+    return " ".join(each.text for each in conflicts)
+
+
+@pytest.mark.parametrize(
+    "parts",
+    [
+        {"migrations": [2, MERGED]},
+        {"migrations": [MERGED]},
+        {"migrations": [MERGED], "more": "Baseline(2)"},
+        {"migrations": [2, MERGED], "more": "Baseline(2)"},
+    ],
+)
+def test_migration_that_has_not_run_and_never_would_is_refused(parts):
+    first, merged = shop(migrations=[2]), shop(**parts)
+    log = Log(first, version=2)
+    log.lead(shop(more="Baseline(2)", attribute="visits: int"), is_everywhere=True)
+    directory = directory_catalog(first).after(directory_catalog(first), 2)
+    without_log = list(Upgrade(directory, directory_catalog(merged), 2).conflicts())
+    for conflicts in log.conflicts(merged), log.conflicts_at_start(first, merged), without_log:
+        assert missing(conflicts) == {Missing("migration", "Shop", "", "merged")}
+        assert "write @migration(3)" in texts(conflicts)
+
+
+def test_migration_of_a_new_object_needs_a_version_that_is_not_in_force():
+    log = Log(shop(migrations=[2]), version=2)
+    assert "or Since(3, ...)" in texts(log.conflicts(shop(migrations=[2], more=NEW_OBJECT)))
+    marked = shop(migrations=[2], more=f"Since(3, {NEW_OBJECT})")
+    assert not log.conflicts(marked)
+    log.version = 3
+    log.lead(marked, is_everywhere=True)
+    assert not log.conflicts(shop(migrations=[2], more=f"Baseline(3), {NEW_OBJECT}"))
+
+
+def test_migration_is_renamed_with_a_declaration():
+    log = Log(shop(migrations=[2]), version=2)
+    assert "@migration(2, renamed='to_2')" in texts(log.conflicts(shop(migrations=[MERGED])))
+    assert not log.conflicts(shop(migrations=[("merged", "2, renamed='to_2'")]))
+    with pytest.raises(ConfigurationError, match="two migrations"):
+        shop(migrations=[2, ("merged", "2, renamed='to_2'")])
+
+
+def test_history_keeps_the_migrations_that_a_baseline_has_deleted():
+    log = Log(shop(migrations=[2]), version=2)
+    log.version = 3
+    log.lead(shop(migrations=[3], more="Baseline(2)"), is_everywhere=True)
+    assert not log.conflicts(shop(migrations=[2, 3]))
+    assert log.conflicts(shop(migrations=[MERGED, 3]))
+
+
+def test_first_leader_completes_a_catalog_without_names():
+    tidied = shop(more="Baseline(2)")
+    log = Log(tidied, version=2)
+    log.catalog = replace(log.catalog, history=None)
+    merged = shop(migrations=[MERGED], more="Baseline(2)")
+    assert not log.conflicts(merged)
+    log.lead(tidied, is_everywhere=False)
+    assert log.conflicts(merged)
+    assert not log.conflicts(shop(migrations=[2])), "the release before the baseline can return"
+
+
+@pytest.mark.parametrize("added", ["", ", added={'tip': 2}"])
+def test_record_of_a_command_loses_one_field_and_gains_another(added):
+    first = shop(fields=PAID, id="Order")
+    both = shop(fields=f"{COUNT}; tip: int = 0", id="Order", marks="removed={'paid': 2}" + added)
+    log = Log(first)
+    assert not log.conflicts_at_start(first, both)
+    assert not log.conflicts_at_start(both, first)
+    assert log.conflicts(shop(fields=f"{COUNT}; tip: int = 0", id="Order"))
+
+
+def test_another_command_is_suggested_only_if_a_declaration_does_not_suffice():
+    for fields, needs_command in (PAID, False), (f"{COUNT}; paid: int", True):
+        first = shop(fields=fields, id="Order")
+        conflicts = Log(first).conflicts_at_start(first, shop(id="Order"))
+        assert ("add another command" in texts(conflicts)) == needs_command
+
+
+def test_previous_release_learns_that_a_wider_value_prevents_its_return():
+    log = Log(shop())
+    wider = shop(fields=OPTIONAL)
+    name = "Shop", "orders"
+    log.agreed[name] = log.changes(wider).widened(name)
+    assert "going back to this type is not possible" in texts(log.conflicts(shop()))
+    assert "going back" not in texts(Log(wider).conflicts(shop()))
 
 
 def test_migration_is_deleted_only_with_a_baseline():
@@ -396,3 +493,12 @@ def test_leader_that_has_gone_back_knows_which_fields_it_must_keep():
     log.lead(newer, is_everywhere=True)
     assert not log.agreement(newer, is_everywhere=True).hidden
     assert log.agreement(shop(), is_everywhere=True).hidden == {("Shop", "orders"): {"Order"}}
+
+
+def test_leader_keeps_a_removed_field_until_its_removal_is_in_force():
+    log = Log(shop(fields=PAID))
+    removing = shop(**NO_PAID)
+    assert log.agreement(removing, is_everywhere=True).hidden == {("Shop", "orders"): {"Order"}}
+    log.version = 2
+    log.lead(removing, is_everywhere=True)
+    assert not log.agreement(removing, is_everywhere=True).hidden

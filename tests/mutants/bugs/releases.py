@@ -18,8 +18,12 @@ from totora.machines.program.edits.release_diff import ReleaseDiff
 from totora.machines.program.edits.type_diff import TypeDiff
 from totora.machines.program.previous_release import PreviousRelease
 from totora.machines.program.usability import Usability
+from totora.schema import additions
+from totora.schema.catalog import Catalog
 from totora.schema.compatibility import SchemaComparison
+from totora.schema.migration_history import MigrationHistory
 from totora.schema.upgrade import Upgrade
+from totora.storage.identity import DataDirectory
 
 __all__ = ["BUGS"]
 
@@ -92,8 +96,51 @@ BUGS: Final = (
     _bug(
         "migration_of_the_version_in_force",
         "A new migration has a version that is not in force yet, because it would never run otherwise.",
-        (Upgrade._migrations, "version <= self._program", "version < self._program"),
+        (MigrationHistory.skipped, "each.version <= in_force and each", "each.version < in_force and each"),
         "test_new_migration_needs_a_version_that_is_not_in_force",
+    ),
+    _bug(
+        "baseline_hides_a_skipped_migration",
+        "A migration that has not run is refused even if a baseline covers its version.",
+        (
+            MigrationHistory.skipped,
+            "not baseline < each.version <= self.complete_after",
+            "baseline < each.version",
+        ),
+        "test_migration_that_has_not_run_and_never_would_is_refused",
+        "design/rules.md",
+    ),
+    _bug(
+        "history_forgets_deleted_migrations",
+        "The log remembers a migration after a baseline has deleted its code.",
+        (Catalog.history_after, "if former is None:", "if True:"),
+        "test_history_keeps_the_migrations_that_a_baseline_has_deleted",
+        "design/rules.md",
+    ),
+    _bug(
+        "history_never_begins",
+        "A leader adds the names of its migrations to a catalog that has none.",
+        (CatalogChanges._as_led, "catalog.history is None and self.knows_all", "False"),
+        "test_first_leader_completes_a_catalog_without_names",
+        "design/rules.md",
+    ),
+    _bug(
+        "removal_with_an_addition_is_refused",
+        "One release may remove a field of a command's record, and add another.",
+        (additions._extended_records, "_adds_only_removed_fields(pair)", "False"),
+        "test_record_of_a_command_loses_one_field_and_gains_another",
+    ),
+    _bug(
+        "empty_directory_remembers_a_program",
+        "A program that has stored nothing restricts no later one.",
+        (DataDirectory.forget_programs, ", schemas=self.types.catalog.encode()", ""),
+        "test_host_that_was_started_with_a_wrong_release_joins_with_the_right_one",
+    ),
+    _bug(
+        "leader_overlooks_removed_fields",
+        "A leader keeps the values of a removed field until that removal is in force.",
+        (agreement._hidden, "if any(", "if _pending_removals(declared, version) or any("),
+        "test_leader_keeps_a_removed_field_until_its_removal_is_in_force",
     ),
     _bug(
         "parameters_not_compared",
@@ -155,10 +202,17 @@ BUGS: Final = (
         "design/calls.md",
     ),
     _bug(
-        "copy_loses_a_lacked_field",
-        "A command is refused if it drops a record with values that its caller lacks, and creates one of that class.",
-        (HiddenFields.complete, "if self._created else ()", "if False else ()"),
-        "test_caller_that_lacks_a_field_does_not_reset_it",
+        "copy_is_not_reported",
+        "A command is reported if it reads and deletes a record with values that a release lacks, and creates one of its class.",
+        (HiddenFields.complete, "if part not in kept:", "if False:"),
+        "test_leader_that_lacks_or_removes_a_field_updates_and_deletes_rows",
+        "design/calls.md",
+    ),
+    _bug(
+        "update_loses_a_lacked_field",
+        "A command is refused if it overwrites an unread list whose records have values that its caller lacks.",
+        (HiddenFields.complete, "in self._overwritten:", "in ():"),
+        "test_old_caller_may_move_or_delete_a_value_but_not_overwrite_it_unread",
         "design/calls.md",
     ),
 )

@@ -1,0 +1,66 @@
+"""A data directory without entries has no data, so no program that was started on it restricts the next one."""
+
+import pytest
+
+from tests.upgrades.deployment import SETTINGS
+from tests.upgrades.edits import objects_of
+from totora import ConfigurationError
+from totora.machines import Objects
+from totora.sim import Host, World
+
+PROGRAM = """
+from totora import Baseline, Replicated, Since, Transactional, command, migration
+from totora.objects import Counter, Dict, Queue
+
+class Site(Transactional):
+    count: int = 0
+
+    @command
+    def add(self, amount: int) -> int:
+        self.count += amount
+        return self.count
+
+def objects():
+    return [Site(), Queue(str, "mails"), Dict(int, "limits"), Counter("visits")]
+"""
+
+MISTAKES = {
+    "without the queue": ('Queue(str, "mails"), ', ""),
+    "another type of values": ("Dict(int", "Dict(str"),
+    "another parameter": ("amount: int", "amount: str"),
+    "another object": ('"visits"', '"clicks"'),
+    "a later version": ("[Site(), ", "[Site(), Baseline(3), "),
+    "a plain class": ("(Transactional)", "(Replicated)"),
+}
+
+
+async def start(host, source):
+    objects = objects_of(source)
+    machine = Objects(objects)
+    host.world.machine = lambda: machine
+    machine.bind(await host.start())
+    return objects[0]
+
+
+@pytest.mark.parametrize("mistake", MISTAKES)
+def test_host_that_was_started_with_a_wrong_release_joins_with_the_right_one(mistake):
+    wrong = PROGRAM.replace(*MISTAKES[mistake])
+
+    async def scenario(world):
+        site = await start(world.hosts[1], PROGRAM)
+        await world.elected()
+        await site.add(1)
+        world.addresses[2] = "host-2", world.addresses[1][1]
+        host = world.hosts[2] = Host(world, 2)
+        await start(host, wrong)
+        await host.stop()
+
+        site = await start(host, PROGRAM)
+        await world.hosts[1].running.members.add(2, host.address)
+        assert await site.add(1) == 2
+
+        await host.stop()
+        with pytest.raises(ConfigurationError, match="another type"):
+            await start(host, PROGRAM.replace(*MISTAKES["another parameter"]))
+
+    World(1, size=1, settings=SETTINGS).run(scenario)
