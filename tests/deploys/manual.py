@@ -11,6 +11,11 @@ def _is_in_calls(program, slot):
     return slot.owner in ("Job", "Parameters") or (program.saves and slot.owner in ("Row", "Part", "Color"))
 
 
+def _has_constant_default(slot):
+    """The default of a nested record comes from a function."""
+    return slot.types[0] != "Part"
+
+
 def _has_ended_leases(program):
     """Whether the version of this release declares the removal of its last queue."""
     queues = [each for each in program.slots if each.kind == "Queue"]
@@ -38,7 +43,7 @@ def _allows_change(program, change):
             return True
         case ["replace", "migration"]:
             return False
-        case ["remove", "field"] if slot.owner in ("Row", "Part"):
+        case ["remove", "field"] if slot.owner in ("Row", "Part") and _has_constant_default(slot):
             return is_marked
         case ["rename", *_]:
             return slot.owner in ("Parameters", "Color") or (
@@ -92,9 +97,12 @@ def allows_return(program, *, is_in_force):
     return kinds.isdisjoint(("loosen post_init", "add derived field"))
 
 
+def _allows_plain_writes(change):
+    if change.kind == "remove field":
+        return _has_constant_default(change.slot)
+    return change.kind.startswith(("add", "rename")) and "derived" not in change.kind
+
+
 def allows_plain_writes(program):
     """Whether the calls that `Outcome.is_plain` describes must be accepted throughout the deploy of an allowed release."""
-    return all(
-        each.kind.startswith(("add", "rename", "remove field")) and "derived" not in each.kind
-        for each in program.changes
-    )
+    return all(map(_allows_plain_writes, program.changes))

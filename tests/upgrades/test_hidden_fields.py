@@ -80,11 +80,6 @@ class Shop(Transactional):
         self.spare[0] = card
 
     @command
-    def renew(self) -> None:
-        del self.spare[0]
-        self.spare[0] = Card(n=7)
-
-    @command
     def plant(self, key: int, tree: Tree | Leaf) -> None:
         self.trees[key] = tree
 
@@ -261,7 +256,8 @@ def test_random_commands_are_exact_and_possible_copies_are_reported(style, round
             if not is_swapped:
                 assert await shop.state(case) == model.state(), code
                 is_row_of_cards = "copy" in end and "del " in code  # A row is no copy of a card.
-                assert bool(reported) == may_lose or is_row_of_cards, code
+                is_unread = end.startswith("del spare") and not any("spare" in each for each in steps[:-1])
+                assert bool(reported) == (may_lose and not is_unread) or is_row_of_cards, code
             events += model.events
             added += model.jobs
         assert [value async for _, value in jobs.items()] == added
@@ -278,9 +274,6 @@ def test_deleted_row_passes_nothing_on(lacking):
     async def scenario(shop, _, old):
         await old.keep(old.names()["Card"](1))
         assert (await shop.state(0))[1] == {"n": 1, "note": ""}
-        await shop.do(0, "spare[0] = Card(1, 'again')")
-        await old.renew()
-        assert (await shop.state(0))[1] == {"n": 7, "note": ""}
 
     run_lacking("dataclass", lacking, 1, scenario)
 

@@ -165,7 +165,7 @@ def test_attribute_of_the_first_release_is_removed_only_with_a_mark():
 def test_name_of_a_removed_field_returns_only_with_a_mark():
     log = Log(shop(marks="removed={'paid': 2}"), version=2)
     assert not log.conflicts(shop(fields=PAID, marks="added={'paid': 3}"))
-    conflicts = log.conflicts(shop(fields=PAID, migrations=[2], more="Baseline(2)"))
+    conflicts = log.conflicts(shop(fields=PAID, more="Baseline(2)"))
     assert missing(conflicts) == {Missing("type", "Order", "added", "paid")}
 
 
