@@ -15,7 +15,7 @@ from tests.etcd.clients.servers import running_servers
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:
-    if item.path.name == "test_kubernetes.py" and not is_installed():
+    if item.path.name in ("test_kubernetes.py", "test_manifest.py") and not is_installed():
         item.add_marker(pytest.mark.lacks("Kubernetes, which `tools/setup.sh etcd` installs with micromamba"))
 
 
