@@ -100,6 +100,7 @@ def open_node(
     rng = random.Random(seed)
     directory = open_directory(disk, rng, node_id, configuration, types)
     try:
+        directory.check_without_version()
         log = WriteAheadLog(
             disk,
             rng,
@@ -110,7 +111,6 @@ def open_node(
         )
         recovered = log.recover()
         try:
-            directory.check_without_version()
             directory.begin()
         except BaseException:
             log.close()

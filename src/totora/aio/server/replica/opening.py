@@ -9,7 +9,7 @@ from __future__ import annotations
 import errno
 import socket
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any
@@ -144,6 +144,7 @@ def open_store(
     directory = open_directory(ports.disk, ports.random, node_id, configuration, entries.types)
     with ExitStack() as stack:
         stack.callback(directory.release)
+        _check_before_recovery(directory, ports, settings)
         if own_data is None:
             files = _Files(directory, ports, settings, stack)
         else:
@@ -156,7 +157,6 @@ def open_store(
         must_decode = directory.must_decode
 
         # Refuse a program that cannot use this directory, before its identity is changed.
-        directory.check_without_version()
         _require_compatible(directory, recovered, settings)
         if must_decode:
             require_decodable(ports.disk.path, files.store, recovered, entries)
@@ -199,6 +199,37 @@ def open_store(
     )
 
 
+def _log_of(directory: DataDirectory, ports: Ports, settings: Settings) -> WriteAheadLog:
+    return WriteAheadLog(
+        directory.disk,
+        ports.random,
+        store_id=directory.store_id,
+        configuration=directory.identity.configuration,
+        segment_bytes=settings.segment_bytes,
+        may_create=directory.identity.incarnation == 0,
+        threshold=settings.threshold,
+    )
+
+
+def _check_before_recovery(directory: DataDirectory, ports: Ports, settings: Settings) -> None:
+    """Refuse another program before any file is changed, unless there is no data. Raises ConfigurationError."""
+    try:
+        directory.check_without_version()
+    except ConfigurationError:
+        if _has_entries(directory, ports, settings):
+            raise
+
+
+def _has_entries(directory: DataDirectory, ports: Ports, settings: Settings) -> bool:
+    """This changes no file."""
+    snapshots = SnapshotFiles(directory.disk)
+    snapshots.inspect()
+    if snapshots.found():
+        return True
+    with closing(_log_of(directory, ports, settings)) as log:
+        return log.inspect().last_index > 0
+
+
 class _Files:
     """Opens the saved states of a directory, and recovers its log. stack: closes the log."""
 
@@ -210,15 +241,7 @@ class _Files:
         self.audit = AuditFile(disk)
         self.warnings = [str(damage) for damage in (*self.snapshots.damaged, *self.checkpoints.damaged)]
         kept = self._newest_snapshot()
-        self.store = WriteAheadLog(
-            disk,
-            ports.random,
-            store_id=directory.store_id,
-            configuration=directory.identity.configuration,
-            segment_bytes=settings.segment_bytes,
-            may_create=directory.identity.incarnation == 0,
-            threshold=settings.threshold,
-        )
+        self.store = _log_of(directory, ports, settings)
         stack.callback(self.store.close)
         self.recovered = self.store.recover(kept)
         self.snapshots.log_needs_bytes = self.checkpoints.log_needs_bytes = self.store.missing_bytes
