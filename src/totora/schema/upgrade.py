@@ -61,10 +61,7 @@ class Upgrade:
 
     def object_conflicts(self) -> Iterator[Conflict]:
         """Those of migrations, and of the values of dictionaries, sets and queues."""
-        if (history := self._former.history) is not None:
-            yield from map(
-                self._skipped, history.skipped(self._now.migrations, self._now.baseline, self._in_force)
-            )
+        yield from map(self._skipped, self._skipped_migrations())
         for name, types in self._former.objects_in(self._version).items():
             if name in self._now.objects:
                 yield from self._counted_migrations(name, types, self._now.objects[name])
@@ -233,6 +230,19 @@ class Upgrade:
         )
 
     # -- migrations
+
+    def _skipped_migrations(self) -> list[Migration]:
+        """Without those of an object that may be renamed. It is refused as missing, and must not be advised to run them again."""
+        history = self._former.history
+        if history is None:
+            return []
+        missing = self._former.objects.keys() - self._now.objects.keys() - self._now.withdrawn.keys()
+        of_missing = {each.name for each in self._former.migrations if each.owner in missing}
+        return [
+            each
+            for each in history.skipped(self._now.migrations, self._now.baseline, self._in_force)
+            if each.owner in self._former.objects or each.name not in of_missing
+        ]
 
     def _skipped(self, migration: Migration) -> Conflict:
         owner = migration.owner
