@@ -100,6 +100,7 @@ def open_node(
     rng = random.Random(seed)
     directory = open_directory(disk, rng, node_id, configuration, types)
     try:
+        directory.check_without_version()
         log = WriteAheadLog(
             disk,
             rng,
