@@ -1,435 +1,466 @@
-"""`export --at`, `import` and `restore --at` bring back a past state, and an import overwrites no later change."""
+"""`totora undo` returns the records of a mistake to their former state, and reports every later write of them."""
 
+import asyncio
 import json
 import random
-import re
-import shlex
-import threading
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+import shutil
 from dataclasses import dataclass
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime
 from pathlib import Path
-from uuid import UUID
 
 import pytest
 
-from support.ports import free_addresses
-from support.waiting import HANG_S, eventually_in_thread
-from tests.cli.in_process import invoke
-from tests.pages import ROOT
-from tests.records.shop import Running, saved
-from totora import Baseline, Context, Events, Node, Settings, Table, Transactional, command, migration, query
+from support.waiting import eventually_in_thread
+from tests.records import test_past_lines as past
+from tests.records.test_past_lines import folder, running  # noqa: F401
+from totora import Events, Service, Settings, Table, Transactional, command, query
 from totora.aio.points import find_point
-from totora.cli.records import importing
+from totora.cli.records import batching, undoing
+from totora.cli.records.cluster import Cluster
+from totora.core.rules import Rule
+from totora.machines.effects import leader_state
 from totora.objects import Counter, Dict, Queue, Set
 
 
 @dataclass
-class Account:
-    name: str
+class Row:
+    number: int
 
 
-class Ledger(Transactional):
-    accounts: Table[tuple[UUID, int], Account] = Table()
-    by_name = accounts.unique(lambda each: each.name)
-    purges: int = 0
+class Book(Transactional):
+    records: Table[int, Row]
+    numbers: Table[int, int]
+    last: int = 0
     news = Events(str)
 
     @command
-    def write(self, names: dict[int, str | None]) -> None:
-        for id, name in names.items():
-            if name is None:
-                self.accounts.pop((UUID(int=1), id), None)
+    def do(self, steps: list[tuple[str, str, int, int]]) -> None:
+        for verb, name, key, number in steps:
+            table = getattr(self, name)
+            if name == "last":
+                self.last = number
+            elif verb == "put":
+                table[key] = Row(number) if name == "records" else number
+            elif verb == "pop":
+                table.pop(key, None)
+            elif verb == "read":
+                table.get(key)
+            elif verb == "clear":
+                table.clear()
             else:
-                self.accounts[UUID(int=1), id] = Account(name)
+                for each in table.range(key):
+                    del table[each]
 
     @command
-    def purge(self) -> None:
-        self.accounts.clear()
-        self.purges += 1
+    def set(self, key: int, number: int) -> None:
+        self.records[key].number = number
+
+    @command
+    def announce(self, text: str) -> None:
+        self.last += 1
+        self.news.emit(text)
+
+    @command
+    def discard(self, key: str) -> None:
+        self.numbers.pop(int(key), None)
 
     @query
-    def names(self) -> dict[int, str]:
-        return {id: each.name for (_, id), each in self.accounts.items()}
+    def all(self) -> list[tuple[str, int, int]]:
+        rows = [("records", key, each.number) for key, each in self.records.items()]
+        return [*rows, *(("numbers", *each) for each in self.numbers.items()), ("last", 0, self.last)]
 
 
 def objects():
-    return [Ledger(), Dict(str, "prices"), Set(int, "sizes"), Counter("visits"), Queue(str, "mails")]
+    return [Book(), Dict(int, "prices"), Set(int, "sizes"), Counter("visits"), Queue(str, "mails")]
 
 
-class Site(Running):
-    def index(self):
-        return self.node.wait(self.node.read_index)
-
-    def snapshot(self):
-        self.objects[3].add.wait(0)
-        return self.node.wait(self.node.snapshot).index
-
-    def undo(self, at, *words, code=0):
-        self.run("export", "past.jsonl", "--force", f"--at={at}")
-        return self.run("import", "past.jsonl", *words, code=code)
-
-    def backup(self, *words):
-        assert invoke("backup", "now.backup", self.words[0], *words).exit_code == 0
-
-
-@contextmanager
-def running(make=objects, data_dir=None, **settings):
-    made, nodes = make(), free_addresses(1)
-    with Node(
-        1, nodes, objects=made, data_dir=data_dir, settings=Settings(request_timeout_s=HANG_S, **settings)
-    ) as node:
-        site = Site(
-            made,
-            (
-                "--nodes=1={}:{}".format(*nodes[1]),
-                f"--objects={__name__}:{make.__name__}",
-                f"--timeout={HANG_S}",
-            ),
-        )
-        site.node, site.write, site.names = node, made[0].write.wait, made[0].names.wait
-        yield site
-
-
-@pytest.fixture(autouse=True)
-def folder(tmp_path, monkeypatch):
-    monkeypatch.chdir(tmp_path)
+def started(site):
+    site.book, site.prices, site.sizes, site.visits, site.mails = site.objects
+    return site
 
 
 @pytest.fixture
 def site():
-    with running() as found:
-        yield found
+    with running(objects) as found:
+        yield started(found)
 
 
-def restore(at, name="new"):
-    return invoke("restore", "now.backup", f"--at={at}", f"--data={name}", "--id=1", "--write")
+def do(site, *steps):
+    """Returns the index of the entry."""
+    site.book.do.wait(list(steps))
+    return site.index()
 
 
-@pytest.mark.ci
-def test_procedure_of_the_manual_under_traffic_and_across_a_snapshot():
-    page, printed, is_done = (ROOT / "docs/guide/undo.md").read_text(), "", threading.Event()
-    expected = {id: f"old {id}" for id in range(-1_500, 0)}
-
-    def traffic():
-        while not is_done.wait(0.02):
-            site.write(new := {len(expected): f"new {len(expected)}"})
-            expected.update(new)
-
-    with running(data_dir="data") as site, ThreadPoolExecutor() as pool:
-        site.write(expected)
-        writing = pool.submit(traffic)
-        try:
-            earliest = site.snapshot()
-            site.objects[0].purge.wait()
-            site.snapshot()
-            for line in re.findall(r"^ *totora (.*)", page, re.MULTILINE):
-                found = re.search(r"(\d+) +\d+ +Ledger.purge", printed)
-                bad = int(found[1]) if found else 0
-                names = {"bank:service": f"{__name__}:objects", "1203": str(bad - 1), "1204": str(bad)}
-                result = invoke(
-                    *(names.get(word, word) for word in shlex.split(line)), TOTORA_NODES=site.words[0][8:]
-                )
-                assert result.exit_code == 0, result.output
-                printed += result.output
-        finally:
-            is_done.set()
-        writing.result()
-        assert f"the history reaches back to entry {earliest} of 20" in printed
-        assert site.names() == expected
-    with running(data_dir="restored") as site:
-        assert set(range(-1_500, 0)) <= site.names().keys() <= expected.keys()
+def put(site, **numbers):
+    return do(site, *(("put", "numbers", ord(key), number) for key, number in numbers.items()))
 
 
-@pytest.mark.ci
-@pytest.mark.parametrize("has_end", [False, True])
-def test_each_history_of_a_record(site, has_end):
-    """A key has a step during the mistake, and two after it. The last one follows the export."""
-    histories = dict(enumerate(a + b + c for a in "-wd" for b in "-wd" for c in "-wd"))
-    histories = {id: each for id, each in histories.items() if "dd" not in each.replace("-", "")}
-    prices, sizes = site.objects[1:3]
-
-    def step(number):
-        kinds = {id: f"w{each}"[number] for id, each in histories.items()}
-        names = {id: f"{id} {number}" if kind == "w" else None for id, kind in kinds.items() if kind != "-"}
-        site.write(names)
-        for id, name in names.items():
-            _ = prices.put.wait(str(id), name) if name else prices.delete.wait(str(id))
-            (sizes.add if name else sizes.remove).wait(id)
-        return site.index()
-
-    at, until, _ = map(step, range(3))
-    site.run("export", "past.jsonl", f"--at={at}")
-    step(3)
-    returning = ("w--", "d--") if has_end else ("d--", "-d-", "--d")
-    expected = site.names() | {id: f"{id} 0" for id, each in histories.items() if each in returning}
-    conflicts = {
-        id
-        for id, each in histories.items()
-        if each not in returning and (each[0] != "-" if has_end else "w" in each)
-    }
-    for _ in range(2):
-        said = site.run("import", "past.jsonl", *[f"--until={until}"] * has_end).stderr
-        assert site.names() == expected
-        assert [prices.get.wait(str(id)) for id in histories] == list(map(expected.get, histories))
-        assert set(sizes.all.wait()) == set(expected)
-        assert set(map(int, re.findall(r"accounts\[.*,(\d+)\]\] was", said))) == conflicts
+def numbers(site):
+    return {chr(key): number for name, key, number in site.book.all.wait() if name == "numbers"}
 
 
-def with_timer():
-    class Planner(Ledger):
-        @command
-        def plan(self) -> None:
-            Context(self).after(0, visits.add, 5)
-
-    return [Planner(), visits := Counter("visits")]
-
-
-def test_later_change_by_a_timer_is_a_conflict():
-    with running(with_timer) as site:
-        planner, visits = site.objects
-        visits.add.wait(1)
-        at = site.index()
-        visits.add.wait(100)
-        until = site.index()
-        planner.plan.wait()
-        eventually_in_thread("the timer runs", lambda: visits.get.wait() == 106)
-        assert "1 conflict" in site.undo(at, f"--until={until}").stdout
-        assert visits.get.wait() == 106
+def undo(site, *words, code=0):
+    """Returns the items of the plan by their kind."""
+    found = {"calls": [], "record": [], "lasting": [], "warning": [], "summary": []}
+    for item in map(json.loads, site.run("undo", "--json", *words, code=code).stdout.splitlines()):
+        found[item["kind"]].append(item)
+    return found
 
 
-def test_change_during_the_import_is_a_conflict(site, monkeypatch):
-    async def overtaken(self, progress, write=importing.Import.write):
-        for name in "other", None:
-            await site.objects[0].write({1: name})
-        await write(self, progress)
+# -- generated histories
 
-    site.write({1: "a", 2: "b"})
-    at = site.index()
-    site.objects[0].purge.wait()
-    monkeypatch.setattr(importing.Import, "write", overtaken)
-    result = site.undo(at, f"--until={site.index()}", "--json")
-    assert site.names() == {2: "b"}
-    assert json.loads(result.stdout).items() >= {"add": 1, "change": 1, "conflict": 1, "written": 2}.items()
+KEYS = range(4)
 
 
-@pytest.mark.parametrize("seed", range(3))
-def test_only_real_duplicates_are_conflicts(site, seed, monkeypatch):
-    """The mistake deletes some rows and shuffles the names of the others. A new row takes one of the free names."""
-    monkeypatch.setattr(importing, "BATCH_BYTES_MAX", 300)
-    rng, before = random.Random(seed), {id: str(id) for id in range(16)}
-    site.write(before)
-    at = site.index()
-    mistake = dict(enumerate(["1", "0", *rng.sample([*map(str, range(2, 13)), None, None, None], 14)]))
-    site.write(mistake)
-    until = site.index()
-    site.write({99: "15"})
-    kept, name = {}, "15"
-    while name is not None:
-        kept[int(name)] = name = mistake[int(name)]
-    said = site.undo(at, f"--until={until}").stderr
-    assert site.names() == {id: name for id, name in (before | kept | {99: "15"}).items() if name}
-    assert said.count("would be a duplicate in Ledger.by_name") == len(kept)
-
-
-def test_expired_key_does_not_return(site):
-    prices = site.objects[1]
-    prices.put.wait("long", "b", ttl_s=3_600)
-    prices.put.wait("short", "a", ttl_s=0.2)
-    at = json.loads(site.run("log", "--key=short", "--json").stdout)["index"]
-    prices.delete.wait("long")
-    eventually_in_thread("it expires", lambda: prices.get.wait("short") is None)
-    assert "1 expired" in site.undo(at).stdout
-    assert [(each["key"], each["ttl_s"] < 3_599.9) for each in site.records() if "key" in each] == [
-        ("long", True)
-    ]
-
-
-def test_export_names_what_only_a_restore_brings_back(site):
-    site.objects[4].put.wait("mail", delay_s=3_600)
-    site.objects[0].write.using(key="k").wait({})
-    (note,) = re.findall(
-        r"not exported: (.*); totora restore --at", site.run("export", f"--at={site.index()}").stderr
+def state_of(site):
+    state = {(name, key): number for name, key, number in site.book.all.wait()}
+    state |= {("prices", key): each for key in KEYS if (each := site.prices.get.wait(str(key))) is not None}
+    return (
+        state
+        | {("sizes", key): key for key in site.sizes.all.wait()}
+        | {("visits", 0): site.visits.get.wait()}
     )
-    assert set(note.split(", ")) >= {"mails", "(timers)", "(keys)", "Ledger.news"}
 
 
-def test_point_that_is_not_kept_is_refused_with_the_earliest_one(site):
-    site.write({1: "a"})
-    site.run("export", "past.jsonl", f"--at={site.index()}")
-    site.write({1: None})
-    earliest, _ = site.snapshot(), site.snapshot()
-    site.backup("--history")
-    for at in earliest - 1, "2020-01-01T00:00Z":
-        for result in (
-            site.run("state", f"--at={at}", code=1),
-            site.run("export", f"--at={at}", code=1),
-            restore(at),
-        ):
-            assert f"the earliest one is entry {earliest} of 20" in result.stderr
-    site.run("state", f"--at={earliest}")
-    for at in "noon", "9999-01-01", "0", "12:00":
-        site.run("export", f"--at={at}", code=2)
-    assert "leave out --until" in site.run("import", "past.jsonl", f"--until={earliest}", code=1).stderr
-    assert "warning: the log no longer has" in site.run("import", "past.jsonl").stderr
-    assert site.names() == {1: "a"}
+def random_entry(site, rng, state):
+    """Makes a call. Returns the keys that it assigns or deletes, and those that it would delete if they existed."""
+    key, number = rng.choice(KEYS), rng.randrange(2)
+    if rng.random() < 0.25:
+        call, written = rng.choice(
+            [
+                (lambda: site.prices.put.wait(str(key), number), ("prices", key)),
+                (lambda: site.prices.delete.wait(str(key)), ("prices", key)),
+                (lambda: site.sizes.add.wait(key), ("sizes", key)),
+                (lambda: site.sizes.remove.wait(key), ("sizes", key)),
+                (lambda: site.visits.add.wait(number), ("visits", 0)),
+            ]
+        )
+        call()
+        return {written}, set()
+    steps, written, cleared = [], set(), set()
+    for name in rng.sample(["records", "numbers", "last"], rng.randint(1, 2)):
+        verb = rng.choices(["put", "pop", "read", "clear", "range"], [8, 3, 2, 1, 1])[0]
+        steps.append((verb, name, key, number))
+        if name == "last":
+            written.add((name, 0))
+        elif verb in ("put", "pop"):
+            written.add((name, key))
+        elif verb != "read":
+            written |= {each for each in state if each[0] == name and (verb == "clear" or each[1] >= key)}
+            if verb == "clear":
+                cleared |= {(name, each) for each in KEYS}
+                if rng.random() < 0.5:
+                    steps.append(("put", name, key, number))
+                    written.add((name, key))
+    do(site, *steps)
+    return written, cleared
 
 
-def test_times_select_the_entries(site):
-    def moment():
-        """Just after the last entry, with another offset than UTC."""
-        site.backup("--force")
-        time_s = find_point(Path("now.backup"), None).time_s + 2e-6
-        return datetime.fromtimestamp(time_s, timezone(timedelta(hours=-5))).isoformat()
-
-    site.write({1: "a", 2: "b"})
-    at = moment()
-    site.write({1: None})
-    until = moment()
-    site.write({2: None})
-    assert "deletions may be intended" in site.undo(at, "--dry-run").stderr
-    site.undo(at, f"--until={until}")
-    assert site.names() == {1: "a"}
+def key_of(item):
+    name = item.get("attribute", item["object"])
+    return name, int(item.get("key", item.get("member", 0)))
 
 
-@pytest.mark.ci
-def test_restore_gives_the_state_of_each_index(site):
-    async def together():
-        for each in [site.objects[0].write({id: str(id)}) for id in range(3)]:
-            await each
+def check_history(site, seed):
+    rng, entries = random.Random(seed), []
+    state = state_of(site)
+    for _ in range(14):
+        written, cleared = random_entry(site, rng, state)
+        entries.append((site.index(), state, written, cleared))
+        state = state_of(site)
+    mistakes = sorted(rng.sample([each[0] for each in entries[4:]], rng.randint(1, 4)))
+    former, later = {}, {}
+    for index, before, written, cleared in entries:
+        if index in mistakes:
+            former = {key: before.get(key) for key in written} | former
+        else:
+            for key in (written | cleared) & former.keys():
+                later.setdefault(key, []).append(index)
 
-    site.node.wait(together)
-    site.snapshot()
-    site.objects[0].purge.wait()
-    site.backup("--history")
-    counts = set()
-    for at in range(1, site.index() + 1):
-        shown = site.run("state", "--data=now.backup", f"--at={at}").stdout.count("Ledger.accounts[")
-        assert restore(at, at).exit_code == 0
-        with running(data_dir=str(at)) as restored:
-            restored.write({9: "new"})
-            assert list(restored.names()) == [*range(shown), 9]
-            assert "skipped" in restored.run("state", f"--at={at + 5}", code=1).stderr
-        counts.add(shown)
-    assert counts == {0, 1, 2, 3}
+    plan = undo(site, *mistakes, *["--write"] * bool(later), code=int(bool(later)))
+    assert state_of(site) == state
+    assert {
+        key_of(each): [one["entry"] for one in each["later"]] for each in plan["record"] if "later" in each
+    } == later
 
-
-class Names(Transactional):
-    rows: Table[int, str]
-
-    @command
-    def write(self, names: dict[int, str]) -> None:
-        self.rows.clear()
-        self.rows.update(names)
-
-    @query
-    def names(self) -> dict[int, str]:
-        return dict(self.rows)
-
-
-class Migrated(Names):
-    @migration(2)
-    def corrupt(self) -> None:
-        self.rows[1] = "corrupted"
-
-
-def first():
-    return [Names("names")]
-
-
-def second():
-    return [Migrated("names")]
+    resolution = rng.choice(["keep", "overwrite"])
+    words = *mistakes, "--write", *[f"--conflicts={resolution}"] * bool(later)
+    done = undo(site, *words)["summary"][0]["entries"]
+    returned = {key: each for key, each in former.items() if resolution == "overwrite" or key not in later}
+    assert state_of(site) == {key: each for key, each in (state | returned).items() if each is not None}
+    assert len(done) == bool(returned)
+    if done:
+        undo(site, *done, "--write")
+        assert state_of(site) == state
 
 
 @pytest.mark.ci
-def test_bad_migration_is_undone():
-    with running(first, "data") as site:
-        site.write({1: "a"})
-        at = site.index()
-    with running(second, "data") as site:
-        eventually_in_thread("it has run", lambda: site.names() == {1: "corrupted"})
-        site.backup("--history")
-        for later in range(at, site.index()):  # Also between the entries of the migration.
-            said = site.undo(later, f"--until={site.index()}", "--dry-run").stdout
-            assert ("change 1" in said) == ('"a"' in Path("past.jsonl").read_text())
-        assert "undoes the migration to version 2" in site.undo(at, f"--until={site.index()}").stderr
-        assert site.names() == {1: "a"}
-    assert restore(at).exit_code == 0
-    with running(first, "new") as site:
-        assert site.names() == {1: "a"}
+@pytest.mark.parametrize("seed", range(3))
+def test_generated_mistakes_are_undone_and_all_later_writes_are_reported(site, seed):
+    for number in range(6):
+        check_history(site, seed * 100 + number)
 
 
-class Capitals(Names):
-    @migration(2, table="rows")
-    def convert(self, id: int, name: str) -> None:
-        self.rows[id] = name.upper()
+# -- conflicts
 
 
-class Extended(Names):
-    @command(since=2)
-    def added(self) -> None: ...
+def test_later_assignment_of_the_same_value_is_a_conflict(site):
+    put(site, a=1, b=1)
+    bad = put(site, a=2, b=2)
+    good = put(site, b=2)
+    result = site.run("undo", bad, "--write", code=1)
+    assert f"! Book.numbers[98] was written later, by Book.do in entry {good}" in result.stdout
+    assert "~ Book.numbers[97]: 2 -> 1" in result.stdout
+    assert "nothing was written" in result.stderr
+    undo(site, bad, "--write", "--conflicts=keep")
+    assert numbers(site) == {"a": 1, "b": 2}
 
 
-def capitals():
-    return [Capitals("names")]
+def test_later_deletion_of_a_missing_key_is_a_conflict(site):
+    put(site, a=1)
+    bad = do(site, ("clear", "numbers", 0, 0))
+    site.book.discard.wait("97")
+    site.book.discard.wait(str(2**70))  # No table can have this key, and the command still succeeds.
+    assert "was deleted later, by Book.discard" in site.run("undo", bad, "--write", code=1).stdout
 
 
-def without_the_migration():
-    return [Names("names"), Baseline(2)]
+def test_earlier_rules_note_no_keys_and_the_plan_says_so(monkeypatch):
+    class Later:
+        UNCHANGED_KEYS = Rule.UNCHANGED_KEYS + 1
+
+    monkeypatch.setattr(leader_state, "Rule", Later)
+    monkeypatch.setattr("totora.cli.records.later_changes.Rule", Later)
+    with running(objects) as site:
+        bad = put(started(site), a=2)
+        good = put(site, a=2)
+        said = site.run("undo", bad).stdout
+        assert f"up to entry {good}, the log has the rules of an earlier totora" in said
+        assert "0 conflicts" in said
 
 
-def extended():
-    return [Extended("names")]
+def test_plan_names_what_it_cannot_know_or_take_back(site):
+    do(site, ("put", "records", 7, 1))
+    bad = do(site, ("put", "records", 7, 2))
+    site.book.announce.wait("sale")
+    site.mails.put.wait("mail")
+    last = site.index()
+    site.book.set.wait(7, 2)
+    in_place = site.index()
+    other = do(site, ("put", "records", 8, 1))
+    said = site.run("undo", f"{bad}-{last}").stdout
+    assert "cannot be taken back: events of Book.news (1)" in said
+    assert "cannot be taken back: calls of mails.put (1)" in said
+    assert f"Book.set in entry {in_place} has the key of Book.records[7] as an argument" in said
+    assert f"Book.set in entry {in_place} changed no record" in said
+    assert (
+        f"Book.records was written later, which may depend on what is undone: Book.do in entry {other}"
+        in said
+    )
+    assert ("records", 7, 2) in site.book.all.wait(), "it writes only with --write"
 
 
-def deleted_in_version_1():
-    """Writes past.jsonl, and returns the option that names the deletion."""
-    with running(first, "data") as site:
-        site.write({1: "a", 2: "b"})
-        site.run("export", "past.jsonl", f"--at={site.index()}")
-        site.write({2: "b"})
-        return f"--until={site.index()}"
+def test_runs_of_a_command_are_undone_one_after_the_other(site):
+    put(site, a=8)
+    first, second = put(site, a=4), put(site, a=2)
+    undo(site, first, "--write", code=1)
+    (again,) = undo(site, second, "--write")["summary"][0]["entries"]
+    undo(site, again, "--write")
+    assert undo(site, first, code=1)["record"][0]["later"] == [{"entry": second, "command": "Book.do"}]
+    for entry, number in (second, 4), (first, 8):
+        undo(site, entry, "--write")
+        assert numbers(site) == {"a": number}
 
 
-@pytest.mark.ci
-def test_row_that_has_missed_a_migration_is_refused_until_it_is_converted():
-    def refused(*words):
+@pytest.mark.parametrize("number", [2, 3])
+@pytest.mark.parametrize("is_in_round_trip", [False, True])
+def test_write_after_the_plan_stops_the_undo(site, monkeypatch, number, is_in_round_trip):
+    owner, name = (Cluster, "undo") if is_in_round_trip else (undoing.Undo, "write")
+
+    async def overtaken(*arguments, method=getattr(owner, name)):
+        await site.book.do([("put", "numbers", ord("b"), number)])
+        return await method(*arguments)
+
+    put(site, a=1, b=1)
+    bad = put(site, a=2, b=2)
+    monkeypatch.setattr(owner, name, overtaken)
+    said = site.run("undo", bad, "--write", "--conflicts=overwrite", code=1).stderr
+    assert "Book.numbers[98]" in said
+    if is_in_round_trip and number == 2:
+        assert "has overwritten what was written just before it" in said
+    else:
+        assert "since the plan" in said
+        assert numbers(site) == {"a": 2, "b": number}
+
+
+def test_interrupted_undo_continues_and_keeps_writes_in_between(site, monkeypatch):
+    async def interrupted(self, *arguments, method=Cluster.undo):
+        await method(self, *arguments)
+        raise KeyboardInterrupt
+
+    put(site, a=1, b=1, c=1)
+    bad = put(site, a=2, b=2, c=2, d=2)
+    monkeypatch.setattr(batching, "CHANGES_MAX", 2)
+    with monkeypatch.context() as patch:
+        patch.setattr(Cluster, "undo", interrupted)
+        patch.setattr("totora.cli.support.ctrl_c.received", set())
+        site.run("undo", bad, "--write", code=130)
+    assert numbers(site) == {"a": 1, "b": 1, "c": 2, "d": 2}
+    put(site, a=5)
+    undo(site, bad, "--write")
+    assert numbers(site) == {"a": 5, "b": 1, "c": 1}
+
+
+@pytest.mark.parametrize("changes_max", [2, 1_000])
+def test_unique_values_return_unless_another_row_has_taken_them(monkeypatch, changes_max):
+    monkeypatch.setattr(batching, "CHANGES_MAX", changes_max)
+    with running() as site:
+        site.write({1: "a", 2: "b", 3: "c", 4: "d", 5: "e", 6: "f"})
+        site.write({1: "b", 2: "a", 3: None, 7: "c", 4: "e", 5: "x", 8: "d", 6: "y"})
+        bad = site.index()
+        site.write({9: "f"})
         before = site.names()
-        assert 'set "version" to 2' in site.run("import", "past.jsonl", *words, code=1).stderr
+        for words in (), ("--conflicts=overwrite",):
+            assert (
+                "would be a duplicate in Ledger.by_name"
+                in site.run("undo", bad, "--write", *words, code=1).stdout
+            )
         assert site.names() == before
+        undo(site, bad, "--write", "--conflicts=keep")
+        assert site.names() == {1: "a", 2: "b", 3: "c", 4: "d", 5: "e", 6: "y", 9: "f"}
 
-    until = deleted_in_version_1()
-    with running(capitals, "data") as site:
-        eventually_in_thread("it has run", lambda: site.names() == {2: "B"})
-        for words in (), (until,), ("--force",), (f"--until={site.index()}",):
-            refused(*words)
-        site.node.wait(site.node.snapshot)
-        site.write({2: "B"})
-        site.node.wait(site.node.snapshot)
-        refused()
-        line = json.loads(Path("past.jsonl").read_text().splitlines()[0])
-        site.run("import", saved(Path("converted.jsonl"), [line | {"value": "A", "version": 2}]))
-        assert site.names() == {1: "A", 2: "B"}
-    with running(without_the_migration) as site:
-        site.write({})
-        refused()
+
+# -- entries and history
+
+
+def test_calls_of_one_batch_are_told_apart(site):
+    async def together():
+        await asyncio.gather(*(site.book.do([("put", "numbers", 97 + each // 2, each)]) for each in range(6)))
+
+    asyncio.run(together())
+    last = site.index()
+    undo(site, last - 4, last - 2, last, "--write")
+    assert numbers(site) == {"a": 0, "b": 2, "c": 4}
+
+
+def test_command_and_time_select_the_entries(site):
+    def moment():
+        site.backup("--force")
+        return datetime.fromtimestamp(find_point(Path("now.backup"), None).time_s + 2e-6, UTC).isoformat()
+
+    site.book.announce.wait("good")
+    start = moment()
+    for number in range(2):
+        site.book.announce.wait("bad")
+        put(site, a=number)
+    end = moment()
+    site.book.announce.wait("later")
+    words = "--command=announce", f"--from={start}"
+    assert undo(site, *words, f"--to={end}", code=1)["calls"][0]["number"] == 2
+    undo(site, *words, "--write")
+    assert site.book.all.wait() == [("numbers", 97, 1), ("last", 0, 1)]
+
+
+def test_wrong_selection_is_refused(site):
+    bad = put(site, a=1)
+    for words in (), ("--command=do",), (bad, "--from=1"), (bad, "--to=9"), ("5-3",), ("x",), ("0",):
+        site.run("undo", *words, code=2)
+    for words in (1,), (bad, 1), (bad + 1,), (bad, "--command=typo"), (f"--from={bad + 5}",):
+        assert "nothing was written" in site.run("undo", *words, "--write", code=1).stderr
+    assert numbers(site) == {"a": 1}
 
 
 @pytest.mark.ci
-def test_version_without_a_migration_needs_no_conversion():
-    until = deleted_in_version_1()
-    with running(extended, "data") as site:
-        eventually_in_thread("it is in force", lambda: site.objects[0].program_version == 2)
-        site.run("import", "past.jsonl", until)
-        assert site.names() == {1: "a", 2: "b"}
+def test_backup_has_the_history_that_the_cluster_has_lost(site):
+    put(site, a=1, b=1)
+    first = put(site, a=2)
+    site.snapshot()
+    site.backup("--history")
+    second = put(site, b=2)
+    site.snapshot()
+    assert "give --data with a backup" in site.run("undo", first, second, code=1).stderr
+    undo(site, first, second, "--data=now.backup", "--write")
+    assert numbers(site) == {"a": 1, "b": 1}
+    site.snapshot()
+    site.snapshot()
+    assert "the log no longer has" in site.run("undo", first, "--data=now.backup", code=1).stderr
+    assert "that time no more" in site.run("undo", "--from=2020-01-01T00:00Z", code=1).stderr
 
 
-def test_import_says_that_the_log_has_no_effects():
-    with running(first, execute_on="all") as site:
+@pytest.mark.ci
+def test_backup_of_another_cluster_or_history_is_refused():
+    with running(objects, "data") as site:
+        bad = put(started(site), a=1)
+    shutil.copytree("data", "copy")
+    with running(objects, "data") as site:
+        put(started(site), a=2)
+        site.backup()
+    with running(objects, "copy") as site:
+        for number in range(3):
+            put(started(site), b=number)
+        assert "another history" in site.run("undo", bad, "--data=now.backup", code=1).stderr
+        assert "is no backup" in site.run("undo", bad, "--data=data", code=1).stderr
+    with running(objects) as site:
+        assert "another cluster" in site.run("undo", bad, "--data=now.backup", code=1).stderr
+
+
+# -- other kinds of programs
+
+
+def only_ready_made():
+    return [Dict(str, "prices")]
+
+
+def test_keys_get_their_former_expiry_also_without_transactional_classes():
+    with running(only_ready_made) as site:
+        (prices,) = site.objects
+        prices.put.wait("long", "a", ttl_s=3_600)
+        prices.put.wait("short", "a", ttl_s=0.05)
+        for key in "short", "long", "new":
+            prices.put.wait(key, "b")
+        first = json.loads(site.run("log", "--key=short", "--json").stdout.splitlines()[-1])["index"]
+        prices.put.wait("clock", "a", ttl_s=0.05)
+        words = f"{first}-{site.index() - 1}", "--write"
+        eventually_in_thread("the former value has expired", lambda: prices.get.wait("clock") is None)
+        for _ in range(2):
+            undo(site, *words)
+            assert [(each["key"], each["value"], each["ttl_s"] <= 3_600) for each in site.records()] == [
+                ("long", "a", True)
+            ]
+
+
+def test_commands_that_every_node_executes_are_refused():
+    with running(past.first, execute_on="all") as site:
         site.write({1: "a"})
-        at = site.index()
+        assert "every node executes" in site.run("undo", site.index(), "--write", code=1).stderr
+
+
+@pytest.mark.ci
+def test_rows_that_have_missed_a_migration_are_refused():
+    with running(past.first, "data") as site:
+        site.write({1: "a", 2: "b"})
+        site.write({2: "b"})
+        bad = site.index()
+    with running(past.capitals, "data") as site:
+        eventually_in_thread("it has run", lambda: site.names() == {2: "B"})
+        said = site.run("undo", bad, "--write", "--conflicts=keep", code=1).stderr
+        assert "the migration Capitals.convert lies between" in said
+        assert site.names() == {2: "B"}
+        assert "undoes the migration" in site.run("undo", f"--from={bad + 1}", "--write").stdout
+        assert site.names() == {2: "b"}
+
+
+@pytest.mark.ci
+def test_record_that_exceeds_an_entry_returns():
+    with running(past.first, entry_max_bytes=2_000) as site:
+        site.words = (site.words[0], f"--objects={__name__}:small_entries", site.words[2])
+        site.run("import", past.saved(Path("large.jsonl"), [LARGE]))
         site.write({})
-        assert "leave out --until" in site.undo(at, f"--until={site.index()}", code=1).stderr
-        assert "warning: the log lacks" in site.undo(at).stderr
-        assert site.names() == {1: "a"}
+        undo(site, site.index(), "--write")
+        assert site.names() == {1: LARGE["value"]}
+
+
+LARGE = {"object": "names", "attribute": "rows", "key": 1, "value": "x" * 9_000}
+
+
+def small_entries():
+    return Service(*past.first(), settings=Settings(entry_max_bytes=2_000))

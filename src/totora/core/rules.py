@@ -134,6 +134,10 @@ class Rule(IntEnum):
     """A voter can become a learner, and a leader that does so steps down."""
     FINISHED_CALLS = 9
     """A command or a hook of an object fails if it returns a coroutine or a generator, whose body has not run."""
+    UNCHANGED_KEYS = 9
+    """The effects of a command name the keys that it has assigned or deleted without changing them. They count for its size."""
+    UNDO = 9
+    """An entry can return records to former values, and delete them, for `totora undo`."""
 
 
 RULES: Final[int] = max(Rule).value

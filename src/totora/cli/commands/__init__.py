@@ -31,6 +31,7 @@ GROUPS: Final = {
         "call": "Run a command or a query of your objects.",
         "export": "Write the records of your objects as JSON Lines.",
         "import": "Write the records in a file to the cluster.",
+        "undo": "Take back what some commands have written.",
         "failed-timers": "List, retry and discard timers that have failed.",
     },
     "Operate a cluster": {

@@ -7,17 +7,18 @@ import stat
 import sys
 from collections.abc import AsyncIterator, Iterator
 from io import BufferedReader
-from typing import Any, Final
+from pathlib import Path
+from typing import Final
 
 import click
 
 from ...aio.points import Wanted
 from ...errors import VersionTooNew
 from ...machines.objects import Objects
-from ...machines.program.records.sources import Source
+from ..records.batching import entry_limit
 from ..records.cluster import connected
-from ..records.differences import differences
-from ..records.importing import Choices, Import, entry_limit
+from ..records.differences import change_lines, shown_value
+from ..records.importing import Choices, Import
 from ..records.line_format import Line
 from ..records.line_memory import COPIES, LINE_MEMORY_MIB, excess_mib
 from ..records.plan import Outcome, new_plan
@@ -25,14 +26,14 @@ from ..support import lines
 from ..support.cluster_options import ClusterOptions, cluster_options
 from ..support.exits import Failed
 from ..support.lines import Splitter
-from ..support.points import point_option
+from ..support.points import backup_option, point_option
 from ..support.progress import Progress
 from ..support.running import run
 from ..support.text import count, to_json
 from ..support.user_code import import_named, objects_in, objects_option
 
 CONFLICTS_SHOWN_MAX: Final = 10
-"""A dry run and an undo show all."""
+"""A dry run and lines of the past show all."""
 
 
 @click.command("import")
@@ -41,7 +42,10 @@ CONFLICTS_SHOWN_MAX: Final = 10
 @click.option("--dry-run", is_flag=True, help="Check FILE and show the difference, but write nothing.")
 @click.option("--only-edited", is_flag=True, help="Leave out the lines that are as they were exported.")
 @click.option("--force", is_flag=True, help="Also write records that have changed since their export.")
-@point_option("--until", meaning="For a file of export --at: undo exactly the entries up to this one.")
+@point_option(
+    "--until", meaning="For a file of export --at: return what the entries up to this one have changed."
+)
+@backup_option
 @click.option(
     "--line-memory",
     type=click.IntRange(1),
@@ -59,16 +63,18 @@ def import_records(
     only_edited: bool,
     force: bool,
     until: Wanted | None,
+    backup: Path | None,
     line_memory: int,
 ) -> None:
     """Write the records in FILE, which has the format of totora export; - is the standard input.
 
-    Nothing is written unless every line has the declared types, and no record has changed since its export. Then the records
-    are written through the log, in batches that take effect completely or not at all. After an interruption, run the same
-    command again.
+    Nothing is written unless every line has the declared types, no record has changed since its export, and unique indexes
+    accept all rows. Then the records are written through the log, in batches that take effect completely or not at all. After
+    an interruption, run the same command again.
 
     A file of totora export --at returns the records that were deleted since. With --until, it returns those that the entries up
     to there have deleted or changed. A record with another later change is listed and left out, and the rest is written.
+    To undo a mistake, prefer totora undo.
 
     An import deletes nothing, and runs no command of yours: it updates no total, and emits no event.
 
@@ -77,15 +83,17 @@ def import_records(
     past may also count as expired, or with --until as not_concerned.
     """
     found = import_named(name)
-    whole, choices = Objects(objects_in(found)), Choices(force, only_edited, entry_limit(found), until)
+    whole = Objects(objects_in(found))
+    choices = Choices(force, only_edited, entry_limit(found), until, backup)
     started: list[Import] = []
 
     async def importing() -> None:
         async with connected(options, whole) as cluster:
             with new_plan(cluster.sources) as plan:
                 started.append(work := Import(cluster, plan, choices))
+                work.on_conflict = lambda text: print(text, file=sys.stderr)
                 await _check(work, file, line_memory, dry_run=dry_run, as_json=options.as_json)
-                if work.planned and not dry_run and (work.undo or not work.counts[Outcome.CONFLICT]):
+                if work.planned and not dry_run and (work.past or not work.counts[Outcome.CONFLICT]):
                     await _write(work)
 
     def account() -> str:
@@ -95,6 +103,8 @@ def import_records(
         run(importing, "in order", account, use_uvloop=False)
     except Failed as error:
         raise Failed(f"{error}; {account()}") from error
+    except MemoryError:
+        raise Failed(f"there is not enough memory for a record; {account()}") from None
     _report(started[0], dry_run=dry_run, as_json=options.as_json)
 
 
@@ -110,18 +120,17 @@ async def _check(
             if dry_run:
                 for text in show(work, line, outcome, current):
                     sys.stdout.buffer.write(f"{text}\n".encode())
-            elif outcome is Outcome.CONFLICT and (work.undo or work.counts[outcome] <= CONFLICTS_SHOWN_MAX):
+            elif outcome is Outcome.CONFLICT and (work.past or work.counts[outcome] <= CONFLICTS_SHOWN_MAX):
                 print(_conflict(work, line, current), file=sys.stderr)
     sys.stdout.buffer.flush()
-    work.require_distinct()
-    for note in work.undo.notes() if work.undo else ():
+    await work.end_check()
+    for note in work.past.notes() if work.past else ():
         print(note, file=sys.stderr)
 
 
 async def _write(work: Import) -> None:
     progress, step = Progress(), f"writing {count(work.planned, 'record')}"
     progress(step, 0)
-    work.on_conflict = lambda text: print(text, file=sys.stderr)
     try:
         await work.write(lambda done: progress(step, done))
     except VersionTooNew as error:
@@ -159,16 +168,9 @@ def _lines(splitter: Splitter, chunk: bytes, memory_mib: int) -> Iterator[tuple[
             yield splitter.number, text
 
 
-def _shown(source: Source, value: bytes | None) -> Any:
-    try:
-        return None if value is None else source.form.shown(source.decode(value))
-    except ValueError:
-        return "(a value of another type)"
-
-
 def _conflict(work: Import, line: Line, current: bytes | None) -> str:
     label = work.formats[line.source].label(line.record[0])
-    if work.undo and (later := work.undo.why_conflict(line)):
+    if work.past and (later := work.past.why_conflict(line)):
         return f"line {line.number:,}: {label} {later}"
     if current is None:
         return f"line {line.number:,}: {label} was deleted since its export"
@@ -177,21 +179,17 @@ def _conflict(work: Import, line: Line, current: bytes | None) -> str:
 
 
 def _as_text(work: Import, line: Line, outcome: Outcome, current: bytes | None) -> Iterator[str]:
-    label, after = work.formats[line.source].label(line.record[0]), _shown(line.source, line.record[1])
+    label = work.formats[line.source].label(line.record[0])
     mark = {Outcome.ADD: "+", Outcome.CHANGE: "~", Outcome.CONFLICT: "!"}[outcome]
     if outcome is Outcome.CONFLICT:
         yield f"! {_conflict(work, line, current)}"
-    if current is None:
-        yield f"{mark} {label}: {to_json(after)}"
-        return
-    for difference in list(differences(_shown(line.source, current), after)) or [": a secret differs"]:
-        yield f"{mark} {label}{difference}"
+    yield from change_lines(f"{mark} {label}", line.source, current, line.record[1])
 
 
 def _as_json(work: Import, line: Line, outcome: Outcome, current: bytes | None) -> Iterator[str]:
     data = {"line": line.number, "action": outcome.value} | work.formats[line.source].located(line.record[0])
-    before = {} if current is None else {"before": _shown(line.source, current)}
-    yield to_json(data | before | {"after": _shown(line.source, line.record[1])})
+    before = {} if current is None else {"before": shown_value(line.source, current)}
+    yield to_json(data | before | {"after": shown_value(line.source, line.record[1])})
 
 
 def _report(work: Import, *, dry_run: bool, as_json: bool) -> None:
@@ -201,7 +199,7 @@ def _report(work: Import, *, dry_run: bool, as_json: bool) -> None:
             each for each in Outcome if counts[each] or each not in (Outcome.EXPIRED, Outcome.NOT_CONCERNED)
         )
         print(to_json({each.value: counts[each] for each in shown} | {"written": work.written}))
-    if (conflicts := counts[Outcome.CONFLICT]) and not work.undo:
+    if (conflicts := counts[Outcome.CONFLICT]) and not work.past:
         raise Failed(
             f"{count(conflicts, 'record')} would lose changes that are not in the file; nothing was written: "
             "export again, leave out the lines that you did not edit with --only-edited, or overwrite with --force"

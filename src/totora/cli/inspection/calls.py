@@ -107,7 +107,7 @@ class CallReader:
 
     def _reader_of(self, owner: str, kind: Any) -> Callable[[Any], dict[str, Any]]:
         assert self._whole is not None, "only objects give a message"
-        if kind.__name__ == f"{RECORDS}.write_piece":
+        if kind.__name__ in (f"{RECORDS}.write_piece", f"{RECORDS}.undo"):
             return lambda message: {"records": [], "offset": message.offset, "is_last": message.is_last}
         if owner == RECORDS:
             sources = {each.name: each for each in sources_of(self._whole.listed.values())}

@@ -18,6 +18,7 @@ from ...machines.store.changes import (
     JobAdded,
     KeyUsed,
     RecordsImported,
+    RecordsReturned,
     RowsWritten,
     TableCleared,
     TimerCancelled,
@@ -49,7 +50,7 @@ class EffectsFormat:
 
     def outcome(self, call: Call | None, effects: Effects) -> dict[str, Any] | None:
         """The result or the error as JSON. None: each node decides it when it applies the entry."""
-        if any(type(each) is RecordsImported for each in effects.changes):
+        if any(isinstance(each, RecordsImported | RecordsReturned) for each in effects.changes):
             return None
         if any(type(each) is KeyUsed and not each.is_new for each in effects.changes):
             return {"repeated": True}
@@ -91,7 +92,7 @@ class EffectsFormat:
                 return {"kind": "cancel", "id": change.id}
             case TimerFired():
                 return {"kind": "fire", "id": change.id}
-            case RecordsImported():
+            case RecordsImported() | RecordsReturned():
                 return {"kind": "import"}
             case _:
                 return None

@@ -8,7 +8,15 @@ from ...aio.api.backend import Backend
 from ...core.batch import Batch, Kind
 from ...core.rules import Rule
 from ...errors import Compacted, OutOfRange
-from ...machines.store.effects import GROUP_MAX, Effects, EffectsReader, is_first_piece
+from ...machines.store.changes import Change
+from ...machines.store.effects import (
+    GROUP_MAX,
+    Effects,
+    EffectsReader,
+    OwnChanges,
+    decode_noted_items,
+    is_first_piece,
+)
 from ...types import LogIndex
 
 
@@ -16,7 +24,7 @@ class EffectsOfCalls:
     """Pass it each batch before you ask for its calls. A batch may come twice."""
 
     def __init__(self) -> None:
-        self._reader: Final = EffectsReader()
+        self._reader: Final = EffectsReader(decode_noted_items)
         self._last_index: LogIndex = 0
         self._effects: list[Effects | None] | None = None
         self.migrations: list[Effects] = []
@@ -33,24 +41,37 @@ class EffectsOfCalls:
             self._reader.clear()
             self._effects = None
 
+    @property
+    def own_changes(self) -> list[Change]:
+        """Those that the leader has made with the latest batch, without a call."""
+        return [
+            change for each in self._reader.ranges if isinstance(each, OwnChanges) for change in each.changes
+        ]
+
     def of(self, index: LogIndex) -> Effects | None:
         """None: every node executes this call of the latest batch, or the log no longer has its effects."""
         return None if self._effects is None else self._effects[index - self._last_index - 1]
 
     async def begin_at(self, log: Backend, index: LogIndex) -> None:
         """Read the earlier batches of a cluster on which the calls from this index on depend."""
-        earlier: list[Batch] = []
-        calls = 0
-        while index > 1 and calls <= GROUP_MAX:
-            try:
-                (batch, *_), _ = await log.load_page(index - 1, index - 1, None)
-            except (Compacted, OutOfRange):
-                return
-            if batch.rules < Rule.EFFECTS or batch.kind not in (Kind.ENTRIES, Kind.EFFECTS):
-                return
-            earlier.append(batch)
-            if batch.kind == Kind.EFFECTS and is_first_piece(batch.only_payload()):
-                for each in reversed(earlier):
-                    self.add(each)
-                return
-            index, calls = batch.first_index, calls + 1 if batch.kind == Kind.ENTRIES else 0
+        for batch in await batches_before(log, index):
+            self.add(batch)
+
+
+async def batches_before(log: Backend, index: LogIndex) -> list[Batch]:
+    """The earlier batches from the first piece of the effects on which the calls from this index on may depend."""
+    earlier: list[Batch] = []
+    calls = 0
+    while index > 1 and calls <= GROUP_MAX:
+        try:
+            (batch, *_), _ = await log.load_page(index - 1, index - 1, None)
+        except (Compacted, OutOfRange):
+            break
+        if batch.rules < Rule.EFFECTS or batch.kind not in (Kind.ENTRIES, Kind.EFFECTS):
+            break
+        earlier.append(batch)
+        if batch.kind == Kind.EFFECTS and is_first_piece(batch.only_payload()):
+            return earlier[::-1]
+        index = batch.first_index
+        calls = calls + 1 if batch.kind == Kind.ENTRIES else 0
+    return []

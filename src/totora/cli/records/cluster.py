@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import AsyncGenerator, AsyncIterator, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from contextlib import asynccontextmanager, suppress
 from secrets import token_bytes
 from typing import Any, Final
@@ -16,19 +16,20 @@ from ...aio.client import Client, only_this_node, stay_at_node
 from ...config import SECONDS_MAX
 from ...core.rules import Rule
 from ...errors import ConfigurationError, InvalidRequest, RaftError
-from ...machines.classes.metadata import is_ready_made
 from ...machines.objects import Objects
 from ...machines.program.records.exports import PIECE_BYTES, Page
 from ...machines.program.records.records import Description
-from ...machines.program.records.sources import Record, Source, sources_of
-from ...machines.store.changes import RecordChange
+from ...machines.program.records.sources import Record, Source
+from ...machines.store.changes import RecordChange, ReturnedRecord
 from ...schema.fitting import Fitting, Unfit
 from ...schema.schema import Schema
 from ...session.requests import Stale
-from ...types import NodeStatus, parse_address
+from ...types import NodeId, NodeStatus, parse_address
 from ..support.cluster_options import ClusterOptions
 from ..support.exits import Failed
 from ..support.running import new_client, why_failed
+from .line_memory import require_memory
+from .plan import Write
 
 UPLOAD_ATTEMPTS_MAX: Final = 5
 """A new leader lacks the pieces that the previous one has got."""
@@ -62,18 +63,28 @@ async def connected(options: ClusterOptions, whole: Objects) -> AsyncGenerator[C
             raise Failed(
                 "this node runs an older totora, which cannot export or import: upgrade it"
             ) from error
-        for timeout in {}, {"timeout_s": options.timeout_s}:
-            found = (await client.statuses(**timeout)).values()
-            if statuses := [each for each in found if isinstance(each, NodeStatus) and each.cluster_id]:
-                yield Cluster(options, client, whole, description, statuses)
-                return
-        raise Failed("no node has answered with its status in time")
+        statuses = await statuses_of(options, client)
+        yield Cluster(options, client, whole, description, list(statuses.values()))
+
+
+async def statuses_of(options: ClusterOptions, client: Client[Any]) -> dict[NodeId, NodeStatus]:
+    """Those of the members that answer, by their IDs in --nodes. Raises Failed if none does."""
+    for timeout in {}, {"timeout_s": options.timeout_s}:
+        found = (await client.statuses(**timeout)).items()
+        if statuses := {id: each for id, each in found if isinstance(each, NodeStatus) and each.cluster_id}:
+            return statuses
+    raise Failed("no node has answered with its status in time")
+
+
+def cluster_id_of(statuses: Iterable[NodeStatus]) -> str:
+    """That of most nodes, because an address may have been given to a node of another cluster."""
+    return str(Counter(each.cluster_id for each in statuses).most_common(1)[0][0])
 
 
 class Cluster:
     """id: that of the cluster. version: of the program, in force. sources: those of the objects here.
 
-    names: those of the sources that the node has in this version. own_objects: the names of those with classes of the user.
+    names: those of the sources that the node has in this version.
     """
 
     def __init__(
@@ -84,8 +95,10 @@ class Cluster:
         description: Description,
         statuses: Sequence[NodeStatus],
     ) -> None:
-        self._options, self._statuses = options, {each.id: each for each in statuses}
-        self._client, self._records = client, whole.program.records
+        self.options: Final = options
+        self._statuses = {each.id: each for each in statuses}
+        self.client: Final = client
+        self._records = whole.program.records
         self._releases = sorted({each.upgrade.version for each in statuses if each.upgrade is not None})
         self._described = {each.name: each for each in description.sources}
         self._baseline = whole.signature.baseline
@@ -96,19 +109,25 @@ class Cluster:
         }
         self._latest = description.latest
         self._has_pieces = all(each.upgrade and each.upgrade.rules >= Rule.LARGE_IMPORTS for each in statuses)
+        self._has_undo = all(each.upgrade and each.upgrade.rules >= Rule.UNDO for each in statuses)
         self._fittings: dict[Source, Fitting] = {}
-        self.id: Final = str(Counter(each.cluster_id for each in statuses).most_common(1)[0][0])
+        self.id: Final = cluster_id_of(statuses)
         self.version: Final = description.version
         self.lacked: Final = description.lacked
         self.names: Final = list(self._described)
-        self.sources: Final = list(sources_of(whole.listed.values()))
-        self.own_objects: Final = [
-            name for name, each in whole.listed.items() if not is_ready_made(type(each))
-        ]
+        self.whole: Final = whole
+        self.sources: Final = whole.program.records.sources()
 
     @property
     def log(self) -> Backend:
-        return self._client._backend()
+        return self.client._backend()
+
+    def require_undo(self) -> None:
+        if not self._has_undo:
+            raise Failed(
+                "an undo needs totora 0.7.0 in force on all members: upgrade and finalize, or use totora export --at "
+                "and totora import --until"
+            )
 
     def require_readable(self, source: Source) -> None:
         """Raises Failed unless the node has the same types. Otherwise fields might be left out without an error."""
@@ -120,7 +139,7 @@ class Cluster:
                 f"{source.label} has other types on the node: use --objects of the release that it runs"
             )
 
-    async def require_writable(self, source: Source) -> None:
+    def require_writable(self, source: Source) -> None:
         """Raises Failed unless all members can store new records of this source."""
         self.require_readable(source)
         if len(self._releases) > 1:
@@ -137,23 +156,28 @@ class Cluster:
             raise Failed(
                 f"{source.label} cannot be imported before version {self._latest} of the program is in force: {why}"
             )
+
+    async def require_known_to_all(self, source: Source) -> None:
+        """Raises Failed if some members may lack this source. One that the log has written needs no such check."""
         if self._described[source.name].is_unused and (why := await self._why_members_may_differ()):
             raise Failed(f"{source.label} is unused, so some members may not have it yet, and {why}")
 
-    def require_migrated(self, version: int) -> None:
-        """Raises Failed if a migration may lie between this version and the one in force.
+    def migration_since(self, version: int) -> str | None:
+        """The start of a sentence if a migration may lie between this version and the one in force.
 
         Any migration counts, because it may also change other objects, and one of a missing row leaves no trace in the log.
         """
         first, last = sorted((version, self.version))
-        between = [
-            f"the migration {name} lies" for due, name in self._migrations.items() if first < due <= last
-        ]
-        if first < min(self._baseline, last):
-            between.append("deleted migrations may lie")
-        if between:
+        for due, name in self._migrations.items():
+            if first < due <= last:
+                return f"the migration {name} lies"
+        return "deleted migrations may lie" if first < min(self._baseline, last) else None
+
+    def require_migrated(self, version: int) -> None:
+        """Raises Failed if a line of this version may have missed a migration."""
+        if between := self.migration_since(version):
             raise Failed(
-                f"it is of version {version} of the program, and {between[0]} between that and version {self.version}. "
+                f"it is of version {version} of the program, and {between} between that and version {self.version}. "
                 f'An import runs none: convert the values in the file, and set "version" to {self.version}'
             )
 
@@ -176,14 +200,14 @@ class Cluster:
         known = {id: each for id, each in self._statuses.items() if each.cluster_id == self.id}
         newest = max(known.values(), key=lambda each: each.commit_index)
         missing = {
-            peer.id: self._options.nodes.get(peer.id) or parse_address(peer.address)
+            peer.id: self.options.nodes.get(peer.id) or parse_address(peer.address)
             for peer in newest.peers
             if peer.id not in known
         }
         if missing:
-            self._options.require_encryption(*missing.values())
-            async with new_client(replace(self._options, nodes=missing)) as client:
-                for id, found in (await client.statuses(timeout_s=self._options.timeout_s)).items():
+            self.options.require_encryption(*missing.values())
+            async with new_client(replace(self.options, nodes=missing)) as client:
+                for id, found in (await client.statuses(timeout_s=self.options.timeout_s)).items():
                     if not isinstance(found, NodeStatus):
                         return (
                             f"node {id} does not answer: start it, give its address in --nodes, or remove it"
@@ -201,7 +225,7 @@ class Cluster:
     ) -> AsyncGenerator[tuple[int, AsyncIterator[list[tuple[Source, Record]]]]]:
         """The number of records in one state of these sources, and their pages."""
         id = token_bytes(16)
-        stay_at_node(self._client)  # Only the node that has begun an export has its pages.
+        stay_at_node(self.client)  # Only the node that has begun an export has its pages.
         total = await self._records.begin_export(id, tuple(each.name for each in sources))
 
         async def pages() -> AsyncIterator[list[tuple[Source, Record]]]:
@@ -228,7 +252,7 @@ class Cluster:
 
     @asynccontextmanager
     async def _exporting(self, id: bytes) -> AsyncGenerator[None]:
-        with only_this_node(self._client):
+        with only_this_node(self.client):
             try:
                 yield
             finally:
@@ -247,10 +271,19 @@ class Cluster:
         return values
 
     async def _read_large(self, source: Source, key: bytes) -> bytes | None:
-        stay_at_node(self._client)
+        stay_at_node(self.client)
         await self._records.begin_record(id := token_bytes(16), source.name, key)
         async with self._exporting(id):
             return next((record[1] for _, record in await self._page(id, 1)), None)
+
+    async def holders(self, source: Source, values: Sequence[tuple[str, bytes]]) -> list[tuple[bytes, ...]]:
+        """The keys of the rows that have each of these `Source.unique_values`."""
+        found: list[tuple[bytes, ...]] = []
+        # A node of an earlier totora lacks this query. Its unique indexes still refuse a duplicate when it is written.
+        with suppress(InvalidRequest):
+            while len(found) < len(values):
+                found += await self._records.holders(source.name, tuple(values[len(found) :]))
+        return found + [()] * (len(values) - len(found))
 
     async def require_pieces(self) -> None:
         """Raises InvalidRequest or VersionTooNew unless the cluster takes records in pieces."""
@@ -267,16 +300,39 @@ class Cluster:
         arguments = self.version, tuple(positions), sent, is_forced
         if not piece_bytes:
             return await self._records.write(*arguments)
-        id, data = token_bytes(16), msgspec.msgpack.encode(arguments)
-        for _ in range(UPLOAD_ATTEMPTS_MAX):
-            for offset in range(0, len(data), piece_bytes):
-                end = offset + piece_bytes
-                conflicts = await self._records.write_piece(id, offset, data[offset:end], end >= len(data))
-                if conflicts is None:
-                    break
-                if end >= len(data):
-                    return conflicts
-        raise InvalidRequest("the leader has lost the pieces of a large record several times: import again")
+        require_memory(2 * sum(len(each.value) + len(each.expected or b"") for each in sent))
+        data = msgspec.msgpack.encode(arguments)
+        return await _in_pieces(self._records.write_piece, token_bytes(16), data, piece_bytes)
+
+    async def undo(self, id: bytes, writes: Sequence[Write], piece_bytes: int) -> list[int]:
+        """Like `write`, for `Records.undo`."""
+        positions = _positions([each.source for each in writes])
+        records = [
+            ReturnedRecord(
+                positions[each.source.name], *each.record, each.expected, each.before_entry, each.is_deleted
+            )
+            for each in writes
+        ]
+        require_memory(2 * sum(len(each.value) + len(each.expected or b"") for each in records))
+        data = msgspec.msgpack.encode((self.version, list(positions), records))
+        return await _in_pieces(self._records.undo, id, data, piece_bytes)
+
+
+async def _in_pieces(
+    send: Callable[[bytes, int, bytes, bool], Awaitable[list[int] | None]],
+    id: bytes,
+    data: bytes,
+    piece_bytes: int,
+) -> list[int]:
+    for _ in range(UPLOAD_ATTEMPTS_MAX):
+        for offset in range(0, len(data), piece_bytes):
+            end = offset + piece_bytes
+            conflicts = await send(id, offset, data[offset:end], end >= len(data))
+            if conflicts is None:
+                break
+            if end >= len(data):
+                return conflicts
+    raise InvalidRequest("the leader has lost the pieces of a large record several times: try again")
 
 
 def _positions(sources: Sequence[Source]) -> dict[tuple[str, str], int]:

@@ -5,9 +5,26 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any, Final
 
+from ...machines.program.records.sources import Source
 from ..support.text import to_json
 
 ABSENT: Final = object()
+
+
+def shown_value(source: Source, value: bytes) -> Any:
+    """A stored value in its JSON form, without secrets."""
+    try:
+        return source.form.shown(source.decode(value))
+    except ValueError:
+        return "(a value of another type)"
+
+
+def change_lines(label: str, source: Source, before: bytes | None, after: bytes | None) -> list[str]:
+    """The lines that show how a record changes. None: it does not exist."""
+    values = [shown_value(source, each) for each in (before, after) if each is not None]
+    if len(values) == 1:
+        return [f"{label}: {to_json(values[0])}"]
+    return [f"{label}{each}" for each in list(differences(*values)) or [": a secret differs"]]
 
 
 def differences(before: Any, after: Any, path: str = "") -> Iterator[str]:

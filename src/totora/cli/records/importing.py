@@ -4,26 +4,27 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import AsyncIterator, Callable, Iterable, Iterator
+from collections.abc import AsyncIterator, Callable, Iterable
 from dataclasses import dataclass
-from typing import Final, TypeVar
+from itertools import chain
+from pathlib import Path
+from typing import Final
 
 from ...aio.points import Wanted
-from ...aio.service import Service
-from ...config import Settings
 from ...errors import InvalidRequest, NotUnique, VersionTooNew
-from ...machines.program.records.records import CHANGES_MAX
 from ...machines.program.records.sources import Source
+from ...types import LogIndex
 from ..support.exits import Failed
 from ..support.text import escape
+from .batching import batches, record_bytes, room_bytes, writes_bytes
 from .cluster import Cluster
+from .history import NEEDS_BACKUP, History, history_of
 from .later_changes import LaterChanges
 from .line_format import Formats, Line
+from .mistake import Mistake
+from .past_lines import PastLines
 from .plan import Outcome, Plan, Write
-from .undoing import Undo
-from .unique_order import write_in_order
-
-T = TypeVar("T")
+from .uniqueness import Uniqueness
 
 BATCH_BYTES_MAX: Final = 256 << 10
 """A larger record is a batch of its own."""
@@ -31,19 +32,16 @@ BATCH_BYTES_MAX: Final = 256 << 10
 ATTEMPTS_MAX: Final = 5
 """How often a record is sent while others write it again with equal values."""
 
-_CHANGE_BYTES: Final = 32
-_ENTRY_BYTES: Final = 64
-"""The most that the encoding adds to each record, and to an entry."""
-
 
 @dataclass(frozen=True)
 class Choices:
-    """entry_max_bytes: the limit of the cluster. until: the last entry to undo."""
+    """entry_max_bytes: the limit of the cluster. until: the last entry to undo. backup: it has earlier history."""
 
     is_forced: bool
     only_edited: bool
     entry_max_bytes: int
     until: Wanted | None = None
+    backup: Path | None = None
 
 
 class Import:
@@ -51,8 +49,8 @@ class Import:
 
     counts: the checked lines by their outcome.
     written: the records that are known to be written. is_writing: the outcome of a further batch is unknown.
-    undo: None: no line is from the past of this cluster. Otherwise a conflict leaves out only its own line.
-    on_conflict: gets a sentence about each line that an undo leaves out while it writes.
+    past: None: no line is from the past of this cluster. Otherwise a conflict leaves out only its own line.
+    on_conflict: gets a sentence about each line of the past that is left out after its own check.
     """
 
     def __init__(self, cluster: Cluster, plan: Plan, choices: Choices) -> None:
@@ -61,11 +59,11 @@ class Import:
         self.counts: Final = Counter[Outcome]()
         self.written = 0
         self.is_writing = False
-        self.undo: Undo | None = None
+        self.past: PastLines | None = None
         self.on_conflict: Callable[[str], object] = lambda _: None
         self._too_large: str | None = None
         self._left_out: Final[set[int]] = set()
-        self._duplicates: Final[dict[int, str]] = {}
+        self._unique: Final = Uniqueness(cluster, plan, self.formats)
         self._readable: set[Source] = set()
         self._writable: set[Source] = set()
         self._room_bytes = room_bytes(cluster.sources, choices.entry_max_bytes)
@@ -84,33 +82,44 @@ class Import:
         Yields those that differ from the cluster, each with the present value of its record.
         """
         lines = (self.formats.read(number, text) for number, text in texts)
-        for batch in self._batches(lines, lambda line: record_bytes(line.record, None)):
+        for batch in batches(lines, lambda line: record_bytes(line.record, None), self._batch_bytes):
             self._plan.add_lines((line.number, line.source, line.record[0]) for line in batch)
             for line in batch:
                 await self._note_point(line)
             wanted = [line for line in batch if self._is_wanted(line)]
             self.counts[Outcome.NOT_EDITED] += len(batch) - len(wanted)
             values = await self._cluster.read([(line.source, line.record[0]) for line in wanted])
-            writes = []
+            writes: list[tuple[Write, bytes | None]] = []
             for line, current in zip(wanted, values, strict=True):
                 outcome = self._outcome(line, current)
                 self.counts[outcome] += 1
                 if outcome in (Outcome.ADD, Outcome.CHANGE):
                     await self._require_writable(line)
                     self._require_complete(line, current)
-                    writes.append(self._write_for(line, current))
+                    writes.append((self._write_for(line, current), current))
                 if outcome in (Outcome.ADD, Outcome.CHANGE, Outcome.CONFLICT):
                     yield line, outcome, current
-            self._plan.add_writes(writes)
+            self._plan.add_writes(write for write, _ in writes)
+            await self._unique.add(writes)
             await asyncio.sleep(0)  # Signals are handled even if no line needs the cluster.
 
-    def require_distinct(self) -> None:
-        """Raises Failed if two of the checked lines are for the same record."""
+    async def end_check(self) -> None:
+        """Raises Failed if two of the checked lines are for the same record, or the cluster would refuse one."""
         if repeated := self._plan.repeated():
             first, last, source, key = repeated
             raise Failed(
                 f"line {last:,}: the same record of {self.formats[source].label(key)} is in line {first:,}"
             )
+        if self.past is not None or not self.counts[Outcome.CONFLICT]:  # Otherwise the plan lacks some lines.
+            for write, why in self._unique.remove_duplicates():
+                self._leave_out(write, why)
+        if self._too_large is not None:
+            try:
+                await self._cluster.require_pieces()
+            except (InvalidRequest, VersionTooNew) as error:
+                raise Failed(
+                    f"{self._too_large}; it cannot be sent in pieces ({error}): remove it, or use totora restore"
+                ) from error
 
     async def _note_point(self, line: Line) -> None:
         until = self._choices.until
@@ -119,13 +128,33 @@ class Import:
                 raise Failed(
                     f"line {line.number:,}: --until needs lines that totora export --at has written of this cluster"
                 )
-        elif self.undo is None:
-            await (later := LaterChanges(self._cluster, self._plan, line.at, until)).follow()
-            self.undo = Undo(later, self._plan, has_end=until is not None, is_forced=self._choices.is_forced)
-        elif line.at != self.undo.later.at:
+        elif self.past is None:
+            later = await self._changes_after(line.at)
+            self.past = PastLines(
+                later, self._plan, has_end=until is not None, is_forced=self._choices.is_forced
+            )
+        elif line.at != self.past.later.at:
             raise Failed(
                 f"line {line.number:,}: it is of another point than earlier lines: import each export by itself"
             )
+
+    async def _changes_after(self, at: LogIndex) -> LaterChanges:
+        cluster = self._cluster
+        until = self._choices.until
+        mistake = None if until is None else Mistake([(at + 1, None)], until)
+        later = LaterChanges(cluster.whole, self._plan.touches, at, mistake)
+        async with history_of(cluster.options, cluster.client, self._choices.backup) as history:
+            end = await history.end()
+            if isinstance(until, int) and not at < until <= end:
+                raise Failed(f"--until needs an entry after {at:,}, the point of the file, and up to {end:,}")
+            await self._follow(later, history)
+        return later
+
+    async def _follow(self, later: LaterChanges, history: History) -> None:
+        await later.follow(history)
+        if later.gap is not None and self._choices.until is not None:
+            remedy = f"{NEEDS_BACKUP}, " if later.is_incomplete else ""
+            raise Failed(f"{later.gap}: {remedy}leave out --until, or use totora restore --at")
 
     def _is_wanted(self, line: Line) -> bool:
         try:
@@ -140,9 +169,9 @@ class Import:
         if line.is_expired:
             return Outcome.EXPIRED
         outcome = self._by_value(line, current)
-        if self.undo is None or line.at is None or not line.is_from_here or outcome is Outcome.UNCHANGED:
+        if self.past is None or line.at is None or not line.is_from_here or outcome is Outcome.UNCHANGED:
             return outcome
-        return self.undo.outcome(line, exists=current is not None) or outcome
+        return self.past.outcome(line, exists=current is not None) or outcome
 
     def _by_value(self, line: Line, current: bytes | None) -> Outcome:
         if current is None:  # In the cluster of its export, the record was deleted since.
@@ -159,10 +188,11 @@ class Import:
     async def _require_writable(self, line: Line) -> None:
         try:
             if line.source not in self._writable:
-                await self._cluster.require_writable(line.source)
+                self._cluster.require_writable(line.source)
+                await self._cluster.require_known_to_all(line.source)
                 self._writable.add(line.source)
             if line.version is not None:
-                undone = self.undo.later.undone_version if self.undo and line.is_from_here else 0
+                undone = self.past.later.undone_version if self.past and line.is_from_here else 0
                 self._cluster.require_migrated(max(line.version, undone))
             self._cluster.require_fitting(line.source, line.record[1])
         except Failed as error:
@@ -206,73 +236,41 @@ class Import:
             return None
         return source.expectation(current, self._cluster.version)
 
-    def _batches(self, items: Iterable[T], size: Callable[[T], int]) -> Iterator[list[T]]:
-        batch: list[T] = []
-        total_bytes, limit_bytes = 0, min(BATCH_BYTES_MAX, self._room_bytes)
-        for item in items:
-            total_bytes += (size_bytes := size(item))
-            if batch and (len(batch) == CHANGES_MAX or total_bytes > limit_bytes):
-                yield batch
-                batch, total_bytes = [], size_bytes
-            batch.append(item)
-        if batch:
-            yield batch
+    @property
+    def _batch_bytes(self) -> int:
+        return min(BATCH_BYTES_MAX, self._room_bytes)
 
     # -- writing
 
     async def write(self, progress: Callable[[float], None]) -> None:
         """Write the planned records, one batch after the other. Raises Failed if one has changed since its check."""
-        if self._too_large is not None:
-            try:
-                await self._cluster.require_pieces()
-            except (InvalidRequest, VersionTooNew) as error:
-                raise Failed(
-                    f"{self._too_large}; it cannot be sent in pieces ({error}): remove it, or use totora restore"
-                ) from error
-        refused: list[Write] = []
-        for batch in self._batches(self._plan.writes(), _size_of):
-            await self._leave_out_overtaken(batch)
-            refused += await self._write_unique(batch)
+        for groups in batches(self._unique.groups(), writes_bytes, self._batch_bytes, len):
+            if self.past is not None:
+                await self._follow(self.past.later, History(self._cluster.log))
+                for write in filter(self.past.is_overtaken, chain.from_iterable(groups)):
+                    self._leave_out(write)
+            await self._write_groups(groups)
             progress(self.written / (self.planned or 1))
-        await self._leave_out_overtaken(refused)
-        present: list[bytes | None] = []
-        for batch in self._batches(refused, _size_of):
-            present += await self._cluster.read([(each.source, each.record[0]) for each in batch])
-        for write in await write_in_order(refused, present, self._attempt):
-            self._leave_out(write, f"would be a duplicate in {escape(self._duplicates[write.number])}")
 
-    async def _leave_out_overtaken(self, batch: list[Write]) -> None:
-        if self.undo is not None and batch:
-            await self.undo.later.follow()
-            for write in filter(self.undo.is_overtaken, batch):
-                self._leave_out(write)
-
-    async def _write_unique(self, batch: list[Write]) -> list[Write]:
-        """Write the records that unique indexes accept, and return the others. One duplicate fails its whole entry."""
-        if await self._attempt(batch):
-            return []
-        if not (half := len(batch) // 2):
-            return batch
-        return await self._write_unique(batch[:half]) + await self._write_unique(batch[half:])
-
-    async def _attempt(self, batch: list[Write]) -> bool:
-        """False: a unique index has refused this part of an undo."""
-        if len(batch) > CHANGES_MAX:  # So many rows exchange their values.
-            return False
+    async def _write_groups(self, groups: list[list[Write]]) -> None:
+        """A command may have taken a unique value since the check. That fails the whole entry, so halving finds the row."""
         try:
-            await self._write_batch(batch)
+            await self._write_batch(list(chain.from_iterable(groups)))
         except NotUnique as error:
-            if self.undo is None:
+            if self.past is None:
                 raise
-            self._duplicates.update(dict.fromkeys((each.number for each in batch), str(error)))
-            return False
-        return True
+            if half := len(groups) // 2:
+                await self._write_groups(groups[:half])
+                await self._write_groups(groups[half:])
+            else:
+                for write in groups[0]:
+                    self._leave_out(write, f"would be a duplicate in {escape(str(error))}")
 
     async def _write_batch(self, batch: list[Write]) -> None:
         attempts = Counter[int]()
         while batch := [each for each in batch if each.number not in self._left_out]:
             changes = [(each.source, each.record, each.expected) for each in batch]
-            piece_bytes = self._room_bytes if sum(map(_size_of, batch)) > self._room_bytes else 0
+            piece_bytes = self._room_bytes if writes_bytes(batch) > self._room_bytes else 0
             self.is_writing = True
             try:
                 positions = await self._cluster.write(
@@ -302,31 +300,11 @@ class Import:
         return (digest := digest_of(current)) is not None and digest in known
 
     def _leave_out(self, write: Write, why: str = "has changed during the import") -> None:
-        """Raises Failed unless this is an undo."""
+        """Raises Failed unless the lines are from the past."""
         text = f"line {write.number:,}: {self.formats[write.source].label(write.record[0])} {why}"
-        if self.undo is None:
+        if self.past is None:
             raise Failed(text)
         if write.number not in self._left_out:
             self._left_out.add(write.number)
             self.counts.update({Outcome.CONFLICT: 1, Outcome.ADD if write.is_new else Outcome.CHANGE: -1})
             self.on_conflict(text)
-
-
-def _size_of(write: Write) -> int:
-    return record_bytes(write.record, write.expected)
-
-
-def entry_limit(program: object) -> int:
-    """The largest entry of the cluster of a `Service`, or of objects with the default settings."""
-    settings = program.settings if isinstance(program, Service) else Settings()
-    return min(settings.entry_max_bytes, settings.batch_limit_bytes)
-
-
-def room_bytes(sources: Iterable[Source], entry_max_bytes: int) -> int:
-    """How much of an entry is left for records of these sources."""
-    return entry_max_bytes - sum(len("".join(each.name).encode()) + 8 for each in sources) - _ENTRY_BYTES
-
-
-def record_bytes(record: tuple[bytes, bytes, int], expected: bytes | None) -> int:
-    """What a record takes of that room."""
-    return len(record[0]) + len(record[1]) + len(expected or b"") + _CHANGE_BYTES

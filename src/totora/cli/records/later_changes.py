@@ -1,136 +1,282 @@
-"""`LaterChanges`: which records the log has written or deleted since a point (docs/design/import.md#records-of-the-past).
+"""`LaterChanges`: which records the log has assigned or deleted since a point (docs/design/import.md#undo).
 
 The present values cannot tell that. A record that is missing may have been added again, and deleted on purpose.
 """
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable, Iterator
-from typing import Any, Final, TypeAlias
+from itertools import chain, islice
+from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from ...aio.points import Wanted, is_after
 from ...core.batch import Batch, Kind
+from ...core.rules import Rule
 from ...core.version_numbers import program_of
-from ...errors import Compacted
+from ...machines.builtin.leases import RENEWAL
 from ...machines.classes.idempotency import KEYS
-from ...machines.classes.metadata import name_of_call
+from ...machines.classes.metadata import is_ready_made, name_of_call
 from ...machines.classes.timers import TIMERS
-from ...machines.program.records.records import RECORDS
-from ...machines.program.records.sources import NO_KEY, CounterSource, DictSource
-from ...machines.store.changes import Change, Name, RecordsImported, RowsWritten, TableCleared, TimerFired
+from ...machines.objects import Objects
+from ...machines.program.records.records import RECORDS, decode_undo
+from ...machines.program.records.sources import NO_KEY, CounterSource, DictSource, Source
+from ...machines.program.records.uploads import Uploads
+from ...machines.store.changes import (
+    Change,
+    EventEmitted,
+    JobAdded,
+    KeyUsed,
+    Name,
+    NameRemoved,
+    RecordsImported,
+    RecordsReturned,
+    RowsWritten,
+    TableCleared,
+    TimerCancelled,
+    TimerFired,
+    TimerRepeats,
+    TimerSet,
+    ValueStored,
+)
+from ...machines.store.effects import Effects, NotedEffects
 from ...schema.models import encode
 from ...types import LogIndex
-from ..inspection.calls import CallReader
+from ..inspection.calls import Call, CallReader
 from ..inspection.pairing import EffectsOfCalls
-from ..support.exits import Failed
-from .cluster import Cluster
-from .plan import Plan, Touch
+from ..support.text import escape
+from .history import History
+from .mistake import Mistake
+from .touches import Calls, Touch, Touches
 
-_Touched: TypeAlias = Iterator[tuple[Name, bytes | None, bool]]
-"""The source, the key or None for all keys, and whether the record is deleted."""
+MIGRATION: Final = "a migration"
+UNDO: Final = f"{RECORDS}.undo"
 
-_MIGRATION: Final = "a migration"
+ARGUMENTS_MAX: Final = 100
+"""So many values in the arguments of a call are compared with keys."""
+
+_LEADER: Final = "the leader"
 _ITEMS: Final = msgspec.msgpack.Decoder(list[msgspec.Raw]).decode
 _DECODE: Final = msgspec.msgpack.decode
+_NO_CONFLICTS: Final = encode([])
+
+
+class _Touched(NamedTuple):
+    """key: None: all keys. The last two fields are those of `Touch`."""
+
+    name: Name
+    key: bytes | None
+    is_deleted: bool
+    returns_to: LogIndex = 0
+    is_certain: bool = True
+
+
+class Tally(dict[str, Calls]):
+    """Calls by their command."""
+
+    def add(self, command: str, entry: LogIndex) -> None:
+        known = self.get(command, Calls(command, 0, entry, entry))
+        self[command] = Calls(command, known.number + 1, min(known.first, entry), max(known.last, entry))
+
+
+def entries_text(calls: Calls) -> str:
+    if calls.first == calls.last:
+        return f"entry {calls.first:,}"
+    return f"entries {calls.first:,} to {calls.last:,}"
+
+
+def calls_text(calls: Calls) -> str:
+    number = "" if calls.number == 1 else f"{calls.number:,} calls of "
+    return f"{number}{escape(calls.command)} in {entries_text(calls)}"
 
 
 class LaterChanges:
-    """Reads the log after the entry `at` into the plan. until: the last entry of the mistake, if the user has named it.
+    """Reads the log after the entry `at` into `touches`. mistake: None: the user has not named one.
 
     index: the last entry that it has read. gap: why it may have missed changes; None: it has seen all.
+    is_incomplete: the reason is that entries are missing.
+    undone: the calls of the mistake. lasting: what they have done besides writing records, with how often.
+    idle: the later commands of transactional objects that have succeeded without a change.
+    unnoted_until: the last later command whose rules do not note unchanged keys; 0: none.
+    undos: the entries that end an undo, by the ID of their pieces.
     """
 
-    def __init__(self, cluster: Cluster, plan: Plan, at: LogIndex, until: Wanted | None) -> None:
-        self._cluster, self._plan, self._until = cluster, plan, until
-        self._sources: Final = {each.name: each for each in cluster.sources}
+    def __init__(self, whole: Objects, touches: Touches, at: LogIndex, mistake: Mistake | None) -> None:
+        self._sources: Final = {each.name: each for each in whole.program.records.sources()}
+        self._own_objects: Final = {
+            name for name, each in whole.listed.items() if not is_ready_made(type(each))
+        }
+        self._touches: Final = touches
+        self._mistake: Final = mistake
         self._effects: Final = EffectsOfCalls()
-        self._is_undone = until is not None
+        self._calls: Final = CallReader(None)
+        self._uploads: Final = Uploads()
+        self._last_batch: LogIndex = 0
+        self._version_at_end = 0
+        self._undone_writers: Final[set[str]] = set()
         self.at: Final = at
         self.index = at
         self.gap: str | None = None
-        self._version_at_end = 0
-        self._undone_commands: Final[set[str]] = set()
+        self.is_incomplete = False
+        self.undone: Final = Tally()
+        self.lasting: Final = Counter[str]()
+        self.idle: Final = Tally()
+        self.unnoted_until: LogIndex = 0
+        self.undos: Final[dict[bytes, LogIndex]] = {}
 
     @property
     def undone_version(self) -> int:
         """The version after the mistake if that consists only of migrations, so that unmigrated values are wanted; else 0."""
-        return self._version_at_end if self._undone_commands == {_MIGRATION} else 0
+        return self._version_at_end if self._undone_writers == {MIGRATION} else 0
 
-    async def follow(self) -> None:
-        """Read all entries that are committed now. Raises Failed if they cannot show what `until` needs."""
-        log = self._cluster.log
-        end, start = await log.read_index(None), self.index + 1
-        if isinstance(self._until, int) and not self.at < self._until <= end:
-            raise Failed(
-                f"--until needs an entry after {self.at:,}, the point of the file, and up to {end:,}"
+    def warnings(self) -> Iterator[str]:
+        """What the user should know before the mistake is undone."""
+        if self.unnoted_until:
+            yield (
+                f"up to entry {self.unnoted_until:,}, the log has the rules of an earlier totora: if a command there has "
+                "assigned the value that a record had, or deleted a missing one, that conflict cannot be seen"
             )
-        if self.index == self.at <= end:
-            await self._effects.begin_at(log, start := self.at)
-        while start <= end:
-            try:
-                batches, _ = await log.load_page(start, end, None)
-            except Compacted as error:
-                if (start := error.first_index) > self.index + 1:
-                    self.gap = f"the log no longer has the entries {self.index + 1:,} to {start - 1:,}"
-                continue
-            for batch in batches:
+        if version := self.undone_version:
+            yield f"this undoes the migration to version {version}, which does not run again"
+
+    async def follow(self, history: History) -> None:
+        """Read all entries that are committed now. The mistake ends with those of the first call."""
+        end = await history.end()
+        async for batch in history.batches(self.index + 1, end, has_begun=bool(self._last_batch)):
+            if batch.last_index > self._last_batch:
+                self._last_batch = batch.last_index
                 self._read(batch)
-            start = self.index + 1
-        if self.gap is not None and self._until is not None:
-            raise Failed(f"{self.gap}: leave out --until, or use totora restore --at")
+        self._require_reached(end + 1)
+        if self._mistake is not None:
+            self._mistake.end_at(self.index)
+
+    def _require_reached(self, index: LogIndex) -> None:
+        if index > self.index + 1:
+            self.gap = f"the log no longer has the entries {self.index + 1:,} to {index - 1:,}"
+            self.is_incomplete = True
+            self.index = index - 1
 
     def _read(self, batch: Batch) -> None:
         self._effects.add(batch)
-        self._is_undone = self._is_undone and not is_after(batch, self._until or 0)
-        if self._is_undone:
-            self._version_at_end = max(self._version_at_end, program_of(batch.machine_version))
-        for each in self._effects.migrations if batch.first_index > self.index else ():
-            self._note(batch.first_index, b"", self._of_effects(each.changes))
+        if batch.last_index <= self.index:
+            return
+        self._require_reached(batch.first_index)
+        if self._mistake is not None:
+            self._mistake.pass_batch(batch)
+        if migrations := self._effects.migrations:
+            changes = [change for each in migrations for change in each.changes]
+            is_undone = self._is_undone(batch.first_index, "", MIGRATION)
+            if is_undone:
+                self._version_at_end = program_of(batch.machine_version)
+                self.undone.add(MIGRATION, batch.first_index)
+                self.lasting.update(_lasting(changes))
+            self._note(batch.first_index, MIGRATION, self._of_changes(changes), is_undone=is_undone)
+        if changes := self._effects.own_changes:
+            self._note(batch.first_index, _LEADER, self._of_changes(changes), is_undone=False)
         calls = map(bytes, batch.payloads()) if batch.kind == Kind.ENTRIES else ()
         for index, call in enumerate(calls, batch.first_index):
             if index > self.index:
-                effects = self._effects.of(index)
-                self._note(
-                    index, call, self._of_call(call) if effects is None else self._of_effects(effects.changes)
-                )
+                self._read_call(index, call, batch.rules)
         self.index = batch.last_index
 
-    def _note(self, index: LogIndex, call: bytes, touched: _Touched) -> None:
+    def _is_undone(self, index: LogIndex, owner: str, command: str) -> bool:
+        return self._mistake is not None and self._mistake.includes(index, owner, command)
+
+    def _read_call(self, index: LogIndex, data: bytes, rules: int) -> None:
+        effects = self._effects.of(index)
+        call = self._calls.read(data) or Call("", "")
+        name = f"{call.object}.{call.command}"
+        is_undone = name != RENEWAL and self._is_undone(index, call.object, call.command)
+        touched = self._of_call(data) if effects is None else self._of_effects(effects)
+        if name == UNDO:
+            touched = chain(touched, self._of_undo(index, data, effects))
+        has_touched = self._note(index, name, touched, is_undone=is_undone)
+        if is_undone:
+            self.undone.add(name, index)
+            if effects is not None:
+                self.lasting.update(_lasting(effects.changes))
+            elif not has_touched and call.object != RECORDS:
+                self.lasting[f"calls of {name}"] += 1
+        elif self.undone and effects is not None and call.object in self._own_objects and _has_run(effects):
+            self._touches.add_arguments(islice(_possible_keys(call.arguments), ARGUMENTS_MAX), index, name)
+            if not has_touched:
+                self.idle.add(name, index)
+            if rules < Rule.UNCHANGED_KEYS:
+                self.unnoted_until = index
+
+    def _note(self, index: LogIndex, command: str, touched: Iterable[_Touched], *, is_undone: bool) -> bool:
+        """Returns whether the entry has touched a record."""
+        has_touched = False
+
+        def known() -> Iterator[tuple[Source, bytes | None, Touch]]:
+            nonlocal has_touched
+            for each in touched:
+                if source := self._sources.get(each.name):
+                    has_touched = True
+                    touch = Touch(
+                        index, command, each.is_deleted, is_undone, each.returns_to, each.is_certain
+                    )
+                    yield source, each.key, touch
+                elif is_undone:
+                    self.lasting[
+                        f"writes of {'.'.join(filter(None, each.name))}, which these objects lack"
+                    ] += 1
+
         try:
-            found = [each for each in touched if each[0] in self._sources]
+            self._touches.add(known())
         except (ValueError, LookupError, TypeError):
             self.gap = f"these objects cannot read entry {index:,}"
-            return
-        named = CallReader(None).read(call) if found else None
-        command = _MIGRATION if named is None else f"{named.object}.{named.command}"
-        is_undone = index <= self._until if isinstance(self._until, int) else self._is_undone
-        if found and is_undone:
-            self._undone_commands.add(command)
-        self._plan.add_touches(
-            (self._sources[name], key, Touch(index, command, is_deleted, is_undone))
-            for name, key, is_deleted in found
-        )
+        if has_touched and is_undone:
+            self._undone_writers.add(command)
+        return has_touched
 
-    def _of_effects(self, changes: Iterable[Change]) -> _Touched:
+    def _row_key(self, name: Name, key: bytes) -> bytes:
+        """A key of the log as that of a record."""
+        source = self._sources.get(name)
+        if source is None or source.key_hint is None:
+            return NO_KEY
+        return encode(source.decode_key(key))
+
+    def _of_effects(self, effects: Effects) -> Iterator[_Touched]:
+        for note in effects.unchanged if isinstance(effects, NotedEffects) else ():
+            name = note.owner, note.attribute
+            yield from (_Touched(name, self._row_key(name, key), True) for key in note.deleted)
+            yield from (_Touched(name, self._row_key(name, key), False) for key in note.assigned)
+        yield from self._of_changes(effects.changes)
+
+    def _of_changes(self, changes: Iterable[Change]) -> Iterator[_Touched]:
         for change in changes:
-            if isinstance(change, TableCleared):
-                yield (change.owner, change.attribute), None, True
+            if isinstance(change, TableCleared | ValueStored | NameRemoved):
+                yield _Touched((change.owner, change.attribute), None, True)
             elif isinstance(change, TimerFired) and not change.is_executed:
                 # The entry lacks its call. Of the ready-made objects with records, a timer can call only a counter.
                 counters = (name for name, each in self._sources.items() if isinstance(each, CounterSource))
-                yield from ((name, NO_KEY, False) for name in counters)
-            elif isinstance(change, RecordsImported) and not change.conflicts:
-                yield from ((change.names[each.source], each.key, False) for _, each in change.changes)
-            elif isinstance(change, RowsWritten) and (
-                source := self._sources.get((change.owner, change.attribute))
-            ):
+                yield from (_Touched(name, NO_KEY, False) for name in counters)
+            elif isinstance(change, RecordsImported | RecordsReturned) and not change.conflicts:
+                yield from (
+                    _Touched(change.names[each.source], each.key, False) for _, each in change.changes
+                )
+            elif isinstance(change, RowsWritten):
+                name = change.owner, change.attribute
                 for key, row in zip(_ITEMS(change.keys), _DECODE(change.rows), strict=True):
-                    packed = NO_KEY if source.key_hint is None else encode(source.decode_key(bytes(key)))
-                    yield source.name, packed, row is None
+                    yield _Touched(name, self._row_key(name, bytes(key)), row is None)
 
-    def _of_call(self, call: bytes) -> _Touched:
+    def _of_undo(self, index: LogIndex, call: bytes, effects: Effects | None) -> Iterator[_Touched]:
+        """The pieces of an undo say what it takes back. Without them, it counts like any other write."""
+        _, id, offset, piece, is_last = _DECODE(call)
+        whole = self._uploads.joined(id, offset, piece, is_last)
+        if not whole or (effects is not None and effects.result != _NO_CONFLICTS):
+            return
+        self.undos[id] = index
+        is_certain = effects is not None and RecordsReturned not in map(type, effects.changes)
+        _, names, records = decode_undo(whole)
+        for each in records:
+            # The entries up to `at` are not read, so nothing shows what an undo of those has left.
+            returns_to = each.before_entry if each.before_entry > self.at else 0
+            yield _Touched(names[each.source], each.key, each.is_deleted, returns_to, is_certain)
+
+    def _of_call(self, call: bytes) -> Iterator[_Touched]:
         """A call that every node executes counts even if its condition has failed, because the log lacks its outcome."""
         owner, _, command = name_of_call(call).rpartition(".")
         source = self._sources.get((owner, ""))
@@ -138,14 +284,47 @@ class LaterChanges:
         if owner == KEYS:
             yield from self._of_call(values[2])
         elif (owner, command) == (RECORDS, "write"):
-            yield from ((tuple(values[1][position]), key, False) for position, key, *_ in values[2])
+            yield from (_Touched(tuple(values[1][position]), key, False) for position, key, *_ in values[2])
         elif isinstance(source, DictSource):
-            yield (
-                source.name,
-                encode(values[0]),
-                command == "delete" or (command == "swap" and values[2] is None),
-            )
+            is_deleted = command == "delete" or (command == "swap" and values[2] is None)
+            yield _Touched(source.name, encode(values[0]), is_deleted)
         elif source is not None:
-            yield source.name, NO_KEY if isinstance(source, CounterSource) else values[0], command == "remove"
-        elif (own := self._cluster.own_objects) and (owner in own or (owner, command) == (TIMERS, "fire")):
+            key = NO_KEY if isinstance(source, CounterSource) else values[0]
+            yield _Touched(source.name, key, command == "remove")
+        elif owner in self._own_objects or (self._own_objects and (owner, command) == (TIMERS, "fire")):
             self.gap = "the log lacks the changes of commands that every node executes"
+
+
+def _has_run(effects: Effects) -> bool:
+    is_retry = any(isinstance(each, KeyUsed) and not each.is_new for each in effects.changes)
+    return effects.raised is None and not is_retry
+
+
+def _lasting(changes: Iterable[Change]) -> Iterator[str]:
+    for change in changes:
+        if isinstance(change, JobAdded):
+            yield f"jobs put into {change.queue}"
+        elif isinstance(change, EventEmitted):
+            yield f"events of {change.owner}.{change.stream}"
+        elif isinstance(change, TimerSet | TimerRepeats):
+            yield "timers set"
+        elif isinstance(change, TimerCancelled):
+            yield "timers cancelled"
+        elif isinstance(change, KeyUsed) and change.is_new:
+            yield "idempotency keys used"
+
+
+def _possible_keys(value: Any) -> Iterator[bytes]:
+    """The parts of a value in its JSON form that may be keys, encoded."""
+    if type(value) in (str, int):
+        yield encode(value)
+    elif isinstance(value, dict):
+        for each in value.values():
+            yield from _possible_keys(each)
+    elif isinstance(value, list):
+        # The items of a tuple key are one argument, or the first ones.
+        for length in range(1, min(len(value), 4) + 1):
+            if all(type(each) in (str, int) for each in value[:length]):
+                yield encode(value[:length])
+        for each in value:
+            yield from _possible_keys(each)

@@ -27,6 +27,7 @@ from ...schema.models import encode
 from ...schema.type_info import has_models
 from ..support.exits import Failed
 from ..support.text import escape, to_json
+from .line_memory import COPIES, require_memory
 
 _STAMP: Final = re.compile(r"([0-9a-f]{8})([0-9a-f]{8})([0-9a-f]{16})")
 """`exported` has hashes of the cluster, of the place of the record, and of its value."""
@@ -126,6 +127,7 @@ class LineFormat:
 
     def digest(self, stored: bytes) -> str | None:
         """The digest of a stored value; None: it has another type."""
+        require_memory(COPIES * len(stored))
         try:
             return self.source.form.digest(self.source.decode(stored))
         except ValueError:
@@ -240,6 +242,7 @@ class Formats(dict[Source, LineFormat]):
     def read(self, number: int, text: str) -> Line:
         """Raises Failed with the number of the line."""
         try:
+            require_memory(COPIES * len(text))
             data = parse(text)
             if type(data) is not dict:
                 raise ValueError("it is no JSON object")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import mmap
 import re
 from itertools import islice
 from typing import Final
@@ -16,6 +17,17 @@ _OBJECT_BYTES: Final = {"[": 200, "{": 200, ":": 250, ",": 160}
 """For each collection, field and item. A valid value exists twice, because its digest needs a copy."""
 
 _BEFORE_STRING: Final = re.compile(r'([^"]*)(?:"(?:[^"\\]+|\\.)*+"?)?')
+
+_PROBED_BYTES_MIN: Final = 1 << 20
+
+
+def require_memory(size_bytes: int) -> None:
+    """Raises MemoryError unless the process can get this much more. msgspec's encoder crashes if its buffer cannot grow."""
+    if size_bytes >= _PROBED_BYTES_MIN:
+        try:
+            mmap.mmap(-1, size_bytes, access=mmap.ACCESS_COPY).close()  # It touches no page.
+        except OSError:
+            raise MemoryError from None
 
 
 def excess_mib(line: str, limit_mib: int) -> int:

@@ -1,4 +1,4 @@
-"""`Plan`: the checked lines of an import, in a temporary database on disk. So they need no memory, and the file is read once."""
+"""`Plan`: the checked records of an import or an undo, in a temporary database on disk, so that they need no memory."""
 
 from __future__ import annotations
 
@@ -6,10 +6,11 @@ import sqlite3
 from collections.abc import Generator, Iterable, Iterator, Sequence
 from contextlib import closing, contextmanager
 from enum import Enum
-from typing import NamedTuple
+from typing import Any, Final, NamedTuple
 
 from ...machines.program.records.sources import Record, Source
 from ..support.exits import Failed
+from .touches import Touches
 
 
 class Outcome(Enum):
@@ -24,53 +25,45 @@ class Outcome(Enum):
     NOT_CONCERNED = "not_concerned"
 
 
-class Touch(NamedTuple):
-    """An entry has written or deleted a record. is_undone: it belongs to the mistake that the user has named."""
-
-    entry: int
-    command: str
-    is_deleted: bool
-    is_undone: bool
-
-
 class Write(NamedTuple):
-    """number: that of the line. expected: the value that the record had when the line was checked."""
+    """number: that of the line. expected: the value that the record had when it was checked.
+
+    The last two fields are for an undo, as in `ReturnedRecord`.
+    """
 
     number: int
     source: Source
     record: Record
     expected: bytes | None
     is_new: bool
+    is_deleted: bool = False
+    before_entry: int = 0
 
 
 class Plan:
+    """database: other parts of the command keep their own tables in it."""
+
     def __init__(self, database: sqlite3.Connection, sources: Sequence[Source]) -> None:
-        self._database, self._sources = database, sources
+        self.database: Final = database
+        self.sources: Final = sources
         self._positions = {source: position for position, source in enumerate(sources)}
         database.execute("PRAGMA journal_mode = OFF")
         database.execute("CREATE TABLE lines (number INTEGER PRIMARY KEY, source, key)")
         database.execute(
-            "CREATE TABLE writes (number INTEGER PRIMARY KEY, source, key, value, ttl_ns, expected, is_new)"
+            "CREATE TABLE writes (number INTEGER PRIMARY KEY, source, key, value, ttl_ns, expected, is_new, is_deleted, "
+            "before_entry)"
         )
-        database.execute(
-            "CREATE TABLE touches (source, key, entry, command, deleted, undone, PRIMARY KEY (source, key, deleted, undone))"
-        )
+        self.touches: Final = Touches(database, sources)
 
-    def add_touches(self, touches: Iterable[tuple[Source, bytes | None, Touch]]) -> None:
-        """Remember the latest touch of each kind for these keys. None, which is stored as 0, stands for all keys."""
-        rows = ((self._positions[source], 0 if key is None else key, *each) for source, key, each in touches)
-        self._database.executemany("REPLACE INTO touches VALUES (?, ?, ?, ?, ?, ?)", rows)
-
-    def touches(self, source: Source, key: bytes) -> list[Touch]:
-        """Those of a record, the latest first."""
-        query = "SELECT * FROM touches WHERE source = ? AND key IN (?, 0) ORDER BY entry DESC"
-        return [Touch(*row[2:]) for row in self._database.execute(query, (self._positions[source], key))]
+    def position_of(self, source: Source) -> int:
+        """What the tables have in place of a source."""
+        return self._positions[source]
 
     def count_unlisted(self) -> int:
         """The number of records that undone entries have written, and that have no line."""
         written = "SELECT source, key FROM touches WHERE undone AND NOT deleted"
         return int(
-            self._database.execute(
+            self.database.execute(
                 f"SELECT count(*) FROM ({written} EXCEPT SELECT source, key FROM lines)"
             ).fetchone()[0]
         )
@@ -78,28 +71,39 @@ class Plan:
     def add_lines(self, lines: Iterable[tuple[int, Source, bytes]]) -> None:
         """Remember the number, the source and the key of these lines."""
         rows = ((number, self._positions[source], key) for number, source, key in lines)
-        self._database.executemany("INSERT INTO lines VALUES (?, ?, ?)", rows)
+        self.database.executemany("INSERT INTO lines VALUES (?, ?, ?)", rows)
 
     def add_writes(self, writes: Iterable[Write]) -> None:
-        rows = (
-            (each.number, self._positions[each.source], *each.record, each.expected, each.is_new)
-            for each in writes
-        )
-        self._database.executemany("INSERT INTO writes VALUES (?, ?, ?, ?, ?, ?, ?)", rows)
+        rows = ((each.number, self._positions[each.source], *each.record, *each[3:]) for each in writes)
+        self.database.executemany("INSERT INTO writes VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?)", rows)
 
     def repeated(self) -> tuple[int, int, Source, bytes] | None:
         """The numbers of two lines for the same record, its source and its key; None: there are none."""
-        found = self._database.execute(
+        found = self.database.execute(
             "SELECT min(number), max(number), source, key FROM lines GROUP BY source, key HAVING count(*) > 1 LIMIT 1"
         ).fetchone()
-        return None if found is None else (found[0], found[1], self._sources[found[2]], found[3])
+        return None if found is None else (found[0], found[1], self.sources[found[2]], found[3])
 
     def writes(self) -> Iterator[Write]:
-        """In the order of the file."""
-        for number, source, key, value, ttl_ns, expected, is_new in self._database.execute(
-            "SELECT * FROM writes ORDER BY number"
-        ):
-            yield Write(number, self._sources[source], (key, value, ttl_ns), expected, is_new)
+        """In the order of their numbers."""
+        return map(self._as_write, self.database.execute("SELECT * FROM writes ORDER BY number"))
+
+    def write(self, number: int) -> Write:
+        return self._as_write(
+            self.database.execute("SELECT * FROM writes WHERE number = ?", (number,)).fetchone()
+        )
+
+    def remove_write(self, number: int) -> Write:
+        write = self.write(number)
+        self.database.execute("DELETE FROM writes WHERE number = ?", (number,))
+        return write
+
+    def _as_write(self, row: tuple[Any, ...]) -> Write:
+        number, source, key, value, ttl_ns, expected, is_new, is_deleted, before_entry = row
+        record = key, value, ttl_ns
+        return Write(
+            number, self.sources[source], record, expected, bool(is_new), bool(is_deleted), before_entry
+        )
 
 
 @contextmanager

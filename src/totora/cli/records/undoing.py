@@ -1,69 +1,287 @@
-"""`Undo`: decides which lines of `totora export --at` may return to their cluster, and says what that means."""
+"""`Undo`: decides what happens to each record of a mistake, and then writes that (docs/design/import.md#undo)."""
 
 from __future__ import annotations
 
+import time
 from collections import Counter
-from collections.abc import Iterator
-from typing import Final
+from collections.abc import AsyncIterator, Callable, Iterator
+from enum import Enum
+from itertools import chain
+from secrets import token_bytes
+from typing import Final, Literal, NamedTuple, TypeAlias
 
-from ..support.text import count, escape
+from ...errors import InvalidRequest, VersionTooNew
+from ...machines.program.records.sources import Source
+from ...types import LogIndex
+from ..support.exits import Failed
+from ..support.text import escape
+from .batching import batches, room_bytes, writes_bytes
+from .cluster import Cluster
+from .former_values import Former, FormerValues
+from .history import History
 from .later_changes import LaterChanges
-from .line_format import Line
-from .plan import Outcome, Plan, Touch, Write
+from .line_format import Formats
+from .plan import Plan, Write
+from .touches import Touch
+from .uniqueness import Uniqueness
+
+Resolution: TypeAlias = Literal["keep", "overwrite"]
+
+_PIECE_BYTES: Final = 64
+"""The most that the call of a piece adds to an entry."""
+
+_RETURNED_BYTES: Final = 10
+"""The most that a `ReturnedRecord` has beyond the record of an import."""
+
+
+class Action(Enum):
+    """What an undo does with a record."""
+
+    ADD = "add"
+    CHANGE = "change"
+    DELETE = "delete"
+    UNCHANGED = "unchanged"
+    """It has its former value, or an earlier undo has taken the mistake back."""
+    KEEP = "keep"
+    """It has a conflict, and is not overwritten."""
+
+
+class Step(NamedTuple):
+    """The plan for one record. None: it does not exist.
+
+    later: the other entries that have touched it since, in their order. duplicate: why a unique index refuses it.
+    """
+
+    source: Source
+    key: bytes
+    action: Action
+    present: bytes | None
+    former: bytes | None
+    later: list[Touch]
+    duplicate: str | None = None
+
+
+class _Record(NamedTuple):
+    """entry: the first one of the mistake that still counts for this record."""
+
+    source: Source
+    key: bytes
+    entry: LogIndex
+    former: Former
+    later: list[Touch]
 
 
 class Undo:
-    """has_end: the user has named the last entry of the mistake. Otherwise only deletions are undone, but all of them."""
+    """resolution: what the user wants for conflicts; None: nothing may be written if there is one.
 
-    def __init__(self, later: LaterChanges, plan: Plan, *, has_end: bool, is_forced: bool) -> None:
-        self.later: Final = later
-        self._plan, self._has_end, self._is_forced = plan, has_end, is_forced
-        self._checked_index: Final = later.index
-        self._deleted: Final = Counter[str]()
-        self._entries: Final[dict[str, tuple[int, int]]] = {}
+    counts: the records by their action. conflicts: those that were touched later. duplicates: those that an index refuses.
+    written: the records that are known to be written. is_writing: the outcome of a further transaction is unknown.
+    entries: those of its own transactions.
+    """
 
-    def outcome(self, line: Line, *, exists: bool) -> Outcome | None:
-        """For a line that differs from the cluster. None: the usual rules apply."""
-        touches = self._plan.touches(line.source, line.record[0])
-        if self._has_end and not any(each.is_undone for each in touches):
-            return Outcome.NOT_CONCERNED
-        if not self._is_forced and self._obstacle(touches) is not None:
-            return Outcome.CONFLICT
-        if exists:
-            return Outcome.CHANGE if self._has_end else None
-        for each in touches[-1:]:
-            first, last = self._entries.get(each.command, (each.entry, each.entry))
-            self._entries[each.command] = min(first, each.entry), max(last, each.entry)
-            self._deleted[each.command] += 1
-        return Outcome.ADD
+    def __init__(
+        self,
+        cluster: Cluster,
+        plan: Plan,
+        later: LaterChanges,
+        former: FormerValues,
+        resolution: Resolution | None,
+        entry_max_bytes: int,
+    ) -> None:
+        self._cluster = cluster
+        self._plan = plan
+        self._later = later
+        self._former = former
+        self._resolution = resolution
+        self._piece_bytes = entry_max_bytes - _PIECE_BYTES
+        self._room_bytes = room_bytes(cluster.sources, self._piece_bytes)
+        self._planned_index: Final = later.index
+        self.formats: Final = Formats(cluster.sources, cluster.id, cluster.version)
+        self._unique: Final = Uniqueness(cluster, plan, self.formats)
+        self.sources: Final[set[Source]] = set()
+        self.counts: Final = Counter[Action]()
+        self.conflicts = 0
+        self.duplicates = 0
+        self.planned = 0
+        self.written = 0
+        self.is_writing = False
+        self.entries: Final[list[LogIndex]] = []
 
-    def _obstacle(self, touches: list[Touch]) -> Touch | None:
-        return next(
-            (each for each in touches if not (each.is_undone if self._has_end else each.is_deleted)), None
+    # -- planning
+
+    async def steps(self) -> AsyncIterator[Step]:
+        """Plan all records. Raises Failed if one cannot return. A duplicate comes a second time, at the end."""
+        for batch in batches(self._records(), lambda each: len(each.former.value or b""), self._room_bytes):
+            for source in {each.source for each in batch} - self.sources:
+                self._cluster.require_writable(source)
+                self.sources.add(source)
+            values = await self._cluster.read([(each.source, each.key) for each in batch])
+            writes: list[tuple[Write, bytes | None]] = []
+            for record, present in zip(batch, values, strict=True):
+                step = self._step_for(record, present)
+                self.counts[step.action] += 1
+                self.conflicts += bool(step.later)
+                if step.action is not Action.KEEP:
+                    writes.append((self._write_for(record, step), present))
+                yield step
+            self._plan.add_writes(write for write, _ in writes)
+            await self._unique.add(writes)
+        for write, why in self._unique.remove_duplicates():
+            self.planned -= 1
+            self.duplicates += 1
+            self.counts[Action.ADD if write.is_new else Action.CHANGE] -= 1
+            self.counts[Action.KEEP] += 1
+            yield Step(write.source, write.record[0], Action.KEEP, write.expected, write.record[1], [], why)
+
+    def _records(self) -> Iterator[_Record]:
+        for source, key in self._former.keys():  # noqa: SIM118
+            if (record := self._record(source, key)) is None:
+                self.counts[Action.UNCHANGED] += 1
+            else:
+                yield record
+
+    def _record(self, source: Source, key: bytes) -> _Record | None:
+        """None: an earlier undo has taken back what the mistake did to it."""
+        others: list[Touch] = []
+        earliest: tuple[LogIndex, Former] | None = None
+        for touch in self._plan.touches.in_effect(source, key):
+            if not touch.is_undone:
+                others.append(touch)
+            elif former := self._former.before(source, key, touch.entry):
+                earliest = touch.entry, former
+        if earliest is None:
+            return None
+        return _Record(
+            source, key, *earliest, [each for each in reversed(others) if each.entry > earliest[0]]
         )
 
-    def why_conflict(self, line: Line) -> str | None:
-        """The later change of its record; None: the log shows none."""
-        if (found := self._obstacle(self._plan.touches(line.source, line.record[0]))) is None:
-            return None
-        return f"was {'deleted' if found.is_deleted else 'written'} later, by {escape(found.command)} in entry {found.entry:,}"
+    def _step_for(self, record: _Record, present: bytes | None) -> Step:
+        has_expired = 0 < record.former.end_ns <= time.time_ns()
+        former = None if has_expired else record.former.value
+        is_equal = self._are_equal(record.source, present, former)
+        later = record.later
+        if is_equal and later and later[-1].returns_to == record.entry:
+            later = []  # The log does not show the outcome of that undo, but the value does.
+        if later and self._resolution != "overwrite":
+            action = Action.KEEP
+        elif is_equal:
+            action = Action.UNCHANGED
+        elif former is None:
+            action = Action.DELETE
+        else:
+            action = Action.ADD if present is None else Action.CHANGE
+        return Step(record.source, record.key, action, present, former, later)
 
-    def is_overtaken(self, write: Write) -> bool:
-        """Whether the log has changed a record since the check began."""
-        touches = self._plan.touches(write.source, write.record[0])
-        return not self._is_forced and any(each.entry > self._checked_index for each in touches)
+    def _are_equal(self, source: Source, one: bytes | None, other: bytes | None) -> bool:
+        if one == other or one is None or other is None:
+            return one == other
+        digest = self.formats[source].digest(one)
+        return digest is not None and digest == self.formats[source].digest(other)
 
-    def notes(self) -> Iterator[str]:
-        """What the user should know after the check."""
-        for command, number in self._deleted.most_common():
-            first, last = self._entries[command]
-            entries = f"entry {first:,}" if first == last else f"entries {first:,} to {last:,}"
-            yield f"to add: {count(number, 'record')} that {escape(command)} has deleted in {entries}"
-        if not self._has_end and len({entry for each in self._entries.values() for entry in each}) > 1:
-            yield "warning: some of these deletions may be intended: --until undoes only those up to an entry"
-        if self._has_end and (number := self._plan.count_unlisted()):
-            yield f"warning: those entries also wrote {count(number, 'record')} that the file lacks: nothing is deleted"
-        if self.later.gap is not None:
-            yield f"warning: {self.later.gap}, so a missing record returns even if it was changed or deleted on purpose"
-        if version := self.later.undone_version:
-            yield f"warning: this undoes the migration to version {version}, which does not run again"
+    def _write_for(self, record: _Record, step: Step) -> Write:
+        """Also for an unchanged record. So the undo checks that it stays so, and the log shows that it was taken back."""
+        source = record.source
+        try:
+            value = self._checked_value(record, step.former)
+        except Failed as error:
+            raise Failed(f"{self.formats[source].label(record.key)} cannot return: {error}") from error
+        ttl_ns = record.former.end_ns and max(record.former.end_ns - time.time_ns(), 1)
+        expected = None if step.present is None else source.expectation(step.present, self._cluster.version)
+        self.planned += 1
+        return Write(
+            self.planned,
+            source,
+            (record.key, value, ttl_ns),
+            expected,
+            is_new=step.present is None,
+            is_deleted=step.former is None,
+            before_entry=record.entry,
+        )
+
+    def _checked_value(self, record: _Record, value: bytes | None) -> bytes:
+        """The former value as the version in force stores it; empty: there is none. Raises Failed."""
+        source = record.source
+        version = max(record.former.version, self._later.undone_version)
+        if between := self._cluster.migration_since(version):
+            raise Failed(
+                f"{between} between the mistake and now, and an undo runs none: export the state before the mistake "
+                "with --at, convert its values, and import them"
+            )
+        if value is None:
+            return b""
+        if record.former.lacks:
+            raise Failed(f"it had {escape(record.former.lacks):.200}: deploy a release that has this data")
+        try:
+            decoded = source.decode(value)
+            if source.attribute is not None:  # The values of ready-made objects are compared by their bytes.
+                value = source.encode(record.key, decoded, self._cluster.version)
+        except (ValueError, InvalidRequest, VersionTooNew) as error:
+            raise Failed(f"this release refuses its former value: {error}") from error
+        self._cluster.require_fitting(source, value)
+        return value
+
+    # -- writing
+
+    def transactions(self) -> Iterator[list[Write]]:
+        for groups in batches(self._unique.groups(), _size_of, self._room_bytes, len):
+            yield list(chain.from_iterable(groups))
+
+    async def write(self, progress: Callable[[float], None]) -> None:
+        """Write the plan. Raises Failed, and leaves out the rest, if a record has been touched since."""
+        history = History(self._cluster.log)
+        for writes in self.transactions():
+            await self._follow(history)
+            self._require_untouched(writes)
+            id = token_bytes(16)
+            self.is_writing = True
+            try:
+                changed = await self._cluster.undo(id, writes, self._piece_bytes)
+            except (InvalidRequest, VersionTooNew):
+                self.is_writing = False
+                raise
+            self.is_writing = False
+            if changed:
+                raise Failed(f"{self._label(writes[changed[0]])} has changed since the plan")
+            self.written += len(writes)
+            await self._follow(history)
+            self.entries.append(self._later.undos[id])
+            self._require_not_overwritten(writes, self.entries[-1])
+            progress(self.written / self.planned)
+
+    async def _follow(self, history: History) -> None:
+        await self._later.follow(history)
+        if self._later.gap is not None:
+            raise Failed(self._later.gap)
+
+    def _since_plan(self, writes: list[Write]) -> Iterator[tuple[Write, Touch]]:
+        for write in writes:
+            for touch in self._plan.touches.after(write.source, write.record[0], self._planned_index):
+                yield write, touch
+
+    def _require_untouched(self, writes: list[Write]) -> None:
+        for write, touch in self._since_plan(writes):
+            raise Failed(f"{self._label(write)} was written since the plan, by {_by(touch)}")
+
+    def _require_not_overwritten(self, writes: list[Write], entry: LogIndex) -> None:
+        """The cluster compares only values. So it misses a write of an equal one within the round trip."""
+        missed = [
+            f"{self._label(write)} by {_by(touch)}"
+            for write, touch in self._since_plan(writes)
+            if touch.entry < entry
+        ]
+        if missed:
+            raise Failed(
+                f"entry {entry:,} of this undo has overwritten what was written just before it, so correct that: "
+                + ", ".join(missed)
+            )
+
+    def _label(self, write: Write) -> str:
+        return self.formats[write.source].label(write.record[0])
+
+
+def _size_of(writes: list[Write]) -> int:
+    return writes_bytes(writes) + len(writes) * _RETURNED_BYTES
+
+
+def _by(touch: Touch) -> str:
+    return f"{escape(touch.command)} in entry {touch.entry:,}"

@@ -31,6 +31,15 @@ def source_option(*, required: bool) -> Callable[[Callable[..., Any]], Callable[
     )
 
 
+backup_option: Final = click.option(
+    "--data",
+    "backup",
+    type=click.Path(path_type=Path),
+    metavar="FILE",
+    help="A backup of this cluster, for the history that its members no longer have.",
+)
+
+
 def point_option(*names: str, meaning: str) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
     """An option that takes an index or a time."""
     forms = "An index, or a time such as 2027-01-31T14:05Z, which is local without an offset."

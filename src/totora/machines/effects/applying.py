@@ -23,6 +23,7 @@ from ..store.changes import (
     KeyUsed,
     QueriesWoken,
     RecordsImported,
+    RecordsReturned,
     RowsWritten,
     TableCleared,
     TimerCancelled,
@@ -42,7 +43,8 @@ from .imports import apply_import
 
 _ENCODE: Final = msgspec.msgpack.Encoder().encode
 _OF_CATALOG: Final = frozenset(get_args(CatalogChange))
-_DECIDING: Final = frozenset((KeyUsed, RecordsImported))
+_OF_RECORDS: Final = (RecordsImported, RecordsReturned)
+_DECIDING: Final = frozenset((KeyUsed, RecordsImported, RecordsReturned))
 """The changes that decide the outcome of a call when they are applied."""
 
 
@@ -67,7 +69,7 @@ class EffectsApplier:
             self._write(changes[1])
             self._program.timers.end_firing()
             return _outcome_of(effects)
-        if changes and type(changes[0]) is RecordsImported:
+        if changes and isinstance(changes[0], _OF_RECORDS):
             return advance(apply_import(self._program, changes[0], changes[1:], self._apply_all))
         return advance(self._steps(effects))
 

@@ -5,13 +5,15 @@ It never changes the applied state. So queries and snapshots know nothing of it,
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from functools import cached_property
 from types import SimpleNamespace
 from typing import Any, Final
 
 import msgspec
 
+from ...core.rules import Rule
 from ...errors import EntryTooLarge
 from ...schema.catalog import VALUES
 from ...schema.interface import CallMatch
@@ -32,6 +34,7 @@ from ..store.changes import (
     TimerSet,
     TimerTyped,
     TypeAgreed,
+    UnchangedKeys,
 )
 from ..store.containers.rows import CHUNK_MAX
 from ..store.effects import Effects, checked_item
@@ -62,6 +65,7 @@ class LeaderState:
     counters: the latest IDs, positions and time, by the `id` of their owner.
     keys: the idempotency keys that were used since `settle`.
     changes: those of the current call. command: its name. is_timer: a timer has made it.
+    unchanged: the keys that it has assigned or deleted without a change.
     caller: how that call differs in the release that has sent it, such as the fields that it lacks; None: not at all.
     size_bytes: of all changes so far. room_bytes: how much the current request may add.
     is_uncertain: it has the rows of an import that the nodes may still refuse (`imports`), or the failure of an interrupted
@@ -85,7 +89,10 @@ class LeaderState:
         self._hidden = frozenset[tuple[str, str]]()
         """The classes of which this program lacks stored fields, in the form of `lacked`."""
 
+        self._notes_unchanged: Final = rules >= Rule.UNCHANGED_KEYS
+
         self.changes: list[Change] = []
+        self.unchanged: tuple[UnchangedKeys, ...] = ()
         self.caller: CallMatch | None = None
         self.command = ""
         self.is_timer = False
@@ -129,9 +136,14 @@ class LeaderState:
         size_bytes = len(checked_item(Effects(changes))) if changes else 0
         row_changes: list[Change] = []
         changed: list[tuple[Draft, Encoded]] = []
+        unchanged: tuple[UnchangedKeys, ...] = ()
         for draft, written in self._as_agreed(changes, encoded):
             before = self.rows[draft.store.table]
             rows = draft.changed(written, before)  # The log gets no row whose bytes stay the same.
+            if draft.missed or (draft.assigned and len(rows) < len(draft.written)):
+                for note in self._unchanged_in(draft, rows):
+                    unchanged += (note,)
+                    size_bytes += len(_ENCODE(note))
             has_taken_copy = draft.rows is not before  # For example by `clear`.
             has_indexes = before.derived is not None
             if not (rows or draft.removed or has_taken_copy or has_indexes):
@@ -153,8 +165,17 @@ class LeaderState:
         if self._agreement is not None and self._agreement.pending:
             self.changes += self._agreement.take_pending()  # A wider type precedes the values that need it.
         self.changes += row_changes
+        self.unchanged = unchanged
         self.keep(changes, changed, staged)
         self.is_changing = False
+
+    def _unchanged_in(self, draft: Draft, changed: Encoded) -> Iterator[UnchangedKeys]:
+        """An undo must not reverse an assignment or a deletion only because a mistake had the same effect before."""
+        if self._notes_unchanged:
+            assigned = _encoded_keys(draft.assigned_without_change(changed))
+            deleted = _encoded_keys(draft.missed or ())
+            if assigned or deleted:
+                yield UnchangedKeys(*self._names[draft.store], assigned, deleted)
 
     def _as_agreed(
         self, changes: list[Change], encoded: list[tuple[Draft, Encoded]]
@@ -314,6 +335,15 @@ class CheckedTransaction(Transaction):
                 partial_types += self._fields.partial_timers()
         types = leader.timers.types_for(self.changes)
         leader.commit([*self.changes, *types, *partial_types], encoded, self.staged)
+
+
+def _encoded_keys(keys: Iterable[Any]) -> list[bytes]:
+    found: list[bytes] = []
+    for key in keys:
+        # A command may try to delete a key that no row can have, such as an integer of more than 64 bits.
+        with suppress(OverflowError, TypeError, ValueError):
+            found.append(_ENCODE(key))
+    return found
 
 
 def _counted(program: Program) -> Iterator[tuple[object, tuple[str, ...]]]:

@@ -27,10 +27,10 @@ from ..classes.timers import POSTPONE_NS, REPEATING_IDS, TIMERS
 from ..program.program import Program
 from ..program.records.records import RECORDS
 from ..store.changes import Change, KeyUsed, TimerFired, TimerSet
-from ..store.effects import EVERYWHERE, Effects, checked_item
+from ..store.effects import EVERYWHERE, Effects, NotedEffects, checked_item
 from ..transactions.running import HERE, Moment
 from .callers import CallerRefused, LeaderRefused, result_for
-from .imports import record_import, record_piece
+from .imports import record_import, record_piece, record_undo
 from .leader_state import LeaderState
 
 INTERRUPTED_MAX: Final = 3
@@ -179,6 +179,7 @@ class Recorder:
         self._matches = matches
         changes: list[Change] = []
         state.changes = changes
+        state.unchanged = ()
         state.caller = None
         try:
             if len(call) > CALL_DEPTH_MAX and is_too_deep(call, CALL_DEPTH_MAX):
@@ -197,6 +198,8 @@ class Recorder:
                 raise
             # No other node executes it, so even a lack of memory is only its result.
             effects = Effects(changes, None, escaped(self._raised(error)))
+        if state.unchanged and effects is not None:
+            effects = NotedEffects(changes, effects.result, effects.raised, effects.typed, state.unchanged)
         item = EVERYWHERE if effects is None else _item_of(effects)
         state.room_bytes -= len(item)
         return item
@@ -304,6 +307,10 @@ class Recorder:
         if self._name == f"{RECORDS}.write_piece":
             return self._with_result(
                 record_piece(self.state, entry.id, entry.offset, entry.data, entry.is_last)
+            )
+        if self._name == f"{RECORDS}.undo":
+            return self._with_result(
+                record_undo(self.state, entry.id, entry.offset, entry.data, entry.is_last)
             )
         conflicts = record_import(self.state, entry.version, entry.names, entry.changes, entry.is_forced)
         return None if conflicts is None else self._with_result(conflicts)

@@ -201,6 +201,34 @@ class RecordsImported(_Change, tag=20):
     conflicts: list[int]
 
 
+class ReturnedRecord(RecordChange, frozen=True):
+    """A record that an undo returns to its state before an entry. is_deleted: it did not exist then, so `value` is empty."""
+
+    before_entry: int
+    is_deleted: bool
+
+
+class RecordsReturned(_Change, tag=21):
+    """Like `RecordsImported`, for an undo."""
+
+    version: int
+    names: list[tuple[str, str]]
+    changes: list[tuple[int, ReturnedRecord]]
+    conflicts: list[int]
+
+
+class UnchangedKeys(msgspec.Struct, array_like=True, gc=False):
+    """What a command has done to an attribute without changing it. Each key is encoded.
+
+    assigned: they got the values that they had. deleted: they did not exist.
+    """
+
+    owner: str
+    attribute: str
+    assigned: list[bytes]
+    deleted: list[bytes]
+
+
 class Agreed(msgspec.Struct, frozen=True, array_like=True):
     """An agreed type (`Database.agreed`).
 
@@ -296,4 +324,5 @@ Change: TypeAlias = (
     | KeyUsed
     | CatalogChange
     | RecordsImported
+    | RecordsReturned
 )

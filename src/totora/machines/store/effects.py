@@ -9,7 +9,7 @@ Such batches can also hold a list of row ranges and agreed types, which belongs 
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from itertools import takewhile
 from operator import is_not
@@ -23,7 +23,7 @@ from ...core.version_numbers import library_of
 from ...errors import InvalidRequest
 from ...wire.exceptions import Raised
 from ...wire.results import listed
-from .changes import Change, TypeAgreed
+from .changes import Change, TypeAgreed, UnchangedKeys
 
 GROUP_MAX: Final = 256
 """One list of effects is for at most so many proposals, and so for at most so many batches."""
@@ -40,6 +40,12 @@ class Effects(msgspec.Struct, array_like=True, gc=False):
     result: int | bytes | None = None
     raised: Raised | None = None
     typed: bytes | None = None
+
+
+class NotedEffects(Effects):
+    """Effects with a note for `totora undo`. Nodes of all releases decode them as `Effects`, and so skip the note."""
+
+    unchanged: Sequence[UnchangedKeys] = ()
 
 
 class RowRange(msgspec.Struct, array_like=True, gc=False, tag=0):
@@ -71,6 +77,7 @@ EVERYWHERE: Final = encode_effects(None)
 """The item for a call of totora's own objects, which every node executes itself."""
 
 decode_items: Final = msgspec.msgpack.Decoder(list[Effects | None]).decode
+decode_noted_items: Final = msgspec.msgpack.Decoder(list[NotedEffects | None]).decode
 _DECODE_RANGES: Final = msgspec.msgpack.Decoder(list[RangeItem]).decode
 _DECODE_ITEM: Final = msgspec.msgpack.Decoder(Effects).decode
 _RENEWAL: Final = encode_effects(("leases.keep", ()))[:-1]
@@ -126,7 +133,10 @@ class EffectsReader:
     ranges: the row ranges and types that the last batch has completed.
     """
 
-    def __init__(self) -> None:
+    def __init__(
+        self, decode: Callable[[bytes | bytearray], Sequence[Effects | None]] = decode_items
+    ) -> None:
+        self._decode: Final = decode
         self._pieces: bytearray | None = None
         self._items: deque[Effects | None] = deque()
         self._term = 0
@@ -199,7 +209,7 @@ class EffectsReader:
             self.clear()
             return
         if is_last:
-            self._items = deque(decode_items(data))
+            self._items = deque(self._decode(data))
             self._pieces = None
         self.is_waiting = True
 

@@ -119,6 +119,7 @@ class Draft:
     keeps_all: False under earlier rules, which keep only mutable values, and none of a scan.
     values: each value that was read or assigned.
     written: those to be stored. Values that can be changed in place always are.
+    assigned: the keys that got a value while they existed. missed: those that it tried to delete while they did not.
     removed: each key that was deleted, even if it was added again. is_cleared: all were.
     count: the number of rows.
     observer: is removed when all values or rows are replaced.
@@ -132,9 +133,11 @@ class Draft:
         "_keeps",
         "_keeps_scans",
         "_scanned_bytes",
+        "assigned",
         "count",
         "is_cleared",
         "lent",
+        "missed",
         "observer",
         "removed",
         "rows",
@@ -158,6 +161,8 @@ class Draft:
         self._former: dict[Any, bytes | None] = {}
         """The row of each key that was read, and None for each that was added. This saves a second search."""
         self.scanned: Scanned | None = None
+        self.assigned: dict[Any, None] = {}
+        self.missed: dict[Any, None] | None = None
         self.removed: list[Any] = []
         self.is_cleared = False
         self._has_copy = False
@@ -270,6 +275,7 @@ class Draft:
     def put(self, key: Any, value: Any) -> None:
         """Assign a row that exists."""
         self.values[key] = self.written[key] = value
+        self.assigned[key] = None
         if self.observer is not None:
             self.observer.touched.append(key)
 
@@ -292,6 +298,12 @@ class Draft:
         self.count -= 1
         if self.observer is not None:
             self.observer.touched.append(key)
+
+    def miss(self, key: Any) -> None:
+        """Note the attempt to delete a row that does not exist."""
+        if self.missed is None:
+            self.missed = {}
+        self.missed[key] = None
 
     def clear(self) -> None:
         """Delete all rows, without reading them."""
@@ -326,6 +338,11 @@ class Draft:
         find = before.get
         return [(key, row) for key, row in encoded if row != (known[key] if key in known else find(key))]
 
+    def assigned_without_change(self, changed: Encoded) -> list[Any]:
+        """The keys that were assigned the values that they had. An equal change in place cannot be told from a read."""
+        changed_keys = dict(changed)
+        return [key for key in self.assigned if key not in changed_keys and key in self.written]
+
     def require_read_as_stored(self, changed: Encoded, before: Rows) -> None:
         """Raises InvalidRequest if one of these rows may differ because of its decoding, which can depend on any setting."""
         if self.is_cleared:
@@ -346,6 +363,7 @@ class Draft:
         self.values.clear()
         self._former.clear()
         self.written.clear()
+        self.assigned.clear()
         self.observer = None
 
     def commit(self, encoded: Encoded) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import reprlib
 from collections.abc import Callable, Collection, Iterator, Mapping
+from contextlib import suppress
 from typing import Any, Final, NamedTuple
 
 from ....errors import ConfigurationError, InvalidRequest
@@ -286,9 +287,17 @@ class Store:
         draft = self._for_change()
         key = draft.checked(key)
         if not draft.has(key):
+            self.miss(key)
             raise KeyError(key)
         draft.remove(key)
         self._changed(draft)
+
+    def miss(self, key: Any) -> None:
+        """The call wants this row deleted, and it does not exist. An undo must know that before it brings the row back."""
+        transaction = current()
+        if transaction is not None and transaction.is_recorded and transaction.writes:
+            with suppress(TypeError):  # A table that is still a dictionary lacks keys of any type.
+                self.draft().miss(self.checked(key))
 
     def clear(self) -> None:
         """Delete all rows, without reading them."""

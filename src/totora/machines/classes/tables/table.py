@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, ItemsView, Iterator, KeysView, Mapping, MutableMapping, ValuesView
 from itertools import islice
 from operator import itemgetter
-from typing import Any, ClassVar, Final, NoReturn, Self, TypeVar, TypeVarTuple, cast, overload
+from typing import TYPE_CHECKING, Any, ClassVar, Final, NoReturn, Self, TypeVar, TypeVarTuple, cast, overload
 
 from ....core.rules import Rule
 from ....errors import ConfigurationError
@@ -23,6 +23,8 @@ K = TypeVar("K")
 V = TypeVar("V")
 F = TypeVar("F")
 Fields = TypeVarTuple("Fields")
+
+_NO_DEFAULT: Final = object()
 
 _ONLY_AS_ATTRIBUTE: Final = (
     "a table exists only in a transactional object: annotate an attribute, as in `accounts: Table[str, Account]`, "
@@ -257,6 +259,20 @@ class Table(TableView[K, V], MutableMapping[K, V]):
         except KeyError:
             self[key] = default
         return self[key]
+
+    if not TYPE_CHECKING:  # It has the signatures of `MutableMapping.pop`.
+
+        def pop(self, key, default=_NO_DEFAULT):
+            """Delete a row, and return its value. If it does not exist, return the default, or raise KeyError."""
+            try:
+                value = self[key]
+            except KeyError:
+                self._store.miss(key)
+                if default is _NO_DEFAULT:
+                    raise
+                return default
+            del self[key]
+            return value
 
     def popitem(self) -> tuple[K, V]:
         """Delete the last row, and return its key and value. Raises KeyError, with the text that a dictionary has."""

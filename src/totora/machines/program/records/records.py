@@ -1,4 +1,4 @@
-"""`Records`: the queries of `totora export`, and the command of `totora import`. Every group of objects has one."""
+"""`Records`: the queries of `totora export`, and the commands of `totora import` and `undo`. Every group of objects has one."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from ....errors import InvalidRequest
 from ....schema.schema import Schema
 from ...classes.metadata import group_of, waiters_of
 from ...classes.replicated import Replicated, command, query
-from ...store.changes import Name, RecordChange
+from ...store.changes import Name, RecordChange, ReturnedRecord
 from ...store.containers.pages import page_of
 from ...store.steps import Steps, in_steps
 from ...transactions.running import require_moment
@@ -35,6 +35,10 @@ _BYTES_PER_ITEM: Final = 32
 
 Numbered: TypeAlias = Sequence[tuple[int, RecordChange]]
 """Some changes of an entry, each with its position there."""
+
+
+decode_undo: Final = msgspec.msgpack.Decoder(tuple[int, list[Name], list[ReturnedRecord]]).decode
+"""The joined pieces of `Records.undo`: the version of the program, the names of the sources, and the records."""
 
 
 class Described(msgspec.Struct, frozen=True):
@@ -91,6 +95,10 @@ class Records(Replicated):
         if self._sources is None:
             self._sources = {each.name: each for each in sources_of([*group_of(self).objects.values()])}
         return self._sources
+
+    def sources(self) -> list[Source]:
+        """Those of this program, whichever version is in force."""
+        return list(self._all().values())
 
     def _available(self) -> dict[Name, Source]:
         return {name: each for name, each in self._all().items() if each.is_available(self._version)}
@@ -178,6 +186,13 @@ class Records(Replicated):
             values = (value and value[:PIECE_BYTES] for value in values)
         return tuple(page_of(values, lambda value: len(value or b"")))
 
+    @query
+    def holders(self, name: Name, values: tuple[tuple[str, bytes], ...]) -> tuple[tuple[bytes, ...], ...]:
+        """The keys of the rows that have each of these `Source.unique_values`, for as many as fit into a page."""
+        (source,) = self._find((name,))
+        found = (source.holders(index, head) for index, head in values)
+        return tuple(page_of(found, lambda keys: sum(map(len, keys))))
+
     @command
     @in_steps
     def write(
@@ -215,6 +230,34 @@ class Records(Replicated):
         A leader does that in `record_piece`. If every node executed it, the pieces would have to be in the snapshots.
         """
         raise InvalidRequest("every node executes the commands of this program")
+
+    @command(since=library_version(Rule.UNDO))
+    @in_steps
+    def undo(self, id: bytes, offset: int, data: bytes, is_last: bool) -> Steps[list[int] | None]:
+        """Like `write_piece`, for the arguments of `decode_undo`. A leader does that in `record_undo`.
+
+        If every node executes it, it has one piece, and only records of ready-made objects.
+        """
+        if offset or not is_last:
+            raise InvalidRequest(
+                "every node executes the commands of this program, so an undo must fit into an entry"
+            )
+        version, names, changes = decode_undo(data)
+        self.require_valid(version, changes)
+        conflicts, writes = yield from self.prepare_undo(version, names, list(enumerate(changes)))
+        if not conflicts:
+            for write in writes:
+                write()
+        return conflicts
+
+    def prepare_undo(
+        self, version: int, names: Sequence[Name], changes: Sequence[tuple[int, ReturnedRecord]]
+    ) -> Steps[tuple[list[int], list[Callable[[], object]]]]:
+        """For records of ready-made objects: the positions of those that have changed, and the functions that write all."""
+        group_of(self).depend_on(Rule.UNDO)
+        sources = self.sources_for(names, changes)
+        conflicts, _ = yield from compare(sources, changes, version, is_forced=False)
+        return conflicts, [sources[each.source].returned(each) for _, each in changes]
 
     def require_valid(self, version: int, changes: Sequence[RecordChange]) -> None:
         """Raises InvalidRequest if no state would accept these arguments of `write`."""

@@ -8,7 +8,7 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Iterator
 from functools import cached_property, partial
-from itertools import chain, repeat
+from itertools import chain, islice, repeat
 from typing import Any, Final, TypeAlias, get_args
 
 from ....core.version_numbers import program_of
@@ -27,8 +27,12 @@ from ...classes.metadata import group_of, lifetime_of, object_name, value_types_
 from ...classes.replicated import Replicated
 from ...classes.tables.attribute import RowAttribute, row_attributes
 from ...classes.tables.store import Store, stores_of
+from ...store.changes import ReturnedRecord
+from ...store.containers.rows import Rows
 from ...store.database import ONLY_KEY
 from ...store.steps import Steps, collect, drain
+from ...transactions.indexes.entries import entries_of, index_in
+from ...transactions.indexes.ordering import END
 from ...transactions.running import HERE, running_here
 from ...values.attributes import state_of
 from ...values.hints import in_order
@@ -40,6 +44,9 @@ Record: TypeAlias = tuple[bytes, bytes, int]
 """The key, the value, and the nanoseconds until it expires; 0: never."""
 
 NO_KEY: Final = b""
+
+HOLDERS_MAX: Final = 1_000
+"""Several rows have the same value in a unique index only if they are older than the index."""
 
 
 class Source(ABC):
@@ -131,7 +138,19 @@ class Source(ABC):
         """What no other record may have if one has this value: the names of unique indexes, each with the packed fields."""
         return []
 
+    def holders(self, index: str, head: bytes) -> tuple[bytes, ...]:
+        """The keys of the records that have one of the `unique_values`."""
+        return ()
+
     # -- records
+
+    def ttl_ns(self, key: bytes) -> int:
+        """The time until this record expires; 0: never."""
+        return 0
+
+    def returned(self, record: ReturnedRecord) -> Callable[[], object]:
+        """Like `prepared`, for an undo. The leader writes rows by itself."""
+        raise InvalidRequest(f"{self.label} cannot be undone while every node executes its commands")
 
     @abstractmethod
     def count(self) -> int: ...
@@ -218,13 +237,25 @@ class RowSource(Source):
             return []
         return [(each.label, head) for each in indexes.unique if (head := each.unique_head(fields))]
 
+    def holders(self, index: str, head: bytes) -> tuple[bytes, ...]:
+        rows = self._rows()
+        for each in () if rows.derived is None else entries_of(rows).definitions.unique:
+            if each.label == index:
+                items = index_in(rows, each).items(head, head + END)
+                return tuple(encode(key) for _, key in islice(items, HOLDERS_MAX))
+        return ()
+
+    def _rows(self) -> Rows:
+        """Those that the current call sees."""
+        tables = HERE.call.rows
+        return self.store.rows if tables is None else tables[self.store.table]
+
     def count(self) -> int:
         return self.store.rows.count
 
     def get(self, key: bytes) -> bytes | None:
-        store, tables = self.store, HERE.call.rows
-        row = (store.rows if tables is None else tables[store.table]).get(self.decode_key(key))
-        return row and store.codec.prepared(row)
+        row = self._rows().get(self.decode_key(key))
+        return row and self.store.codec.prepared(row)
 
     def frozen(self) -> Steps[Iterator[Record]]:
         yield 1
@@ -294,10 +325,21 @@ class DictSource(_ValueSource):
 
     def prepared(self, record: Record, version: int) -> Callable[[], object]:
         """A key that exists keeps the time at which it expires."""
-        machine, key, ttl_ns = self._machine, self.decode_key(record[0]), record[2]
-        if (item := machine.items.get(key)) is not None:
-            ttl_ns = item.end_ns and max(item.end_ns - machine.log_age_ns, 1)
-        return partial(machine.put.direct, key, record[1], ttl_ns)
+        key = self.decode_key(record[0])
+        ttl_ns = record[2] if self._machine.items.get(key) is None else self.ttl_ns(record[0])
+        return partial(self._machine.put.direct, key, record[1], ttl_ns)
+
+    def ttl_ns(self, key: bytes) -> int:
+        item = self._machine.items.get(self.decode_key(key))
+        if item is None or not item.end_ns:
+            return 0
+        return max(item.end_ns - self._machine.log_age_ns, 1)
+
+    def returned(self, record: ReturnedRecord) -> Callable[[], object]:
+        key = self.decode_key(record.key)
+        if record.is_deleted:
+            return partial(self._machine.delete.direct, key)
+        return partial(self._machine.put.direct, key, record.value, record.ttl_ns)
 
 
 class SetSource(_ValueSource):
@@ -326,6 +368,10 @@ class SetSource(_ValueSource):
 
     def prepared(self, record: Record, version: int) -> Callable[[], object]:
         return partial(self._machine.add.direct, record[1])
+
+    def returned(self, record: ReturnedRecord) -> Callable[[], object]:
+        method = self._machine.remove if record.is_deleted else self._machine.add
+        return partial(method.direct, record.key)
 
 
 class CounterSource(_ValueSource):
@@ -357,6 +403,9 @@ class CounterSource(_ValueSource):
 
     def prepared(self, record: Record, version: int) -> Callable[[], object]:
         return partial(setattr, self._machine, "value", self.decode(record[1]))
+
+    def returned(self, record: ReturnedRecord) -> Callable[[], object]:
+        return partial(setattr, self._machine, "value", self.decode(record.value))
 
 
 def sources_of(replicas: Iterable[Replicated]) -> Iterator[Source]:

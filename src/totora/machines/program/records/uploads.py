@@ -36,6 +36,14 @@ class Uploads(dict[bytes, _Upload]):
         self[id] = _Upload(data)
         return data
 
+    def joined(self, id: bytes, offset: int, piece: bytes, is_last: bool) -> bytearray | None:
+        """Like `add`, but empty until the last piece has come. That ends the upload."""
+        whole = self.add(id, offset, piece)
+        if whole is not None and not is_last:
+            return bytearray()
+        self.pop(id, None)
+        return whole
+
     def expire(self, age_ns: int) -> None:
         for id, upload in self.copy().items():
             if upload.idle_since_ns is None:

@@ -1,0 +1,199 @@
+"""`totora undo`: returns the records that some entries have written to their former state."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Any
+
+import click
+
+from ...aio.points import Wanted
+from ...errors import RaftError, VersionTooNew
+from ...machines.objects import Objects
+from ...types import LogIndex
+from ..records.batching import entry_limit
+from ..records.cluster import connected
+from ..records.former_values import FormerValues
+from ..records.history import NEEDS_BACKUP, History, history_of
+from ..records.later_changes import LaterChanges
+from ..records.mistake import Mistake
+from ..records.plan import Plan, new_plan
+from ..records.undo_report import UndoReport
+from ..records.undoing import Resolution, Undo
+from ..support.cluster_options import ClusterOptions, cluster_options
+from ..support.exits import Failed
+from ..support.options import INDEX
+from ..support.points import backup_option, point_option
+from ..support.progress import Progress
+from ..support.running import new_client, run, why_failed
+from ..support.text import count
+from ..support.user_code import import_named, objects_in, objects_option
+
+
+def _parse_ranges(
+    context: click.Context, option: click.Parameter, texts: Any
+) -> list[tuple[LogIndex, LogIndex]]:
+    ranges: list[tuple[LogIndex, LogIndex]] = []
+    for text in texts:
+        ends = [int(INDEX.convert(each, option, context)) for each in text.split("-", 1)]
+        if ends[-1] < ends[0]:
+            raise click.BadParameter(f"{text} ends before it begins.")
+        ranges.append((ends[0], ends[-1]))
+    return ranges
+
+
+@click.command()
+@click.argument("ranges", metavar="[N|N-M]...", nargs=-1, callback=_parse_ranges)
+@objects_option
+@point_option("--from", "first", meaning="Instead of indexes: the first entry.")
+@point_option("--to", "last", meaning="With --from: the last entry. Default: the end of the log.")
+@click.option(
+    "--object", "owners", metavar="NAME", multiple=True, help="Only calls of this object. Can be repeated."
+)
+@click.option(
+    "--command",
+    "commands",
+    metavar="NAME",
+    multiple=True,
+    help="Only calls of this command. Can be repeated.",
+)
+@backup_option
+@click.option(
+    "--conflicts",
+    "resolution",
+    type=click.Choice(["keep", "overwrite"]),
+    help="What happens to the records that other entries have written since.",
+)
+@click.option("--write", is_flag=True, help="Make the changes. Without it, only the plan is shown.")
+@cluster_options(30.0)
+def undo(
+    options: ClusterOptions,
+    ranges: list[tuple[LogIndex, LogIndex]],
+    name: str,
+    first: Wanted | None,
+    last: Wanted | None,
+    owners: Sequence[str],
+    commands: Sequence[str],
+    backup: Path | None,
+    resolution: Resolution | None,
+    write: bool,
+) -> None:
+    """Undo the entries with these indexes, which totora log shows, while the cluster serves. Each record that they have
+    written returns to its state before the first of them, and those that they have added are deleted.
+
+    A record that another entry has assigned or deleted since is a conflict. Then nothing is written without --conflicts.
+
+    Up to 1,000 records that fit into an entry are one transaction. After an interruption, run the same command again. This
+    process holds the whole state, as with totora state.
+
+    --json: objects whose kind is calls, record, lasting, warning, and finally summary. A record has action, object, attribute,
+    key or member, before and after, and with a conflict later or duplicate.
+    """
+    if bool(ranges) == (first is not None) or (ranges and last is not None):
+        raise click.UsageError("give either the indexes of the entries, or --from and possibly --to")
+    found = import_named(name)
+    whole = Objects(objects_in(found))
+    started: list[Undo] = []
+
+    async def reading(plan: Plan) -> LaterChanges:
+        try:
+            async with new_client(options) as client, history_of(options, client, backup) as history:
+                mistake = Mistake(ranges or [(await _index_of(history, first), None)], last, owners, commands)
+                return await _read_history(whole, plan, history, mistake)
+        except RaftError as error:
+            raise Failed(await why_failed(options, error)) from error
+
+    async def undoing(plan: Plan, later: LaterChanges, former: FormerValues) -> None:
+        async with connected(options, whole) as cluster:
+            cluster.require_undo()
+            await later.follow(History(cluster.log))  # The replay may have taken long.
+            _require_complete(later)
+            work = Undo(cluster, plan, later, former, resolution, entry_limit(found))
+            started.append(work)
+            report = UndoReport(work, later, as_json=options.as_json)
+            report.entries()
+            async for step in work.steps():
+                report.step(step)
+            report.warnings(cluster, plan.touches)
+            sys.stdout.flush()
+            transactions = sum(1 for _ in work.transactions())
+            refusal = _why_refused(work, resolution)
+            if write and refusal is None:
+                await _write(work)
+            report.summary(transactions, is_written=write and refusal is None)
+            if refusal is not None:
+                raise Failed(refusal)
+            if work.planned and not write:
+                print("nothing was written: add --write to make these changes", file=sys.stderr)
+
+    def account() -> str:
+        if not started or not (started[0].written or started[0].is_writing):
+            return "nothing was written"
+        work = started[0]
+        number = (
+            f"{'at least ' if work.is_writing else ''}{work.written:,} of {count(work.planned, 'record')}"
+        )
+        return f"{number} were written, and the same command plans the rest"
+
+    try:
+        with new_plan(whole.program.records.sources()) as plan:
+            later = run(lambda: reading(plan), "in order", account, use_uvloop=False)
+            former = FormerValues(plan)
+            former.find(whole, options, backup)
+            run(lambda: undoing(plan, later, former), "in order", account, use_uvloop=False)
+    except Failed as error:
+        raise Failed(f"{error}; {account()}") from error
+
+
+async def _index_of(history: History, first: Wanted | None) -> LogIndex:
+    assert first is not None, "there are no ranges"
+    return first if isinstance(first, int) else await history.first_since(first)
+
+
+async def _read_history(whole: Objects, plan: Plan, history: History, mistake: Mistake) -> LaterChanges:
+    """Raises Failed unless the log has the mistake, and all changes since."""
+    end = await history.end()
+    for index in *(last for _, last in mistake.ranges), mistake.until:
+        if isinstance(index, int) and index > end:
+            raise Failed(f"there is no entry {index:,}: the log ends with {end:,}")
+    later = LaterChanges(whole, plan.touches, min(mistake.first - 1, end), mistake)
+    await later.follow(history)
+    _require_complete(later)
+    if not later.undone:
+        raise Failed("no call matches: totora log shows the calls with their indexes")
+    for first, last in mistake.unused_ranges():
+        entries = f"entry {first:,} is" if first == last else f"the entries {first:,} to {last:,} are"
+        raise Failed(f"{entries} no matching call: totora log shows the calls with their indexes")
+    return later
+
+
+def _require_complete(later: LaterChanges) -> None:
+    if later.gap is not None:
+        remedy = NEEDS_BACKUP if later.is_incomplete else "use totora export --at and totora import"
+        raise Failed(f"{later.gap}: {remedy}, or go back with totora restore --at")
+
+
+def _why_refused(work: Undo, resolution: Resolution | None) -> str | None:
+    if work.duplicates and resolution != "keep":
+        return (
+            f"a unique index refuses {count(work.duplicates, 'record')}: free those values first, or leave all conflicts "
+            "as they are with --conflicts keep"
+        )
+    if work.conflicts and resolution is None:
+        return (
+            f"other entries have written {count(work.conflicts, 'record')} since: undo those too, or choose "
+            "--conflicts keep or --conflicts overwrite"
+        )
+    return None
+
+
+async def _write(work: Undo) -> None:
+    progress = Progress()
+    step = f"writing {count(work.planned, 'record')}"
+    progress(step, 0)
+    try:
+        await work.write(lambda done: progress(step, done))
+    except VersionTooNew as error:
+        raise Failed(error.why) from error

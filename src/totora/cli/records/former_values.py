@@ -1,0 +1,124 @@
+"""`FormerValues`: the value that each record had before each entry of a mistake. A replay in this process finds them."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator
+from itertools import groupby, takewhile
+from operator import itemgetter
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from ...aio.past import execute_in_turn, open_past
+from ...errors import Compacted
+from ...machines.objects import Objects
+from ...machines.program.records.lacked import lacked_in_values
+from ...machines.program.records.sources import Source
+from ...machines.store.steps import finish
+from ...types import LogIndex
+from ..support.cluster_options import ClusterOptions
+from ..support.exits import Failed
+from ..support.points import source_with
+from ..support.text import escape
+from .plan import Plan
+
+
+class Former(NamedTuple):
+    """value: None: the record did not exist. end_ns: when it expires, since 1970; 0: never.
+
+    version: that of the program then. lacks: the fields with values that this release cannot read.
+    """
+
+    value: bytes | None
+    end_ns: int
+    version: int
+    lacks: str
+
+
+class FormerValues:
+    def __init__(self, plan: Plan) -> None:
+        self._plan = plan
+        self._database: Final = plan.database
+        self._database.execute(
+            "CREATE TABLE former (source, key, entry, value, end_ns, version, lacks, PRIMARY KEY (source, key, entry))"
+        )
+
+    def find(self, whole: Objects, options: ClusterOptions, backup: Path | None) -> None:
+        """Replay the backup as far as it has the states before the mistake, and a copy of the cluster for the rest."""
+        entries = self._plan.touches.undone_entries
+        done: LogIndex = 0
+        if backup is not None:
+            with open_past(backup) as past:
+                has_beginning = past.earliest_index < next(entries(), 0)
+                last = past.last_index + 1
+            if has_beginning:
+                self._replay(whole, backup, 0, last)
+                done = last
+        first = next((each for each in entries() if each > done), None)
+        if first is None:
+            return
+        try:
+            with source_with(options, None, first - 1) as (copy, _):
+                self._replay(whole, copy, done, None)
+        except Compacted as error:
+            raise Failed(
+                f"no member has the state before entry {first:,} any more: give --data with an earlier backup"
+            ) from error
+
+    def _replay(self, whole: Objects, file: Path, after: LogIndex, last: LogIndex | None) -> None:
+        def entries() -> Iterator[LogIndex]:
+            later = (each for each in self._plan.touches.undone_entries() if each > after)
+            return takewhile(lambda each: last is None or each <= last, later)
+
+        previous = (each - 1 for each in entries())
+        if (first := next(previous, None)) is not None:
+            for entry, time_ns in zip(entries(), execute_in_turn(file, whole, first, previous), strict=True):
+                rows = self._rows(whole, entry, time_ns or time.time_ns())
+                self._database.executemany("REPLACE INTO former VALUES (?, ?, ?, ?, ?, ?, ?)", rows)
+
+    def _rows(self, whole: Objects, entry: LogIndex, time_ns: int) -> Iterator[tuple[object, ...]]:
+        """For an entry, while the objects have the state before it."""
+        database = whole.program.database
+        version = whole.program.records.program_version or 1
+        lacked = whole.program.records.lacked()
+        for source, touched in groupby(self._plan.touches.keys_of(entry), itemgetter(0)):
+            agreed = database.agreed.get(source.name)
+            if source.attribute and agreed and agreed.is_table != (source.key_hint is not None):
+                raise Failed(
+                    f"{escape(source.label)} was stored in another form at entry {entry:,}, because a dictionary has "
+                    "become a table or the reverse: use totora export --at and totora import"
+                )
+            names = lacked.get(source.name)
+            lacked_in = lacked_in_values(database, source, names) if names else None
+            for key, value in _values(source, (key for _, key in touched)):
+                ttl_ns = source.ttl_ns(key)
+                lacks = ", ".join(lacked_in(value)) if lacked_in and value else ""
+                yield (
+                    self._plan.position_of(source),
+                    key,
+                    entry,
+                    value,
+                    ttl_ns and time_ns + ttl_ns,
+                    version,
+                    lacks,
+                )
+
+    def keys(self) -> Iterator[tuple[Source, bytes]]:
+        """All records that the mistake has assigned or deleted."""
+        for position, key in self._database.execute("SELECT DISTINCT source, key FROM former ORDER BY 1, 2"):
+            yield self._plan.sources[position], key
+
+    def before(self, source: Source, key: bytes, entry: LogIndex) -> Former | None:
+        """None: the entry has not touched this record. It may have cleared the table while the record did not exist."""
+        query = "SELECT * FROM former WHERE source = ? AND key = ? AND entry = ?"
+        row = self._database.execute(query, (self._plan.position_of(source), key, entry)).fetchone()
+        return None if row is None else Former(*row[3:])
+
+
+def _values(source: Source, keys: Iterator[bytes | None]) -> Iterator[tuple[bytes, bytes | None]]:
+    """None stands for all keys that exist."""
+    for key in keys:
+        if key is None:
+            yield from (record[:2] for record in finish(source.frozen()))
+        else:
+            yield key, source.get(key)

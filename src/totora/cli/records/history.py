@@ -1,0 +1,133 @@
+"""`History`: the committed log of a cluster, as far back as a backup and the member with the longest log have it."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncGenerator, AsyncIterator
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from datetime import datetime
+from pathlib import Path
+from typing import Any, Final, NamedTuple
+
+from msgspec.structs import replace
+
+from ...aio.api.backend import Backend
+from ...aio.client import Client, stay_at_node
+from ...aio.past import Past, open_past
+from ...aio.remote.diagnosis import format_point
+from ...core.batch import Batch
+from ...errors import Compacted
+from ...types import LogIndex, NodeStatus
+from ..inspection.pairing import batches_before
+from ..support.cluster_options import ClusterOptions
+from ..support.exits import Failed
+from ..support.running import new_client
+from .cluster import cluster_id_of, statuses_of
+
+NEEDS_BACKUP: Final = "give --data with a backup that has the missing entries"
+
+
+class _Member(NamedTuple):
+    log: Backend
+    status: NodeStatus
+
+
+class History:
+    """log: that of any node, for the latest entries. member: the one with the longest log."""
+
+    def __init__(self, log: Backend, member: _Member | None = None, backup: Past | None = None) -> None:
+        self._log = log
+        self._member = member
+        self._backup = backup
+
+    async def end(self) -> LogIndex:
+        """The last entry that is committed now."""
+        return await self._log.read_index(None)
+
+    async def batches(
+        self, start: LogIndex, end: LogIndex, *, has_begun: bool = False
+    ) -> AsyncIterator[Batch]:
+        """Those of this range that anybody has, in order. Earlier ones may come first, because they have effects for it.
+
+        has_begun: the reader has got those already.
+        """
+        member = self._member
+        backup = self._backup
+        if backup and member and max(start, backup.first_index) < member.status.first_index:
+            for batch in backup.batches(backup.first_index, backup.last_index):
+                has_begun = True
+                yield batch
+                await asyncio.sleep(0)  # Signals are handled here.
+            start = max(start, backup.last_index + 1)
+        logs = [(self._log, end)]
+        if member is not None:
+            logs.insert(0, (member.log, min(end, member.status.commit_index)))
+        for log, last in logs:
+            if start <= last and not has_begun:
+                has_begun = True
+                for batch in await batches_before(log, start):
+                    yield batch
+            while start <= last:
+                try:
+                    page, _ = await log.load_page(start, last, None)
+                except Compacted as error:
+                    start = error.first_index
+                    continue
+                for batch in page:
+                    start = batch.last_index + 1
+                    yield batch
+
+    async def first_since(self, time: datetime) -> LogIndex:
+        """The first entry with this time or a later one. Raises Failed if it may no longer be kept."""
+        end = await self.end()
+        expected: LogIndex = 1
+        async for batch in self.batches(1, end):
+            if batch.utc_ns >= time.timestamp() * 1e9:
+                if batch.first_index > expected:
+                    point = format_point(batch.first_index, batch.utc_ns / 1e9)
+                    raise Failed(
+                        f"the history has that time no more, and continues with {point}: {NEEDS_BACKUP}"
+                    )
+                return batch.first_index
+            expected = batch.last_index + 1
+        return end + 1
+
+
+@asynccontextmanager
+async def history_of(
+    options: ClusterOptions, client: Client[Any], backup: Path | None
+) -> AsyncGenerator[History]:
+    """Raises Failed if the backup does not belong to this cluster, and the errors of `open_past`."""
+    statuses = await statuses_of(options, client)
+    cluster_id = cluster_id_of(statuses.values())
+    members = [id for id, each in statuses.items() if each.cluster_id == cluster_id]
+    longest = min(members, key=lambda id: statuses[id].first_index)
+    async with AsyncExitStack() as stack:
+        only_member = replace(options, nodes={longest: options.nodes[longest]})
+        member_client = await stack.enter_async_context(new_client(only_member))
+        stay_at_node(member_client)
+        member = _Member(member_client._backend(), statuses[longest])
+        if backup is None:
+            yield History(client._backend(), member)
+            return
+        past = stack.enter_context(open_past(backup))
+        history = History(client._backend(), member, past)
+        await _require_same_history(backup, past, member, await history.end())
+        yield history
+
+
+async def _require_same_history(file: Path, past: Past, member: _Member, end: LogIndex) -> None:
+    """Two logs that have an entry with the same index and term are equal up to it (section 5.3)."""
+    if not past.made_ns:  # The last entries in a data directory may never have been committed.
+        raise Failed(f"{file} is no backup: give a file of totora backup")
+    if past.cluster_id.hex() != member.status.cluster_id:
+        raise Failed(f"{file} is a backup of another cluster: a restored cluster cannot use earlier backups")
+    differs = past.last_index > end
+    shared = min(past.last_index, member.status.commit_index)
+    if not differs and shared >= past.first_index:
+        own = next(past.batches(shared, shared))
+        with suppress(Compacted):  # Nothing is left to compare.
+            (theirs, *_), _ = await member.log.load_page(shared, shared, None)
+            differs = (own.term, own.leader_time_ns) != (theirs.term, theirs.leader_time_ns)
+    if differs:
+        raise Failed(f"{file} has entries that the cluster does not have: it is a backup of another history")

@@ -1,0 +1,52 @@
+"""`Mistake`: the entries that the user wants to undo."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from dataclasses import dataclass, field
+
+from ...aio.points import Wanted, is_after
+from ...core.batch import Batch
+from ...types import LogIndex
+from ..inspection.names import is_selected
+
+
+@dataclass
+class Mistake:
+    """The calls and migrations in some ranges of the log.
+
+    ranges: the first and the last entry of each; None: it has no end of its own. until: the end of all ranges.
+    objects, commands: only calls with these names count; empty: all do.
+    """
+
+    ranges: Sequence[tuple[LogIndex, LogIndex | None]]
+    until: Wanted | None = None
+    objects: Collection[str] = ()
+    commands: Collection[str] = ()
+    _used: set[tuple[LogIndex, LogIndex | None]] = field(default_factory=set, init=False)
+
+    @property
+    def first(self) -> LogIndex:
+        return min(first for first, _ in self.ranges)
+
+    def end_at(self, index: LogIndex) -> None:
+        """No later entry counts, whatever its time or its command is."""
+        self.until = min(index, self.until) if isinstance(self.until, int) else index
+
+    def pass_batch(self, batch: Batch) -> None:
+        """Call this before `includes`. A time stands for the last entry before the first one that is later."""
+        if self.until is not None and is_after(batch, self.until):
+            self.end_at(batch.first_index - 1)
+
+    def includes(self, index: LogIndex, owner: str, command: str) -> bool:
+        if isinstance(self.until, int) and index > self.until:
+            return False
+        if not is_selected(owner, self.objects) or (self.commands and command not in self.commands):
+            return False
+        found = [(first, last) for first, last in self.ranges if first <= index <= (last or index)]
+        self._used.update(found)
+        return bool(found)
+
+    def unused_ranges(self) -> list[tuple[LogIndex, LogIndex | None]]:
+        """Those for which `includes` has found no entry, as with a mistyped index."""
+        return [each for each in self.ranges if each not in self._used]

@@ -1,0 +1,73 @@
+"""`PastLines`: decides which lines of `totora export --at` may return to their cluster, and says what that means."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+from ..support.text import count, escape
+from .later_changes import LaterChanges, Tally, entries_text
+from .line_format import Line
+from .plan import Outcome, Plan, Write
+from .touches import Touch
+
+
+class PastLines:
+    """has_end: the user has named the last entry of the mistake. Otherwise only deletions are undone, but all of them."""
+
+    def __init__(self, later: LaterChanges, plan: Plan, *, has_end: bool, is_forced: bool) -> None:
+        self.later: Final = later
+        self._plan = plan
+        self._has_end = has_end
+        self._is_forced = is_forced
+        self._checked_index: Final = later.index
+        self._deleted: Final = Tally()
+
+    def outcome(self, line: Line, *, exists: bool) -> Outcome | None:
+        """For a line that differs from the cluster. None: the usual rules apply."""
+        touches = self._touches_of(line)
+        if self._has_end and not any(each.is_undone for each in touches):
+            return Outcome.NOT_CONCERNED
+        if not self._is_forced and self._obstacle(touches) is not None:
+            return Outcome.CONFLICT
+        if exists:
+            return Outcome.CHANGE if self._has_end else None
+        for first in touches[-1:]:
+            self._deleted.add(first.command, first.entry)
+        return Outcome.ADD
+
+    def _touches_of(self, line: Line) -> list[Touch]:
+        return list(self._plan.touches.in_effect(line.source, line.record[0]))
+
+    def _obstacle(self, touches: list[Touch]) -> Touch | None:
+        return next(
+            (each for each in touches if not (each.is_undone if self._has_end else each.is_deleted)), None
+        )
+
+    def why_conflict(self, line: Line) -> str | None:
+        """The later change of its record; None: the log shows none."""
+        if (found := self._obstacle(self._touches_of(line))) is None:
+            return None
+        return f"was {'deleted' if found.is_deleted else 'written'} later, by {escape(found.command)} in entry {found.entry:,}"
+
+    def is_overtaken(self, write: Write) -> bool:
+        """Whether the log has changed a record since the check began."""
+        if self._is_forced:
+            return False
+        return bool(self._plan.touches.after(write.source, write.record[0], self._checked_index))
+
+    def notes(self) -> Iterator[str]:
+        """What the user should know after the check."""
+        deletions = sorted(self._deleted.values(), key=lambda each: -each.number)
+        for each in deletions:
+            yield f"to add: {count(each.number, 'record')} that {escape(each.command)} has deleted in {entries_text(each)}"
+        if not self._has_end and len({entry for each in deletions for entry in (each.first, each.last)}) > 1:
+            yield "warning: some of these deletions may be intended: totora undo takes back only the entries that you name"
+        if self._has_end and (number := self._plan.count_unlisted()):
+            yield (
+                f"warning: those entries have added {count(number, 'record')}, or the file lacks them: nothing is deleted "
+                "by an import, so use totora undo"
+            )
+        if self.later.gap is not None:
+            yield f"warning: {self.later.gap}, so a missing record returns even if it was changed or deleted on purpose"
+        yield from (f"warning: {each}" for each in self.later.warnings())

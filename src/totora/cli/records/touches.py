@@ -1,0 +1,121 @@
+"""`Touches`: the entries that have assigned or deleted each record since a point, in a temporary database."""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Final, NamedTuple
+
+from ...machines.program.records.sources import Source
+from ...types import LogIndex
+
+_ALL_KEYS: Final = 0
+"""What the database has as the key if an entry has cleared a table. Real keys are bytes."""
+
+
+class Touch(NamedTuple):
+    """An entry has assigned or deleted a record. is_undone: it belongs to the mistake that the user has named.
+
+    returns_to: it is an undo, which has given the record its state before this entry; 0: it is none.
+    is_certain: False: the log does not show whether that undo has succeeded.
+    """
+
+    entry: LogIndex
+    command: str
+    is_deleted: bool
+    is_undone: bool
+    returns_to: LogIndex = 0
+    is_certain: bool = True
+
+
+class Calls(NamedTuple):
+    """Some calls of one command, with the entries of the first and the last one."""
+
+    command: str
+    number: int
+    first: LogIndex
+    last: LogIndex
+
+
+class Touches:
+    def __init__(self, database: sqlite3.Connection, sources: Sequence[Source]) -> None:
+        self._database = database
+        self._sources = sources
+        self._positions = {source: position for position, source in enumerate(sources)}
+        database.execute(
+            "CREATE TABLE touches (source, key, entry, command, deleted, undone, returns_to, certain, "
+            "PRIMARY KEY (source, key, entry)) WITHOUT ROWID"
+        )
+        database.execute("CREATE INDEX undone_touches ON touches (entry) WHERE undone")
+        database.execute("CREATE TABLE arguments (key PRIMARY KEY, entry, command) WITHOUT ROWID")
+
+    def add(self, touches: Iterable[tuple[Source, bytes | None, Touch]]) -> None:
+        """None stands for all keys."""
+        rows = (
+            (self._positions[source], _ALL_KEYS if key is None else key, *each)
+            for source, key, each in touches
+        )
+        self._database.executemany("REPLACE INTO touches VALUES (?, ?, ?, ?, ?, ?, ?, ?)", rows)
+
+    def add_arguments(self, keys: Iterable[bytes], entry: LogIndex, command: str) -> None:
+        """Remember that this is the latest call with these arguments, which are encoded like keys."""
+        rows = ((key, entry, command) for key in keys)
+        self._database.executemany("REPLACE INTO arguments VALUES (?, ?, ?)", rows)
+
+    # -- one record
+
+    def in_effect(self, source: Source, key: bytes) -> Iterator[Touch]:
+        """The touches of a record, the latest first. An undo and all that it has taken back cancel each other."""
+        # An entry may clear a table and then write the key, so the key's own touch comes first.
+        query = "SELECT * FROM touches WHERE source = ? AND key IN (?, ?) ORDER BY entry DESC, key DESC"
+        limit: LogIndex | None = None
+        for row in self._database.execute(query, (self._positions[source], key, _ALL_KEYS)):
+            touch = Touch(*row[2:])
+            if limit is not None and touch.entry >= limit:
+                continue
+            if touch.returns_to and touch.is_certain and not touch.is_undone:
+                limit = touch.returns_to
+            else:
+                limit = touch.entry
+                yield touch
+
+    def after(self, source: Source, key: bytes, entry: LogIndex) -> list[Touch]:
+        """All touches of a record after this entry, in their order."""
+        query = "SELECT * FROM touches WHERE source = ? AND key IN (?, ?) AND entry > ? ORDER BY entry"
+        found = self._database.execute(query, (self._positions[source], key, _ALL_KEYS, entry))
+        return [Touch(*row[2:]) for row in found]
+
+    # -- the mistake
+
+    def undone_entries(self) -> Iterator[LogIndex]:
+        """The entries of the mistake that have touched records, in their order."""
+        query = "SELECT min(entry) FROM touches WHERE undone AND entry > ?"
+        entry = 0
+        while entry := self._database.execute(query, (entry,)).fetchone()[0]:
+            yield entry
+
+    def keys_of(self, entry: LogIndex) -> Iterator[tuple[Source, bytes | None]]:
+        """What an entry of the mistake has touched. None stands for all keys."""
+        query = "SELECT source, key FROM touches WHERE undone AND entry = ?"
+        for position, key in self._database.execute(query, (entry,)):
+            yield self._sources[position], None if key == _ALL_KEYS else key
+
+    def later_writers(self) -> Iterator[tuple[Source, Calls]]:
+        """The other commands that have written a source after the mistake did."""
+        query = (
+            "SELECT source, command, count(DISTINCT entry), min(entry), max(entry) FROM touches "
+            "JOIN (SELECT source, min(entry) AS first FROM touches WHERE undone GROUP BY source) USING (source) "
+            "WHERE NOT undone AND NOT returns_to AND entry > first GROUP BY source, command"
+        )
+        for position, *calls in self._database.execute(query):
+            yield self._sources[position], Calls(*calls)
+
+    def later_arguments(self) -> Iterator[tuple[Source, bytes, LogIndex, str]]:
+        """The keys of the mistake that a later call has as an argument, without a touch. Each has that entry and command."""
+        query = (
+            "SELECT DISTINCT source, key, arguments.entry, arguments.command FROM touches AS own "
+            "JOIN arguments USING (key) WHERE undone AND arguments.entry > own.entry AND NOT EXISTS "
+            "(SELECT * FROM touches WHERE source = own.source AND key = own.key AND entry = arguments.entry)"
+        )
+        for position, key, entry, command in self._database.execute(query):
+            yield self._sources[position], key, entry, command

@@ -1,0 +1,129 @@
+"""`UndoReport`: prints the plan of an undo, as text or as JSON."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from itertools import islice
+from typing import Any, Final
+
+from ...machines.program.records.sources import SetSource
+from ..support.text import count, escape, to_json
+from .cluster import Cluster
+from .differences import change_lines, shown_value
+from .later_changes import LaterChanges, Tally, calls_text
+from .touches import Touches
+from .undoing import Action, Step, Undo
+
+SHOWN_MAX: Final = 50
+"""The text has so many changes, and so many warnings about arguments. It has all conflicts, and JSON has everything."""
+
+_MARKS: Final = {Action.ADD: "+", Action.CHANGE: "~", Action.DELETE: "-"}
+
+
+class UndoReport:
+    def __init__(self, undo: Undo, later: LaterChanges, *, as_json: bool) -> None:
+        self._undo = undo
+        self._later = later
+        self._as_json = as_json
+        self._changes = 0
+
+    def entries(self) -> None:
+        for calls in self._later.undone.values():
+            self._print({"kind": "calls", **calls._asdict()}, [f"undo {calls_text(calls)}"])
+
+    def step(self, step: Step) -> None:
+        is_conflict = bool(step.later or step.duplicate)
+        if step.action is Action.UNCHANGED and not is_conflict:
+            return
+        if self._as_json:
+            print(to_json(self._data_of(step)))
+            return
+        label = self._undo.formats[step.source].label(step.key)
+        if is_conflict:
+            is_member = isinstance(step.source, SetSource)  # Its label is only that of the set.
+            member = f": {to_json(shown_value(step.source, step.key))}" if is_member else ""
+            print(f"! {label}{member} {step.duplicate or _later_text(step)}")
+        if step.action in _MARKS:
+            self._changes += 1
+            if self._changes <= SHOWN_MAX:
+                print(
+                    *change_lines(f"{_MARKS[step.action]} {label}", step.source, step.present, step.former),
+                    sep="\n",
+                )
+
+    def _data_of(self, step: Step) -> dict[str, Any]:
+        data = {"kind": "record", "action": step.action.value} | self._undo.formats[step.source].located(
+            step.key
+        )
+        if isinstance(step.source, SetSource):
+            data["member"] = shown_value(step.source, step.key)
+        for name, value in ("before", step.present), ("after", step.former):
+            if value is not None:
+                data[name] = shown_value(step.source, value)
+        if step.later:
+            data["later"] = [{"entry": each.entry, "command": each.command} for each in step.later]
+        if step.duplicate:
+            data["duplicate"] = step.duplicate
+        return data
+
+    def warnings(self, cluster: Cluster, touches: Touches) -> None:
+        if self._changes > SHOWN_MAX:
+            print(f"and {count(self._changes - SHOWN_MAX, 'more change')}, which --json shows")
+        for what, number in self._later.lasting.items():
+            self._print(
+                {"kind": "lasting", "what": what, "number": number},
+                [f"cannot be taken back: {escape(what)} ({number:,})"],
+            )
+        for text in self._warnings(cluster, touches):
+            self._print({"kind": "warning", "text": text}, [f"warning: {text}"])
+
+    def _warnings(self, cluster: Cluster, touches: Touches) -> Iterator[str]:
+        for source, calls in touches.later_writers():
+            yield f"{escape(source.label)} was written later, which may depend on what is undone: {calls_text(calls)}"
+        arguments = touches.later_arguments()
+        for source, key, entry, command in islice(arguments, None if self._as_json else SHOWN_MAX):
+            yield (
+                f"{escape(command)} in entry {entry:,} has the key of {self._undo.formats[source].label(key)} as an "
+                "argument: it may have read it, or set a field to the value that it had"
+            )
+        if rest := sum(1 for _ in arguments):
+            yield f"the same holds for {count(rest, 'more key')}, which --json shows"
+        for calls in self._later.idle.values():
+            yield f"{calls_text(calls)} changed no record, possibly because of the mistake"
+        for source in filter(self._undo.sources.__contains__, cluster.sources):
+            if names := cluster.lacked.get(source.name):
+                yield f"this release lacks {escape(', '.join(names))}: existing rows of {escape(source.label)} keep that data"
+        yield from self._later.warnings()
+
+    def summary(self, transactions: int, *, is_written: bool) -> None:
+        undo = self._undo
+        counts = undo.counts
+        data: dict[str, Any] = {"kind": "summary", **{each.value: counts[each] for each in Action}}
+        data |= {
+            "conflicts": undo.conflicts + undo.duplicates,
+            "transactions": transactions,
+            "entries": undo.entries,
+        }
+        verbs = ("added", "changed", "deleted") if is_written else ("would add", "change", "delete")
+        changes = ", ".join(f"{verb} {counts[action]:,}" for verb, action in zip(verbs, _MARKS, strict=True))
+        text = f"{changes}; {counts[Action.UNCHANGED]:,} unchanged; {count(data['conflicts'], 'conflict')}"
+        if transactions > 1:
+            text += f"; in {transactions:,} transactions"
+        lines = [text]
+        if len(undo.entries) == 1:
+            lines.append(f"to take this back: totora undo {undo.entries[0]}")
+        elif undo.entries:
+            entries = f"{undo.entries[0]}-{undo.entries[-1]}"
+            lines.append(f"to take this back: totora undo {entries} --object '(records)' --command undo")
+        self._print(data, lines)
+
+    def _print(self, data: dict[str, Any], lines: Iterable[str]) -> None:
+        print(*([to_json(data)] if self._as_json else lines), sep="\n")
+
+
+def _later_text(step: Step) -> str:
+    writers = Tally()
+    for each in step.later:
+        writers.add(each.command, each.entry)
+    verb = "deleted" if step.later[-1].is_deleted else "written"
+    return f"was {verb} later, by {', '.join(map(calls_text, writers.values()))}"

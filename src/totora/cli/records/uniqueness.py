@@ -1,0 +1,135 @@
+"""`Uniqueness`: finds the planned rows that unique indexes would refuse, and an order in which they accept the others."""
+
+from __future__ import annotations
+
+from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
+from typing import Final
+
+from ...machines.program.records.records import CHANGES_MAX
+from ...machines.program.records.sources import Source
+from ..support.text import escape
+from .cluster import Cluster
+from .line_format import Formats
+from .plan import Plan, Write
+
+_SAME_VALUE: Final = "FROM uniques AS own JOIN uniques AS other USING (source, name, head)"
+
+
+class Uniqueness:
+    """Its table `uniques` has the values of each planned row in each unique index: those that it had, and those that it gets.
+
+    `holders` has the rows of the cluster that have a value which a planned row wants.
+    """
+
+    def __init__(self, cluster: Cluster, plan: Plan, formats: Formats) -> None:
+        self._cluster = cluster
+        self._plan = plan
+        self._formats = formats
+        self._database: Final = plan.database
+        self._groups: list[list[int]] = []
+        self._database.execute("CREATE TABLE uniques (number, source, name, head, had, gets)")
+        self._database.execute("CREATE INDEX uniques_by_value ON uniques (source, name, head)")
+        self._database.execute("CREATE INDEX uniques_by_number ON uniques (number)")
+        self._database.execute("CREATE TABLE holders (number, source, name, key)")
+        self._database.execute("CREATE TABLE duplicates (number INTEGER PRIMARY KEY, name, other)")
+
+    async def add(self, writes: Iterable[tuple[Write, bytes | None]]) -> None:
+        """Note planned writes, each with the present value of its record."""
+        wanted: dict[Source, list[tuple[int, tuple[str, bytes]]]] = {}
+        for write, present in writes:
+            source = write.source
+            had = source.unique_values(present)
+            gets = source.unique_values(None if write.is_deleted else write.record[1])
+            for value in dict.fromkeys(had + gets):
+                row = write.number, self._plan.position_of(source), *value, value in had, value in gets
+                self._database.execute("INSERT INTO uniques VALUES (?, ?, ?, ?, ?, ?)", row)
+                if value not in had:
+                    wanted.setdefault(source, []).append((write.number, value))
+        for source, claims in wanted.items():
+            found = await self._cluster.holders(source, [value for _, value in claims])
+            rows = (
+                (number, self._plan.position_of(source), name, key)
+                for (number, (name, _)), keys in zip(claims, found, strict=True)
+                for key in keys
+            )
+            self._database.executemany("INSERT INTO holders VALUES (?, ?, ?, ?)", rows)
+
+    def remove_duplicates(self) -> Iterator[tuple[Write, str]]:
+        """Take the rows that cannot be written out of the plan. Yields each with the reason. Call it once, after `add`."""
+        execute = self._database.execute
+        execute("CREATE INDEX writes_by_key ON writes (source, key)")
+        # The holder is not written, so it keeps its value.
+        execute(
+            "INSERT OR IGNORE INTO duplicates SELECT number, name, key FROM holders AS own "
+            "WHERE NOT EXISTS (SELECT * FROM writes WHERE source = own.source AND key = own.key)"
+        )
+        # A planned row keeps the value, or gets it first.
+        execute(
+            "INSERT OR IGNORE INTO duplicates SELECT own.number, name, key FROM uniques AS own JOIN "
+            "(SELECT source, name, head, number, min(number * NOT had) FROM uniques WHERE gets GROUP BY 1, 2, 3) AS first "
+            "USING (source, name, head) JOIN writes ON writes.number = first.number "
+            "WHERE own.gets AND NOT own.had AND own.number != first.number"
+        )
+        self._spread()
+        too_large = [group for group in self._in_order() if len(group) > CHANGES_MAX]
+        rows = ((number,) for group in too_large for number in group)
+        self._database.executemany("INSERT INTO duplicates VALUES (?, NULL, NULL)", rows)
+        self._spread()
+        self._groups = list(self._in_order())
+        for number, name, other in execute("SELECT * FROM duplicates ORDER BY number"):
+            write = self._plan.remove_write(number)
+            if name is None:
+                yield (
+                    write,
+                    f"exchanges unique values among more than the {CHANGES_MAX:,} rows that fit into a transaction",
+                )
+            else:
+                yield (
+                    write,
+                    f"would be a duplicate in {escape(name)} of {self._formats[write.source].label(other)}",
+                )
+
+    def _spread(self) -> None:
+        """A row that is not written keeps its values, so no other row can get them."""
+        self._database.execute(
+            "WITH RECURSIVE refused (number, name, other) AS (SELECT * FROM duplicates UNION "
+            "SELECT wants.number, wants.name, writes.key FROM refused JOIN writes USING (number) "
+            "JOIN uniques AS has USING (number) JOIN uniques AS wants ON wants.source = has.source "
+            "AND wants.name = has.name AND wants.head = has.head WHERE has.had AND wants.gets AND NOT wants.had) "
+            "INSERT OR IGNORE INTO duplicates SELECT * FROM refused"
+        )
+
+    def _in_order(self) -> Iterator[list[int]]:
+        """The rows that want the values of other planned rows. Each group follows the ones whose values it needs."""
+        needs: dict[int, list[int]] = {}
+        for number, other in self._database.execute(
+            f"SELECT own.number, other.number {_SAME_VALUE} WHERE own.gets AND NOT own.had AND other.had "
+            "AND own.number NOT IN (SELECT number FROM duplicates) ORDER BY own.number"
+        ):
+            needs.setdefault(number, []).append(other)
+        placed: set[int] = set()
+        for number in _needed(needs, needs, ()):
+            if group := _needed([number], needs, placed):
+                placed.update(group)
+                yield group
+
+    def groups(self) -> Iterator[list[Write]]:
+        """All planned writes in an order that is accepted. The rows of a group exchange values, so they need one transaction."""
+        waiting = {number for group in self._groups for number in group}
+        yield from ([write] for write in self._plan.writes() if write.number not in waiting)
+        yield from ([self._plan.write(number) for number in group] for group in self._groups)
+
+
+def _needed(first: Iterable[int], needs: Mapping[int, Sequence[int]], placed: Container[int]) -> list[int]:
+    """These rows and all waiting ones that they need, unless they are placed. Apart from cycles, each follows what it needs."""
+    found: list[int] = []
+    seen: set[int] = set()
+    path = [(-1, iter(first))]
+    while path:
+        number = next(path[-1][1], None)
+        if number is None:
+            found.append(path.pop()[0])
+        elif number in needs and number not in seen and number not in placed:
+            seen.add(number)
+            path.append((number, iter(needs[number])))
+    return found[:-1]
