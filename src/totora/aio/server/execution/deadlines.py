@@ -33,10 +33,12 @@ class Deadlines:
     """No call is late in the first half of its time, whatever was measured.
 
     latest: the session and the number of the call that was queued last. Refusing it on an estimate would help no other one.
+    late_calls: counts the calls that must not begin.
     """
 
     def __init__(self) -> None:
         self.latest: tuple[int, int] = 0, 0
+        self.late_calls = 0
         self._durations: Final[dict[str, _Durations]] = {}
 
     def took(self, name: str, duration_ns: int, now: int) -> None:
