@@ -34,6 +34,7 @@ from .bugs import (
     timers,
     transactions,
     transfers,
+    undo,
 )
 
 __all__ = ["AREAS", "BUGS", "Bug", "seeded_bug"]
@@ -60,6 +61,7 @@ AREAS: Final = {
     "overload": overload.BUGS,
     "progress": progress.BUGS,
     "releases": releases.BUGS,
+    "undo": undo.BUGS,
 }
 
 BUGS: Final = {bug.name: bug for bugs in AREAS.values() for bug in bugs}

@@ -4,21 +4,28 @@ import asyncio
 import json
 import random
 import shutil
+from contextlib import ExitStack
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
 
+import msgspec
 import pytest
 
-from support.waiting import eventually_in_thread
+from support.ports import free_addresses
+from support.waiting import HANG_S, eventually_in_thread
 from tests.records import test_past_lines as past
 from tests.records.test_past_lines import folder, running  # noqa: F401
-from totora import Events, Service, Settings, Table, Transactional, command, query
+from totora import Events, Node, Service, Settings, Table, Transactional, command, query
+from totora.aio.past import open_past
 from totora.aio.points import find_point
 from totora.cli.records import batching, undoing
 from totora.cli.records.cluster import Cluster
+from totora.core.batch import Kind
 from totora.core.rules import Rule
 from totora.machines.effects import leader_state
+from totora.machines.store.changes import UnchangedKeys
+from totora.machines.store.effects import Effects, decode_items, decode_noted_items
 from totora.objects import Counter, Dict, Queue, Set
 
 
@@ -276,7 +283,9 @@ def test_runs_of_a_command_are_undone_one_after_the_other(site):
 def test_write_after_the_plan_stops_the_undo(site, monkeypatch, number, is_in_round_trip):
     owner, name = (Cluster, "undo") if is_in_round_trip else (undoing.Undo, "write")
 
-    async def overtaken(*arguments, method=getattr(owner, name)):
+    method = getattr(owner, name)
+
+    async def overtaken(*arguments):
         await site.book.do([("put", "numbers", ord("b"), number)])
         return await method(*arguments)
 
@@ -330,6 +339,25 @@ def test_unique_values_return_unless_another_row_has_taken_them(monkeypatch, cha
 
 
 # -- entries and history
+
+
+def test_only_a_command_that_writes_without_a_change_has_a_note(site):
+    """Nodes of all releases must decode the note as if it were not there."""
+    do(site, ("put", "records", 1, 1), ("put", "numbers", 1, 1))
+    do(site, ("read", "records", 1, 0), ("put", "numbers", 1, 2))
+    do(site, ("put", "records", 1, 1), ("put", "records", 2, 1), ("pop", "numbers", 3, 0))
+    site.backup()
+    with open_past(Path("now.backup")) as found:
+        pieces = [
+            each.only_payload()[1:] for each in found.batches(1, site.index()) if each.kind == Kind.EFFECTS
+        ]
+    lengths = [len(msgspec.msgpack.decode(each)[0]) for each in pieces[-3:]]
+    assert lengths == [len(Effects.__struct_fields__) + extra for extra in (0, 0, 1)]
+    assert type(decode_items(pieces[-1])[0]) is Effects
+    assert decode_noted_items(pieces[-1])[0].unchanged == [
+        UnchangedKeys("Book", "records", [b"\x01"], []),
+        UnchangedKeys("Book", "numbers", [], [b"\x03"]),
+    ]
 
 
 def test_calls_of_one_batch_are_told_apart(site):
@@ -401,6 +429,26 @@ def test_backup_of_another_cluster_or_history_is_refused():
         assert "is no backup" in site.run("undo", bad, "--data=data", code=1).stderr
     with running(objects) as site:
         assert "another cluster" in site.run("undo", bad, "--data=now.backup", code=1).stderr
+
+
+@pytest.mark.ci
+def test_member_with_the_longest_log_is_read():
+    nodes, members = free_addresses(2), [objects(), objects()]
+    listed = ",".join("{}={}:{}".format(id, *address) for id, address in nodes.items())
+    with ExitStack() as stack:
+        settings = Settings(request_timeout_s=HANG_S)
+        started_nodes = [
+            stack.enter_context(Node(id, nodes, objects=members[id - 1], settings=settings)) for id in nodes
+        ]
+        site = past.Site(
+            members[0], (f"--nodes={listed}", f"--objects={__name__}:objects", f"--timeout={HANG_S}")
+        )
+        site.node = started_nodes[0]
+        bad = put(started(site), a=1)
+        for _ in range(2):
+            site.snapshot()
+        for _ in range(4):  # A client begins with a random node.
+            assert undo(site, bad)["summary"][0]["delete"] == 1
 
 
 # -- other kinds of programs
