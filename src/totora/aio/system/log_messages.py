@@ -21,6 +21,7 @@ EVENTS: Final[Mapping[str, str]] = {
         "correct /etc/hosts, or pass `bind` (--bind)"
     ),
     "program_failed": "keeps running without its command, and starts it again in {pause_s:g} s: {cause}",
+    "development_only": "on Windows, a power failure may lose or damage the data in {path}: use Linux for production",
     "volatile": "keeps its log in memory only: set data_dir (--data) to keep it on disk",
     "members": "is in a cluster with voters {voters}",
     "removed": "was removed from the cluster: {remedy}",
