@@ -45,7 +45,7 @@ def _parse_ranges(
 
 
 @click.command()
-@click.argument("ranges", metavar="[N|N-M]...", nargs=-1, callback=_parse_ranges)
+@click.argument("ranges", metavar="[INDEXES]", nargs=-1, callback=_parse_ranges)
 @objects_option
 @point_option("--from", "first", meaning="Instead of indexes: the first entry.")
 @point_option("--to", "last", meaning="With --from: the last entry. Default: the end of the log.")
@@ -80,7 +80,7 @@ def undo(
     resolution: Resolution | None,
     write: bool,
 ) -> None:
-    """Undo the entries with these indexes, which totora log shows, while the cluster serves. Each record that they have
+    """Undo the entries with these INDEXES, such as 1204 1300-1310, while the cluster serves. Each record that they have
     written returns to its state before the first of them, and those that they have added are deleted.
 
     A record that another entry has assigned or deleted since is a conflict. Then nothing is written without --conflicts.
