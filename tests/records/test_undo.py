@@ -23,7 +23,7 @@ from totora.cli.records import batching, undoing
 from totora.cli.records.cluster import Cluster
 from totora.core.batch import Kind
 from totora.core.rules import Rule
-from totora.machines.effects import leader_state
+from totora.machines.effects import unchanged_keys
 from totora.machines.store.changes import UnchangedKeys
 from totora.machines.store.effects import Effects, decode_items, decode_noted_items
 from totora.objects import Counter, Dict, Queue, Set
@@ -235,7 +235,7 @@ def test_earlier_rules_note_no_keys_and_the_plan_says_so(monkeypatch):
     class Later:
         UNCHANGED_KEYS = Rule.UNCHANGED_KEYS + 1
 
-    monkeypatch.setattr(leader_state, "Rule", Later)
+    monkeypatch.setattr(unchanged_keys, "Rule", Later)
     monkeypatch.setattr("totora.cli.records.later_changes.Rule", Later)
     with running(objects) as site:
         bad = put(started(site), a=2)

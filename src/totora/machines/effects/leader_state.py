@@ -5,15 +5,13 @@ It never changes the applied state. So queries and snapshots know nothing of it,
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import cached_property
 from types import SimpleNamespace
 from typing import Any, Final
 
 import msgspec
 
-from ...core.rules import Rule
 from ...errors import EntryTooLarge
 from ...schema.catalog import VALUES
 from ...schema.interface import CallMatch
@@ -48,6 +46,7 @@ from .agreement_choice import new_agreement
 from .callers import result_for
 from .hidden_fields import HiddenFields
 from .leader_timers import LeaderTimers
+from .unchanged_keys import unchanged_keys
 
 EFFECTS_BYTES_MAX: Final = 1 << 30
 """The limit for the effects of one request. Every node keeps them in memory until they are complete."""
@@ -89,7 +88,7 @@ class LeaderState:
         self._hidden = frozenset[tuple[str, str]]()
         """The classes of which this program lacks stored fields, in the form of `lacked`."""
 
-        self._notes_unchanged: Final = rules >= Rule.UNCHANGED_KEYS
+        self._rules: Final = rules
 
         self.changes: list[Change] = []
         self.unchanged: tuple[UnchangedKeys, ...] = ()
@@ -141,7 +140,8 @@ class LeaderState:
             before = self.rows[draft.store.table]
             rows = draft.changed(written, before)  # The log gets no row whose bytes stay the same.
             if draft.missed or (draft.assigned and len(rows) < len(draft.written)):
-                for note in self._unchanged_in(draft, rows):
+                note = unchanged_keys(self._names[draft.store], draft, rows, self._rules)
+                if note is not None:
                     unchanged += (note,)
                     size_bytes += len(_ENCODE(note))
             has_taken_copy = draft.rows is not before  # For example by `clear`.
@@ -168,14 +168,6 @@ class LeaderState:
         self.unchanged = unchanged
         self.keep(changes, changed, staged)
         self.is_changing = False
-
-    def _unchanged_in(self, draft: Draft, changed: Encoded) -> Iterator[UnchangedKeys]:
-        """An undo must not reverse an assignment or a deletion only because a mistake had the same effect before."""
-        if self._notes_unchanged:
-            assigned = _encoded_keys(draft.assigned_without_change(changed))
-            deleted = _encoded_keys(draft.missed or ())
-            if assigned or deleted:
-                yield UnchangedKeys(*self._names[draft.store], assigned, deleted)
 
     def _as_agreed(
         self, changes: list[Change], encoded: list[tuple[Draft, Encoded]]
@@ -335,15 +327,6 @@ class CheckedTransaction(Transaction):
                 partial_types += self._fields.partial_timers()
         types = leader.timers.types_for(self.changes)
         leader.commit([*self.changes, *types, *partial_types], encoded, self.staged)
-
-
-def _encoded_keys(keys: Iterable[Any]) -> list[bytes]:
-    found: list[bytes] = []
-    for key in keys:
-        # A command may try to delete a key that no row can have, such as an integer of more than 64 bits.
-        with suppress(OverflowError, TypeError, ValueError):
-            found.append(_ENCODE(key))
-    return found
 
 
 def _counted(program: Program) -> Iterator[tuple[object, tuple[str, ...]]]:
