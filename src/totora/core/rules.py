@@ -134,6 +134,8 @@ class Rule(IntEnum):
     """A voter can become a learner, and a leader that does so steps down."""
     FINISHED_CALLS = 9
     """A command or a hook of an object fails if it returns a coroutine or a generator, whose body has not run."""
+    PAGES_BEFORE = 9
+    """A command that every node executes can pass `before` to the method `page` of a table or an index."""
 
 
 RULES: Final[int] = max(Rule).value

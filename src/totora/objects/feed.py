@@ -11,7 +11,7 @@ from typing import Final, TypeAlias
 
 from ..machines.classes.events import EVENTS, EventLog, EventReader
 from ..machines.classes.metadata import binding_of, group_of, object_name
-from ..machines.classes.replicated import Replicated
+from ..machines.classes.replicated import Replicated, attached_caller
 from ..machines.values.attributes import state_of
 from .holding import until_answered
 
@@ -26,7 +26,7 @@ Page: TypeAlias = tuple[int, tuple[bytes, ...]]
 def feed_of(replica: Replicated, log: EventLog) -> Feed:
     """The feed of these events. Only for the event loop of the object's node or client."""
     # In the simulator, one caller stands for all nodes. Each start of a node has its own clock.
-    own, key = binding_of(replica), (replica.caller.clock, log)
+    own, key = binding_of(replica), (attached_caller(replica).clock, log)
     if key not in own.feeds:
         own.feeds[key] = Feed(object_name(replica), state_of(type(replica)).attributes[log.attribute].stored)
     feed: Feed = own.feeds[key]
@@ -44,11 +44,13 @@ class Feed:
 
     async def position(self, replica: Replicated) -> int:
         """The position of the latest event."""
-        return await until_answered(replica.caller, partial(_reader(replica).position, *self._names))
+        return await until_answered(
+            attached_caller(replica), partial(_reader(replica).position, *self._names)
+        )
 
     async def after(self, replica: Replicated, position: int) -> Page:
         """Wait for the events after a position. Raises Compacted."""
-        return await until_answered(replica.caller, partial(self._ask, replica, position))
+        return await until_answered(attached_caller(replica), partial(self._ask, replica, position))
 
     async def _ask(self, replica: Replicated, position: int) -> Page:
         if 0 < (count := self._last - position) <= len(self._recent) and position:

@@ -19,7 +19,7 @@ import msgspec
 from ..core.version_numbers import includes, is_undecided, library_of, program_of
 from ..errors import ConfigurationError
 from ..types import Number
-from .additions import addable_objects, shared_parts
+from .additions import LEASES, addable_objects, parts_of_queue, queues_in, shared_parts
 from .analyses import once_per_type
 from .catalog import Catalog, Command, ObjectTypes
 from .interface import Interface
@@ -307,6 +307,21 @@ class EntryTypes:
         digests = (command.schema.digest for command in self._of_objects_in(client).values())
         return bool(self.objects) and _joined(digests) == client.first
 
+    def lacks_object_of(self, client: CommandDigests) -> bool:
+        """Whether the objects that a client shares with this program are complete, and it has further commands.
+
+        The handshake has no names, so that is what a misspelt name of an object looks like.
+        """
+        known = client.short_digests()
+        shared = {each.schema.digest[:SHORT_BYTES] for each in self._of_objects_in(client).values()}
+        return bool(self.objects) and shared < known
+
+    def describe_objects(self) -> str:
+        """The names of the objects that the user has listed, shortened for a refusal."""
+        parts = {part for queue in queues_in(self.catalog) for part in parts_of_queue(queue)[1:]}
+        owners = {name.rpartition(".")[0] for name in self._first_of_objects}
+        return _one_line(", ".join(sorted(owners - parts - {LEASES})))
+
     def version_for(self, client: CommandDigests) -> int:
         """The version that added the last of the objects that a client declares without `Since`."""
         return max((command.since for command in self._of_objects_in(client).values()), default=1)
@@ -389,8 +404,11 @@ def _joined(digests: Iterable[bytes]) -> bytes:
 
 
 def _declaration(name: str, schema: Schema) -> str:
-    """Return the declaration of a command on one line, shortened, and without control characters."""
-    text = f"{name}{schema.declaration}"
+    return _one_line(f"{name}{schema.declaration}")
+
+
+def _one_line(text: str) -> str:
+    """Return a text for a refusal: shortened, and without control characters."""
     text = "".join(character if character.isprintable() else "?" for character in text)
     return text if len(text) <= DECLARATION_CHARS_MAX else f"{text[: DECLARATION_CHARS_MAX - 3]}..."
 

@@ -21,6 +21,7 @@ from ..errors import RemoteError, describe_error
 from ..schema.decoding import decoder_of
 from ..schema.models import encode
 from ..schema.type_info import classes_in
+from .django_advice import django_advice
 from .source_lines import FRAMES_MAX, mark_of, with_source, without_marks
 from .texts import escaped
 
@@ -271,6 +272,9 @@ def decode_exception(raised: Raised, packages: frozenset[str]) -> Exception:
             error = _recreated(kind, raised, packages)
     if raised.frames:
         _add_traceback(raised, error)
+    # The node does not add it, because replicas compare their errors.
+    if advice := django_advice(raised.kind, raised.text):
+        error.add_note(advice)
     return error
 
 

@@ -6,6 +6,8 @@ from collections.abc import Coroutine
 from types import CoroutineType
 from typing import Any, Self, TypeVar, cast
 
+from .pending import CallCoroutine
+
 R = TypeVar("R")
 
 
@@ -19,6 +21,8 @@ def eager(coroutine: Coroutine[Any, Any, R]) -> Coroutine[Any, Any, R]:
 
 def error_of_start(coroutine: object) -> Exception | None:
     """The error that a result of `eager` raises when it is awaited, if its start has failed."""
+    if isinstance(coroutine, CallCoroutine):
+        coroutine = coroutine.coroutine
     first = coroutine._first if isinstance(coroutine, _Started) else None
     return first if isinstance(first, Exception) and not isinstance(first, StopIteration) else None
 
@@ -48,7 +52,7 @@ class _Started:
         first, self._first = self._first, None
         if isinstance(first, Exception):
             raise first
-        return first or self._coroutine.send(value)
+        return self._coroutine.send(value) if first is None else first
 
     __iter__, __next__ = __await__, send
 

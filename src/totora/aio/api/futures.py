@@ -12,6 +12,7 @@ from ...deferred import DEFERRED, require_finished, require_immediate
 from ...errors import ConfigurationError, RaftError
 from ...session.requests import Err, Ok, Result
 from ...wire.exceptions import RemoteTraceback
+from .pending import CallFuture
 
 R = TypeVar("R")
 
@@ -34,9 +35,14 @@ def new_future() -> asyncio.Future[R]:
     return future
 
 
-def failed(error: RaftError) -> asyncio.Future[Any]:
-    """A future that raises this error."""
-    future: asyncio.Future[Any] = new_future()
+def new_call_future() -> asyncio.Future[R]:
+    """A future that a user gets as the result of a call."""
+    return CallFuture(loop=running_loop())
+
+
+def failed(error: Exception) -> asyncio.Future[Any]:
+    """The future of a call that raises this error."""
+    future: asyncio.Future[Any] = new_call_future()
     future.set_exception(error)
     return future
 
@@ -67,7 +73,7 @@ def settle(future: asyncio.Future[R], outcome: R | Exception) -> None:
 
 def asked(ask: Ask, settle: Callable[[asyncio.Future[Any], Any], None] = settle) -> asyncio.Future[Any]:
     """A future for the outcome of a request."""
-    future: asyncio.Future[Any] = new_future()
+    future: asyncio.Future[Any] = new_call_future()
     try:
         ask(partial(settle, future))
     except RaftError as error:

@@ -151,6 +151,8 @@ def describe_calls(found: Statuses) -> Iterator[str]:
         if count := status.waiting_calls:
             yield f"node {status.id} has {count:,} running or waiting {'call' if count == 1 else 'calls'}"
         yield from filter(_FINISHED_CALL.match, status.slow)
+        # A program that has always done this must not begin to fail `totora status --check`.
+        yield from (f"node {status.id} has lost a change at {each}" for each in status.lost_changes)
 
 
 def _failed_migration(answered: list[NodeStatus]) -> Iterator[str]:

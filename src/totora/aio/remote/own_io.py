@@ -19,6 +19,7 @@ from ...session.requests import LINEARIZABLE, level_of, timeout_ns_of
 from ...types import FAR_NS
 from ..api.futures import own_copy, settle
 from ..api.interrupts import raise_interrupt
+from ..api.pending import CallFuture
 from ..api.portal import Portal
 from ..system.native_threads import uses_gevent
 from ..system.running_loop import current_loop
@@ -169,7 +170,7 @@ class OwnIo:
         loop = current_loop()
         if loop is None or loop is self._loop or (loan := self._begin_call()) is None:
             return None
-        future: asyncio.Future[Any] = loop.create_future()
+        future: asyncio.Future[Any] = CallFuture(loop=loop)
 
         def finish(outcome: object) -> None:
             try:

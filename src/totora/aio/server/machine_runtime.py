@@ -4,13 +4,17 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from dataclasses import replace
+from functools import partial
 from inspect import Parameter
 from typing import Any
 
 from ...errors import ConfigurationError
 from ...machines.program.signature import Signature, index_parameter
+from ...machines.transactions.lost_changes import LostChange
+from ...ports import Ports
 from ...schema.catalog import Catalog
 from ...schema.schema import Schema
+from ...types import NodeId
 from ...wire.entries import EntryCodec
 from .apply.applier import Applier
 from .apply.local_machine import LocalMachine, LocalObjects
@@ -145,6 +149,7 @@ class ObjectsRuntime(MachineRuntime):
             self.admission = Admission(context, objects.program, links.releases, links.peers)
             self.admission.puts.add_former_types(stored)
         self._objects = objects
+        objects.group.lost_changes.log = partial(_log_lost_change, node.ports, node.engine.raft.id)
         self._application = Application(objects, context.progress, context.clock)
 
     def _add_types(self, values: dict[str, Schema]) -> None:
@@ -181,6 +186,12 @@ class ObjectsRuntime(MachineRuntime):
 
     def metrics(self) -> Iterable[Metric]:
         return self._application.metrics()
+
+
+def _log_lost_change(ports: Ports, node: NodeId, change: LostChange) -> None:
+    """This runs in the thread of a call, so it must not use the node."""
+    fields = {"node": node, "file": change.line.file, "line": change.line.number, "cause": change.cause}
+    ports.log("warning", "change_lost", fields)
 
 
 def local_machine_of(

@@ -123,6 +123,7 @@ def _with_state(status: NodeStatus, replica: Replica) -> NodeStatus:
         jobs_set_aside=jobs,
         release=release,
         lacks=lacks,
+        lost_changes=replica.context.local.lost_changes(),
         failed_timers=None
         if replica.context.progress.is_restoring
         else replica.context.local.failed_timers(),

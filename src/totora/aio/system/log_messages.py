@@ -66,6 +66,8 @@ EVENTS: Final[Mapping[str, str]] = {
     "catalog_stored": "has all stored types and rows from the log since entry {index:,}, so the program may change again",
     "release_unusable": "answers no calls: {why}",
     "unmarked_conversion": "may diverge during this upgrade: {cause}",
+    "change_lost": "has lost a change at {file}:{line}: {cause}",
+    "call_dropped": "{call} was neither awaited nor waited for, so it may have had no effect",
     "unsafe_command": "found a mistake at {file}:{line}: {cause}",
     "replaying": "executes entries {first_index:,} to {last_index:,} again, because its checkpoint may not contain all data",
     "not_restorable": "may lose state at a restart: {cause}",

@@ -13,6 +13,7 @@ from typing import Any, Final
 import click
 
 from ...aio.service import Service
+from ...wire.django_advice import django_advice
 from .exits import Failed
 
 _EXAMPLE: Final = "shop.state:service"
@@ -125,7 +126,10 @@ def _advice(module: str) -> str:
 
 
 def _describe(error: Exception) -> str:
-    return f"{type(error).__name__}: {error}{_location(error)}"
+    kind = type(error)
+    described = f"{kind.__name__}: {error}{_location(error)}"
+    advice = django_advice(f"{kind.__module__}:{kind.__qualname__}", str(error))
+    return described if advice is None else f"{described}\n{advice}"
 
 
 def _location(error: Exception) -> str:

@@ -132,7 +132,7 @@ class CallType:
         if is_transactional and changes:
             function = refusing_additions(function, self.types.result, tag)
         if is_transactional:
-            return in_transaction(function, writes=changes)
+            return in_transaction(function, self.method.function, writes=changes)
         if changes and function is only_finished:
             # No wrapper reads this result. The applier and `StoredCalls.start` check it, which saves a call for each command.
             return unchecked

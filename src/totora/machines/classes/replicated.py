@@ -124,9 +124,8 @@ class Replicated:
         names = {name for name, method in vars(cls).items() if isinstance(method, Method)}
         for name in names | own_annotations(cls).keys():
             if hasattr(Replicated, name):
-                raise ConfigurationError(
-                    f"{cls.__name__}.{name}: every object has a {name!r} already, so choose another name"
-                )
+                raise _name_in_use(cls, name)
+        _require_own_bind(cls)
 
     def __init__(self, name: str | None = None) -> None:
         require_visible(type(self), is_complete=True)
@@ -239,15 +238,42 @@ class Replicated:
     @property
     def caller(self) -> Caller:
         """The node or client that sends the calls. Raises ConfigurationError if there is none."""
-        own = self.__totora__
-        if own.binding.portal is not None:
-            own.binding.portal()
-        if own.binding.caller is None:
-            raise ConfigurationError(
-                f"{own.name} is not attached to a node or client: pass it to Node(..., objects=[...]) or "
-                "Client(..., objects=[...]); a method that calls another, or a test, uses .direct()"
-            )
+        return attached_caller(self)
+
+
+def attached_caller(replica: Replicated) -> Caller:
+    """`Replicated.caller`, which a class of the user may hide with a method of that name."""
+    own = replica.__totora__
+    if own.binding.portal is not None:
+        own.binding.portal()
+    if own.binding.caller is not None:
         return own.binding.caller
+    if running_here() is not None:
+        # Replicas compare this text. A different text needs a new number in `core.rules.RULES`.
+        raise ConfigurationError(
+            f"{own.name} is not attached to a node or client: pass it to Node(..., objects=[...]) or "
+            "Client(..., objects=[...]); a method that calls another, or a test, uses .direct()"
+        )
+    raise ConfigurationError(
+        f"{own.name} is not attached to a node or client: add it to your Service(...), or to objects= of your "
+        "Node or Client; a unit test without a cluster uses .direct()"
+    )
+
+
+def _require_own_bind(kind: type[Replicated]) -> None:
+    """Raises ConfigurationError for a helper named `bind`, with which no call could be sent."""
+    if "bind" not in vars(kind):
+        return
+    code = getattr(inspect.unwrap(kind.bind), "__code__", None)
+    extends_base = code is not None and "bind" in code.co_names
+    if not extends_base:
+        raise _name_in_use(kind, "bind")
+
+
+def _name_in_use(kind: type, name: str) -> ConfigurationError:
+    return ConfigurationError(
+        f"{kind.__name__}.{name}: every object has a {name!r} already, so choose another name"
+    )
 
 
 def is_plain(replica: Replicated) -> bool:
@@ -295,7 +321,7 @@ def send(replica: Replicated, name: str, options: Options, *arguments: Any) -> A
     own = replica.__totora__
     if RUNNING or options or (own.binding.portal is not None and own.binding.relay() is not None):
         return cast("Awaitable[Any]", getattr(replica, name).using(**options)(*arguments))
-    return (own.binding.caller or replica.caller).apply(own.binding.kinds[name](*arguments))
+    return (own.binding.caller or attached_caller(replica)).apply(own.binding.kinds[name](*arguments))
 
 
 _unguarded: Final = object.__getattribute__
@@ -351,7 +377,7 @@ class Call(Wrapper[P, Awaitable[R]], Generic[P, R]):
 
         # Otherwise the event loop of the node or client does. A relay takes the request there from any other thread.
         relay = None if binding.portal is None else binding.relay()
-        caller = binding.caller or replica.caller
+        caller = binding.caller or attached_caller(replica)
         try:
             message = binding.kinds[method.name](*args, **kwargs)
         except TypeError:
@@ -395,7 +421,7 @@ class Call(Wrapper[P, Awaitable[R]], Generic[P, R]):
         self._refuse(running)
         replica, name = self._owner, self._method.name
         # With rules 0, only a missing caller and wrong arguments raise errors.
-        _ = replica.caller
+        attached_caller(replica)
         replica.__totora__.binding.kinds[name](*args, **kwargs)
         return running.ignored(f"{replica.__totora__.name}.{name}")
 
@@ -412,7 +438,7 @@ class Call(Wrapper[P, Awaitable[R]], Generic[P, R]):
     def _caller(self) -> Caller:
         if RUNNING and (running := running_here()) is not None:
             self._refuse(running)
-        return self._owner.caller
+        return attached_caller(self._owner)
 
     def __repr__(self) -> str:
         kind = "command" if self._method.changes else "query"

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from copy import deepcopy
 from functools import cache, partial
+from itertools import count
 from types import NoneType
 from typing import Any, Final, cast
 
@@ -17,6 +18,7 @@ from ...schema.fitting import Unfit, unreadable_additions
 from ...schema.models import encode
 from ...schema.schema import Schema
 from ..transactions.local import LocalTransaction
+from ..transactions.lost_changes import FIRST_QUERIES, check_query
 from ..transactions.running import HERE, running_here
 from ..transactions.transaction import APPLIED, Transaction
 from ..values.hints import format_type, may_change
@@ -29,18 +31,31 @@ RESULT_DEPTH_MAX: Final = DEPTH_MAX + 10
 """A result may have the deepest row inside a few collections or records."""
 
 
-def in_transaction(function: Callable[..., Any], *, writes: bool) -> Callable[..., Any]:
-    """Wrap a method of a transactional object. This is the outermost wrapper, so a bad result undoes the command too."""
+def in_transaction(function: Callable[..., Any], method: object, *, writes: bool) -> Callable[..., Any]:
+    """Wrap a method of a transactional object. This is the outermost wrapper, so a bad result undoes the command too.
+
+    method: the function of the user inside `function`.
+    """
+    queries = count()
 
     def run_command(*values: Any) -> Any:
         new_command = HERE.call.new_command
         if new_command is not None:
-            return new_command(values[0].__totora__).run(function, values)
-        return local_transaction(values[0], True).run(function, values)
+            transaction = new_command(values[0].__totora__)
+        else:
+            transaction = local_transaction(values[0], True)
+        transaction.method = method
+        return transaction.run(function, values)
 
     def run_query(*values: Any) -> Any:
         """It is no entry, so the latest rules apply, and it has nothing to commit."""
-        return Transaction(values[0].__totora__, APPLIED, False).execute(function, values)
+        transaction = Transaction(values[0].__totora__, APPLIED, False)
+        result = transaction.execute(function, values)
+        group = transaction.group
+        number = next(queries)
+        if group is not None and (number < FIRST_QUERIES or not number % group.lost_changes.query_interval):
+            check_query(transaction.drafts.values(), method, group)
+        return result
 
     return run_command if writes else run_query
 

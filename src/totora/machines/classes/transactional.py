@@ -15,6 +15,7 @@ from ...schema.evolution import require_version
 from ..store.database import ONLY_KEY
 from ..transactions.indexes.index import Index
 from ..transactions.local import ConstructorTransaction
+from ..transactions.lost_changes import check_query
 from ..transactions.running import follows, running_here
 from ..transactions.transaction import current, refuse_helper
 from ..values.attributes import Attribute, state_of
@@ -177,7 +178,12 @@ class Transactional(Replicated):
                 f"{name}.direct would change only the state in this process: call {name} without .direct"
             )
         # Within a plain command, this one succeeds or fails by itself.
-        return local_transaction(self, changes).run(method)
+        transaction = local_transaction(self, changes)
+        transaction.method = getattr(method, "func", method)
+        result = transaction.run(method)
+        if not changes and running is None:
+            check_query(transaction.drafts.values(), transaction.method, None)
+        return result
 
     if not TYPE_CHECKING:  # Type checkers would accept any name.
 

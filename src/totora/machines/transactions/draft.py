@@ -9,6 +9,7 @@ from typing import Any, Final, Protocol, TypeAlias
 from ...errors import ConfigurationError, InvalidRequest
 from ..store.containers.rows import Rows
 from ..store.database import StoredTable
+from ..values.unknown_attributes import UnknownAttributes
 from ..values.written.check import Checks
 from .held import Scanned
 
@@ -45,6 +46,13 @@ class Codec(Protocol):
 
     @property
     def has_hooks(self) -> bool: ...
+
+    @property
+    def unknown_attributes(self) -> UnknownAttributes: ...
+
+    def encode(self, value: Any) -> bytes: ...
+
+    def changed_path(self, value: Any, row: bytes) -> str | None: ...
 
     def changes(self, row: bytes) -> bool: ...
 

@@ -10,6 +10,7 @@ from ..store.database import Database
 from ..store.steps import Steps
 from .draft import Draft, Encoded
 from .kept import KeptRecords
+from .lost_changes import LostChanges
 
 
 class Calls(Protocol):
@@ -47,6 +48,7 @@ class Group:
         self.objects = objects
         self.database = database
         self.kept = KeptRecords()
+        self.lost_changes = LostChanges()
         self.version = self.used_rules = self.next_number = 0
         self.restrict: Callable[[list[tuple[Draft, Encoded]], list[Change]], None] | None = None
         self.on_rules: Callable[[], None] = lambda: None

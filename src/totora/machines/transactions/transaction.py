@@ -23,6 +23,7 @@ from .draft import Draft, Encoded, Lent, RowStore
 from .group import Owner
 from .indexes.unique import require_unique
 from .kept import KeptRecords, require_unchanged, undo
+from .lost_changes import check_command
 from .running import HERE, RUNNING, running_here
 from .sharing import require_unshared
 
@@ -88,6 +89,7 @@ class Transaction:
     changes: the events, jobs, timers and other changes besides rows, in their order.
     staged: the copies of counters that the function `staged` has made, by the `id` of their owner.
     lent: what the command has given to the query that it is calling with `.direct`; None: it is calling none.
+    method: the function of the command, for reports; None: it is no command.
     """
 
     __slots__ = (
@@ -98,6 +100,7 @@ class Transaction:
         "is_recorded",
         "is_running",
         "lent",
+        "method",
         "owner",
         "staged",
         "state",
@@ -137,6 +140,7 @@ class Transaction:
         self.changes: list[Change] = []
         self.staged: dict[object, Any] = {}
         self.lent: Lent | None = None
+        self.method: object = None
         self._failure: tuple[str, BaseException] | None = None
 
     @property
@@ -200,6 +204,7 @@ class Transaction:
         may_have_several_rows = len(encoded) > 1 or (len(encoded) == 1 and len(encoded[0][1]) > 1)
         if may_have_several_rows:
             require_unshared(encoded, looks_inside=self.refuses_shared_parts)
+        check_command(self.drafts.values(), self.method, self.group)
         return encoded
 
     def commit(self, encoded: list[tuple[Draft, Encoded]]) -> None:

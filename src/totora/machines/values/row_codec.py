@@ -20,6 +20,7 @@ from ...schema.type_info import HOOKS, ModelType, classes_in, fields_of
 from .hints import in_order
 from .layout import Layout
 from .stored_fields import is_changed
+from .unknown_attributes import UnknownAttributes
 from .unset_fields import completed
 from .written import before_rules_7
 from .written.check import Check, Checks, Unstorable, encode_written, failure_of
@@ -73,6 +74,7 @@ class RowCodec:
         self._has_sets: Final = any(each.kind in (set, frozenset) for each in self._layout.within())
         self.may_be_deep: Final = self._layout.is_recursive
         self.has_hooks: Final = any(hasattr(each, name) for each in classes_in(hint) for name in HOOKS)
+        self.unknown_attributes: Final = UnknownAttributes(self._layout)
         shared = {id(each) for default in _defaults(self._layout) for each in self._walk(default)}
         self.decode: Callable[[bytes], Any] = partial(self._unshared, read, shared) if shared else read
         self.reading: Reading | None = None
@@ -132,6 +134,24 @@ class RowCodec:
         found: list[object] = []
         failure_of(lambda: found.append(self.decode(row)))
         return bool(found) and is_changed(self.from_stored(row), found[0], self._layout)
+
+    def changed_path(self, value: Any, row: bytes) -> str | None:
+        """Where a value was changed since it was decoded from this row, such as `.tags`; None: it was not."""
+        paths: list[str] = []
+
+        def compare() -> None:
+            stored = self.decode(row)
+            content = self.content_of(stored)
+            # A default or a `__post_init__` may give another value each time.
+            if content == self.content_of(value) or content != self.content_of(self.decode(row)):
+                return
+            paths.append("")  # The comparison may fail, because nothing has checked the types in the value.
+            if difference := self._check.difference(value, stored):
+                paths.append(difference.path)
+
+        if self.content_of(value) != row:
+            failure_of(compare)
+        return paths[-1] if paths else None
 
     def mutable_objects(self, value: Any) -> Iterator[object]:
         """The value and those inside it, if they can be changed in place. It must have passed `encode`."""

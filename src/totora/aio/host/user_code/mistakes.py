@@ -96,6 +96,8 @@ def warning_of_mistakes(objects: Objects, execute_on: str | None) -> Generator[N
 
     objects.wrap_calls(_Checks(objects, warn, execute_on).wrap)
     objects.program.stored.on_timer_error = timer_failed
+    objects.group.lost_changes.warn = lambda change: warn(_Mistake(change.cause, *change.line))
+    objects.group.lost_changes.query_interval = 1
     yield
     if errors:
         raise RuntimeWarning("\n".join(errors))
@@ -112,6 +114,7 @@ def checked_objects(
 
     objects = Objects(replicas, needs_marks=False)
     objects.wrap_calls(_Checks(objects, log, execute_on).wrap)
+    objects.group.lost_changes.query_interval = 1  # Any node logs what it finds.
     return objects
 
 

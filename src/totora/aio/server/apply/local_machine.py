@@ -171,6 +171,9 @@ class LocalMachine:
     def failed_timers(self) -> str | None:
         return None
 
+    def lost_changes(self) -> tuple[str, ...]:
+        return ()
+
     def records_checksum(self) -> int:
         return 0
 
@@ -284,6 +287,9 @@ class LocalObjects(LocalMachine):
 
     def failed_timers(self) -> str | None:
         return self.objects.program.schedules.describe()
+
+    def lost_changes(self) -> tuple[str, ...]:
+        return self.objects.group.lost_changes.describe()
 
     def set_aside(self) -> tuple[int, int]:
         jobs = (len(each.jobs) for each in self.replicas.values() if isinstance(each, SetAside))

@@ -8,11 +8,12 @@ from operator import itemgetter
 from typing import Any, ClassVar, Final, NoReturn, Self, TypeVar, TypeVarTuple, cast, overload
 
 from ....core.rules import Rule
-from ....errors import ConfigurationError
+from ....errors import ConfigurationError, InvalidRequest
 from ...store.containers.rows import Span
 from ...transactions.draft import Draft
 from ...transactions.indexes.declaration import Declaration
 from ...transactions.indexes.index import Index
+from ...transactions.paging import OMITTED, accepted_before, require_limit
 from ...transactions.running import follows
 from ...transactions.transaction import current, within_call
 from ...values.hints import SHOWN_MAX
@@ -142,14 +143,24 @@ class TableView(Mapping[K, V]):
         )
         return TableView[K, V]._of(self._store, max(starts, default=None), min(stops, default=None))
 
-    def page(self, limit: int, *, after: K | None = None, reverse: bool = False) -> dict[K, V]:
+    def page(
+        self, limit: int, *, after: K | None = None, before: K | None = OMITTED, reverse: bool = False
+    ) -> dict[K, V]:
         """The first `limit` rows, as a dictionary that a query can return. It is empty after the last page.
 
         after: the last key of the previous page, which need not exist any more.
+        before: the first key of a page, in place of `after`. The result has the last `limit` rows before it.
         reverse: begin with the greatest key.
         """
-        if type(limit) is not int or limit < 1:
-            raise ValueError(f"the limit of a page is 1 or more, not {limit!r}")
+        before = accepted_before(before, "TableView")
+        require_limit(limit)
+        if before is None:
+            return self._page_after(limit, after, reverse=reverse)
+        if after is not None:
+            raise InvalidRequest("a page has either `after` or `before`")
+        return dict(reversed(self._page_after(limit, before, reverse=not reverse).items()))
+
+    def _page_after(self, limit: int, after: K | None, *, reverse: bool) -> dict[K, V]:
         last = None if after is None else self._keys.checked(after)
         keys = reversed(self._within(None, last)) if reverse else iter(self._within(last, None))
         following = (key for key in keys if key != last)

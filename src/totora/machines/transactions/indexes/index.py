@@ -9,9 +9,10 @@ from itertools import chain
 from operator import itemgetter
 from typing import Any, ClassVar, Final, Generic, Protocol, TypeVar, TypeVarTuple, cast, overload
 
-from ....errors import ConfigurationError, VersionTooNew
+from ....errors import ConfigurationError, InvalidRequest, VersionTooNew
 from ...store.containers.rows import Rows
 from ..draft import Draft
+from ..paging import OMITTED, accepted_before, require_limit
 from ..running import HERE
 from .cursors import cursor_of, entry_of
 from .definitions import Definition
@@ -51,8 +52,7 @@ class Page(Generic[V]):
 
     items: the records, in the direction of the call.
     next: pass it as `after` to continue. None: this is the last page.
-    previous: pass it as `after`, with the other value of `reverse`, for the records before this page. None: the page is the
-        first one, or is empty.
+    previous: pass it as `before` to go back. None: the page is the first one, or is empty.
     """
 
     items: list[V]
@@ -204,15 +204,26 @@ class Index(Generic[K, V, *Fields]):
             raise KeyError(f"{self._index.label} has no such record")
         return cast(V, draft.get(keys[0]))
 
-    def page(self, limit: int, *, after: str | None = None, reverse: bool = False) -> Page[V]:
+    def page(
+        self, limit: int, *, after: str | None = None, before: str | None = OMITTED, reverse: bool = False
+    ) -> Page[V]:
         """The first `limit` records. Raises InvalidRequest for a cursor that is damaged, or belongs to other fields.
 
         after: `next` of the previous page. It stays valid if its record is gone, and never leads out of this selection.
             None or "": begin at the start.
+        before: `previous` of a page, in place of `after`. The result has the last `limit` records before that page.
         reverse: begin with the last record.
         """
-        if type(limit) is not int or limit < 1:
-            raise ValueError(f"the limit of a page is 1 or more, not {limit!r}")
+        before = accepted_before(before, "Index")
+        require_limit(limit)
+        if before is None or before == "":
+            return self._page_after(limit, after, reverse=reverse)
+        if after:
+            raise InvalidRequest("a page has either `after` or `before`")
+        turned = self._page_after(limit, before, reverse=not reverse)
+        return Page(turned.items[::-1], next=turned.previous, previous=turned.next)
+
+    def _page_after(self, limit: int, after: str | None, *, reverse: bool) -> Page[V]:
         index, start, stop = self._index, self._start, self._stop
         if after is not None and after != "":
             last = entry_of(index, after)

@@ -1,0 +1,196 @@
+"""Reports the changes of records that a call has made and that are not stored. No report alters the outcome of the call."""
+
+from __future__ import annotations
+
+import re
+import warnings
+from collections.abc import Callable, Hashable, Iterable, Mapping
+from contextlib import suppress
+from itertools import chain, islice
+from typing import Any, Final, NamedTuple, Protocol
+
+from ..values.unknown_attributes import is_annotated
+from ..values.written.check import failure_of
+from .assignments import Line, is_assigned, line_of_change
+from .draft import Draft
+from .running import running_here
+
+REPORTS_MAX: Final = 20
+NAME_CHARS_MAX: Final = 100
+
+FIRST_QUERIES: Final = 10
+QUERY_INTERVAL: Final = 251
+"""A node checks the first calls of each query, and then one in so many, because that encodes its rows again.
+
+It is a prime, so that calls which repeat in a cycle all get their turn.
+"""
+
+QUERY_ROWS_MAX: Final = 1_000
+"""Of each table, the check of a query compares only so many rows."""
+
+_SEARCH_ERRORS: Final = (TypeError, AttributeError, LookupError, RuntimeError)
+"""They end a search, but must not fail the call. Earlier rules accept values of other types, and the stack may be too small."""
+
+_SCALARS: Final = (str, int, float, bool, bytes, type(None))
+
+
+class LostChange(NamedTuple):
+    """cause: what is lost, and how to correct it."""
+
+    cause: str
+    line: Line
+
+    def __str__(self) -> str:
+        return f"{self.line.file}:{self.line.number}: {self.cause}"
+
+
+class LostChanges:
+    """The reports about one state machine. Each is made once.
+
+    log, warn: get each new report, in the thread of the call. The first belongs to the node, and the second to a test.
+    query_interval: see `QUERY_INTERVAL`. A test checks each query.
+    """
+
+    def __init__(self) -> None:
+        self.log: Callable[[LostChange], None] = lambda _: None
+        self.warn: Callable[[LostChange], None] = lambda _: None
+        self.query_interval = QUERY_INTERVAL
+        self._found: Final[dict[Hashable, LostChange]] = {}
+
+    def wants(self, key: Hashable) -> bool:
+        return key not in self._found and len(self._found) < REPORTS_MAX
+
+    def add(self, key: Hashable, change: LostChange) -> None:
+        is_first = self._found.setdefault(key, change) is change  # Queries run in several threads.
+        if is_first:
+            self.log(change)
+            self.warn(change)
+
+    def describe(self) -> tuple[str, ...]:
+        """For the status. Any thread may call it."""
+        texts = map(str, self._found.copy().values())
+        return tuple(text.encode(errors="backslashreplace").decode() for text in texts)
+
+
+class Reporting(Protocol):
+    """The state machine of a call (`group.Group`)."""
+
+    lost_changes: LostChanges
+
+
+class _Call:
+    """One call whose records are examined. method: None: it is a migration or a constructor."""
+
+    def __init__(self, method: object, group: Reporting | None) -> None:
+        self._method: Final = method
+        self._reports = LostChanges()
+        if running_here() is None:  # No node runs it, as in a unit test.
+            self._reports.warn = _warn
+        elif group is not None:
+            self._reports = group.lost_changes
+
+    def check_attributes(self, draft: Draft, values: Mapping[Any, Any]) -> None:
+        """Report the attributes that are no fields."""
+        unknown = draft.store.codec.unknown_attributes
+        for value in values.values():
+            for kind, name in unknown.search(_records(draft, value)):
+                if self._reports.wants((kind, name)) and not self._is_derived(draft, value, kind, name):
+                    self._report(draft, (kind, name), kind, name, _no_field(kind, name))
+        for kind, name, _ in unknown.filled_in_classes():
+            if self._reports.wants((kind, name)):
+                self._report(draft, (kind, name), kind, name, _no_field(kind, name))
+
+    def _is_derived(self, draft: Draft, value: Any, kind: type, name: str) -> bool:
+        """Whether decoding restores this attribute, because `__post_init__` sets it."""
+        codec = draft.store.codec
+        read: list[Any] = []
+        failure_of(lambda: read.extend(_records(draft, codec.decode(codec.encode(value)))))
+        restored = _values_of(read, kind, name)
+        if not restored:
+            return False
+        owner = type(draft.store.replica)
+        if not is_assigned(name, _members_of(owner), (owner, kind)):
+            codec.unknown_attributes.exempt(kind, name)
+            return True
+        # Other values may differ by their identity, or run code of the user in a comparison.
+        pairs = zip(_values_of(_records(draft, value), kind, name), restored, strict=False)
+        return all(repr(one) == repr(other) for one, other in pairs if type(one) in _SCALARS)
+
+    def check_unchanged(self, draft: Draft, values: Mapping[Any, Any]) -> bool:
+        """Report the first row that a query has changed. Returns whether there is none."""
+        codec = draft.store.codec
+        for key, value in values.items() if codec.may_change else ():
+            row = draft.rows.get(key)
+            path = None if row is None else codec.changed_path(value, row)
+            if path is not None:
+                self._report_query(draft, type(value), path)
+                return False
+        return True
+
+    def _report_query(self, draft: Draft, kind: type, path: str) -> None:
+        path = re.sub(r"\[.*\]", "[...]", path, flags=re.DOTALL)  # Keys are data, which no log may have.
+        what = (kind.__name__ if path.startswith(".") else draft.store.label) + path
+        if self._reports.wants((self._method, what)):
+            cause = (
+                f"the query {getattr(self._method, '__qualname__', '')} changes {what}, which is not stored: "
+                "use @command, or change a copy if only the result should differ"
+            )
+            name = what.rpartition(".")[2].partition("[")[0]
+            self._report(draft, (self._method, what), kind, name, cause)
+
+    def _report(self, draft: Draft, key: Hashable, kind: type, name: str, cause: str) -> None:
+        owner = type(draft.store.replica)
+        functions = _members_of(owner) if self._method is None else [self._method]
+        line = line_of_change(name, functions, (owner, kind)) or Line(owner.__name__, 0, owner.__module__)
+        self._reports.add(key, LostChange(cause, line))
+
+
+def check_command(drafts: Iterable[Draft], method: object, group: Reporting | None) -> None:
+    """Call this when the rows of a command, a migration or a constructor have been encoded."""
+    try:
+        for draft in drafts:
+            unknown = draft.store.codec.unknown_attributes
+            if unknown.is_possible and not unknown.are_absent_from(draft.values.values()):
+                _Call(method, group).check_attributes(draft, draft.values)
+    except _SEARCH_ERRORS:
+        pass
+
+
+def check_query(drafts: Iterable[Draft], method: object, group: Reporting | None) -> None:
+    """Call this when a query has returned."""
+    call = _Call(method, group)
+    with suppress(*_SEARCH_ERRORS):
+        for draft in drafts:
+            values = dict(islice(draft.values.items(), QUERY_ROWS_MAX))
+            # A changed value may have any type, or contain itself, so no search could rely on it.
+            if call.check_unchanged(draft, values):
+                call.check_attributes(draft, values)
+
+
+def _records(draft: Draft, value: Any) -> Iterable[Any]:
+    """The value of a row, and the records inside it."""
+    records_in = draft.store.records_in
+    return (value,) if records_in is None else chain((value,), records_in(value))
+
+
+def _values_of(records: Iterable[Any], kind: type, name: str) -> list[Any]:
+    return [vars(each)[name] for each in records if type(each) is kind and name in vars(each)]
+
+
+def _members_of(kind: type) -> list[object]:
+    return [member for base in kind.__mro__ for member in vars(base).values()]
+
+
+def _no_field(kind: type, name: str) -> str:
+    if is_annotated(kind, name):
+        remedy = "repeat the decorator on the subclass that declares it, and do not make it a ClassVar"
+    elif hasattr(kind, name):
+        remedy = "give it an annotation in its class"
+    else:
+        remedy = "correct the name, annotate it in its class, or begin it with `_` if it is temporary"
+    return f"{kind.__name__}.{name[:NAME_CHARS_MAX]} is no field, so its value is not stored: {remedy}"
+
+
+def _warn(change: LostChange) -> None:
+    line = change.line
+    warnings.warn_explicit(change.cause, RuntimeWarning, line.file, line.number, line.module)

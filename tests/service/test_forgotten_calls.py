@@ -1,0 +1,205 @@
+"""A call without `await` or `.wait` is never lost silently. The cases are all public methods of all objects."""
+
+import asyncio
+import gc
+import inspect
+import warnings
+from contextlib import asynccontextmanager, suppress
+
+import pytest
+
+from support.waiting import HANG_S, run
+from tests.aio.test_calls import (
+    COMMANDS,
+    ITERATORS,
+    OTHERS,
+    QUERIES,
+    WAITING,
+    all_objects,
+    method_of,
+    running,
+)
+from totora import ConfigurationError, Service, Settings, Transactional, command, query
+from totora.objects import Once, Queue
+
+
+async def job(run): ...
+
+
+CALLS = {
+    **COMMANDS,
+    **QUERIES,
+    **WAITING,
+    "Marker.mark": (),
+    "Mirror.refresh": (),
+    "Once.run": (job,),
+}
+IMMEDIATE = {
+    *ITERATORS,
+    *("Dict.watch", "Election.observe", "Etcd.listen", "Etcd.watch"),
+    *("Held.check", "Held.end", "Held.lose", "Held.renewed"),
+    *("Locks.election", "Locks.lock", "Locks.semaphore"),
+    *("Dict.mirror", "Mirror.copy", "Mirror.items", "Mirror.values", "Once.wait"),
+}
+"""They return their result, or an iterator."""
+
+entrances = pytest.mark.parametrize("entrance", ["node", "client", "service"])
+
+
+def test_every_public_method_has_a_case():
+    """`test_tables_list_every_public_method` compares the imported tables with the classes."""
+    assert CALLS.keys() | IMMEDIATE >= OTHERS
+
+
+@asynccontextmanager
+async def opened(entrance):
+    if entrance != "service":
+        async with running(entrance) as objects:
+            yield objects
+        return
+    objects = all_objects()
+    del objects["Etcd"]
+    with Service(*objects.values(), settings=Settings(request_timeout_s=HANG_S)).testing():
+        yield objects
+
+
+async def cases(objects):
+    for name, arguments in CALLS.items():
+        if name == "Once.run":
+            method = Once("a", per_s=60, locks=objects["Locks"], records=objects["Dict"]).run
+        elif name == "Mirror.refresh":
+            method = objects["Dict"].mirror().refresh
+        elif name.startswith("Etcd") and "Etcd" not in objects:
+            continue
+        else:
+            method = await method_of(objects, name)
+        yield name, method, arguments
+
+
+def as_statement(method, arguments):
+    method(*arguments)
+
+
+def as_callback(method, arguments):
+    return method(*arguments)
+
+
+def as_condition(method, arguments):
+    result = method(*arguments)
+    try:
+        return bool(result)
+    finally:
+        result.close()
+
+
+@entrances
+@pytest.mark.parametrize("slip", [as_statement, as_condition])
+def test_call_in_synchronous_code_raises(entrance, slip):
+    async def scenario():
+        silent = []
+        async with opened(entrance) as objects:
+            async for name, method, arguments in cases(objects):
+                (error,) = await asyncio.gather(
+                    asyncio.to_thread(slip, method, arguments), return_exceptions=True
+                )
+                if not (isinstance(error, ConfigurationError) and ".wait(" in str(error)):
+                    silent.append(name)
+        assert not silent
+
+    run(scenario())
+
+
+@entrances
+def test_pending_result_is_no_condition(entrance):
+    async def scenario():
+        silent = []
+        async with opened(entrance) as objects:
+            async for name, method, arguments in cases(objects):
+                result = method(*arguments)
+                with suppress(ConfigurationError):
+                    bool(result)
+                    silent.append(name)
+                task = asyncio.ensure_future(result)
+                assert repr(task)
+                if name in WAITING:
+                    task.cancel()
+                await asyncio.gather(task, return_exceptions=True)
+        assert not silent
+
+    run(scenario())
+
+
+@entrances
+def test_each_dropped_call_raises_or_is_logged(entrance, caplog):
+    """A callback, as for Django's `on_commit`, may also return its coroutine to an event loop. So the call cannot raise."""
+
+    def drop(method, arguments):
+        with warnings.catch_warnings():
+            warnings.simplefilter("ignore", RuntimeWarning)
+            as_callback(method, arguments)
+
+    async def scenario():
+        silent = []
+        async with opened(entrance) as objects:
+            async for name, method, arguments in cases(objects):
+                caplog.clear()
+                with suppress(ConfigurationError):
+                    for _ in range(2):
+                        await asyncio.to_thread(drop, method, arguments)
+                    if caplog.text.count(f"{name} was neither awaited nor waited for") != 2:
+                        silent.append(name)
+        assert not silent
+
+    run(scenario())
+
+
+@entrances
+def test_refused_job_without_await_is_logged(entrance, caplog):
+    async def scenario():
+        async with opened(entrance) as objects:
+            objects["Queue"].put(7)
+            gc.collect(0)
+            assert "Queue.put was neither awaited nor waited for" in caplog.text
+
+    run(scenario())
+
+
+def test_synchronous_code_can_pass_a_call_to_an_event_loop(caplog):
+    jobs = Queue(str)
+    with Service(jobs).testing():
+        assert asyncio.run(jobs.put("a")) == 1
+        later = jobs.put("b")
+        assert asyncio.run(later) == 2
+        jobs.put("closed").close()
+        assert jobs.count.wait().waiting == 2
+    assert "neither awaited" not in caplog.text
+
+
+def test_once_is_still_a_coroutine_function():
+    objects = all_objects()
+    once = Once("a", per_s=60, locks=objects["Locks"], records=objects["Dict"])
+    assert inspect.iscoroutinefunction(once.run)
+    assert list(inspect.signature(once.run).parameters) == ["job", "timeout_s"]
+
+
+def test_repeated_query_of_a_service_is_no_condition():
+    """After a few calls, the caller does its own I/O, which creates the future in another place."""
+
+    class Door(Transactional):
+        is_open: bool
+
+        @command
+        def open(self) -> None: ...
+
+        @query
+        def opened(self) -> bool:
+            return self.is_open
+
+    async def scenario():
+        with Service(door := Door()).testing():
+            for _ in range(30):
+                with pytest.raises(ConfigurationError, match="await"):
+                    bool(result := door.opened())
+                assert await result is False
+
+    run(scenario())
