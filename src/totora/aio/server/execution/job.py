@@ -83,7 +83,9 @@ class Job:
 
     def _execute(self, current: CurrentCall) -> None:
         recorder = self._recorder
-        recorder.enter(self._moment, self._begin, self._may_fire, self._is_late, gets_signals=self.is_short)
+        recorder.enter(
+            self._moment, self._begin, self._may_fire, self._refuse_if_late, gets_signals=self.is_short
+        )
         awake_ns = self._clock.awake_ns()
         until_ns = awake_ns + SLICE_NS
         # Deadlines are times of `now_ns`. With this offset, one reading of a clock is enough for each call.
@@ -115,12 +117,15 @@ class Job:
                 if awake_ns >= until_ns:
                     return
 
-    def _is_late(self, name: str) -> bool:
-        """A call that was interrupted keeps that error."""
+    def _refuse_if_late(self, name: str) -> bool:
+        """Return whether the call is refused, and count it then. A call that was interrupted keeps that error."""
         work = self._work
         if self._began_ns < work.safe_ns or self._position in work.failures:
             return False
-        return self._deadlines.is_late(work.proposal, self._position, name, self._began_ns)
+        if not self._deadlines.is_late(work.proposal, self._position, name, self._began_ns):
+            return False
+        self._deadlines.late_calls += 1
+        return True
 
     def _may_fire(self) -> bool:
         """The first timer always runs. A round with a failure must reach it, or its timer would use up the time limit again."""
