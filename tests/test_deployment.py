@@ -19,6 +19,7 @@ import pytest
 
 from support.waiting import HANG_S, eventually_in_thread
 from tests.cli.shell import TOTORA, environment
+from tests.frameworks.recipe import COUNTING_STATE
 from tests.hosts import IDS, Network, done
 from tests.pages import block, guide
 
@@ -159,7 +160,7 @@ def hosts(network: Network, tmp_path: Path) -> Iterator[dict[int, Host]]:
     """The deployed cluster, after its first visit."""
     assert done([*TOTORA, *block(guide("security"), "sh", "totora certs").split()[1:]], cwd=tmp_path)
     (tmp_path / "shop").mkdir()
-    (tmp_path / "shop/state.py").write_text(block(guide("web-services"), "python", "shop/state.py"))
+    (tmp_path / "shop/state.py").write_text(COUNTING_STATE)
     (tmp_path / "shop/wsgi.py").write_text(WSGI)
     made = {id: Host(id, network, tmp_path) for id in IDS}
     with ExitStack() as stack:

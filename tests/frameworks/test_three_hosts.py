@@ -16,19 +16,16 @@ import pytest
 
 from support.waiting import HANG_S, eventually_in_thread
 from tests.cli.shell import environment
+from tests.frameworks.recipe import COUNTING_STATE, COUNTING_URLS, PAGE
 from tests.hosts import IDS, Network
-from tests.pages import ROOT, block, with_free_ports
+from tests.pages import block, with_free_ports
 
-PAGE = (ROOT / "docs/guide/web-services.md").read_text()
 PATH = f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"
 LOCAL_SCP = 'scp() { host="${!#}"; mkdir "${host%:}"; cp "${@:1:$#-1}" "${host%:}"; }\n'
 
-STATE = (
-    block(PAGE, "python", "shop/state.py")
-    .replace("import Service,", "import Service, Settings,")
-    .replace("Service(visits)", f"Service(visits, settings=Settings(request_timeout_s={HANG_S}))")
+STATE = COUNTING_STATE.replace("import Page, Service,", "import Page, Service, Settings,").replace(
+    "bookings, customers)", f"bookings, customers, settings=Settings(request_timeout_s={HANG_S}))"
 )
-URLS = block(PAGE, "py", "shop/urls.py")
 NEW_STATE = STATE.replace(
     "\nvisits =",
     """
@@ -39,7 +36,9 @@ NEW_STATE = STATE.replace(
 
 visits =""",
 )
-NEW_URLS = URLS + 'urlpatterns += [path("double", lambda request: HttpResponse(visits.double.wait()))]'
+NEW_URLS = (
+    COUNTING_URLS + 'urlpatterns += [path("double", lambda request: HttpResponse(visits.double.wait()))]'
+)
 
 
 def write_code(folder, state, urls):
@@ -74,7 +73,7 @@ class Host:
     def last_term_as_leader(self):
         return max((each["term"] for each in self.events() if each["event"] == "became_leader"), default=0)
 
-    def get(self, path="/"):
+    def get(self, path="/visit"):
         with closing(HTTPConnection("localhost")) as connection:
             connection.sock = socket.socket(socket.AF_UNIX)
             connection.sock.settimeout(2 * HANG_S)
@@ -122,9 +121,9 @@ def traffic(hosts, counts):
 @pytest.mark.ci
 def test_no_request_fails_on_hosts_that_stay_up(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    _install, create = block(PAGE, "sh", "startproject").splitlines()
-    subprocess.run(create.split(), env=environment(PATH=PATH), check=True)
-    write_code(tmp_path, STATE, URLS)
+    _install, create = block(PAGE, "sh", "startproject").split("\n", 1)
+    subprocess.run(["bash", "-e", "-c", create], env=environment(PATH=PATH), check=True)
+    write_code(tmp_path, STATE, COUNTING_URLS)
     script = LOCAL_SCP + block(PAGE, "sh", "totora certs")
     subprocess.run(["bash", "-e", "-c", script], env=environment(PATH=PATH), check=True)
     command = with_free_ports(block(PAGE, "sh", "totora run"))

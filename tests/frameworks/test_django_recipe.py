@@ -1,0 +1,58 @@
+"""The Django recipe as the manual shows it, and the errors of commands that use Django in a node."""
+
+import shutil
+from pathlib import Path
+
+import pytest
+from django.core.exceptions import AppRegistryNotReady, ImproperlyConfigured
+
+from tests.frameworks.recipe import PAGE
+from tests.pages import ROOT, Terminal, block
+from totora.cli.support.exits import Failed
+from totora.cli.support.user_code import import_service
+from totora.wire.exceptions import decode_exception, encode_exception
+
+FILES = {
+    "shop/state.py": "python",
+    "shop/urls.py": "py",
+    "shop/templates/bookings.html": r"html\+django",
+    "worker.py": "py",
+}
+USES_SETTINGS = (
+    "        from django.utils import timezone\n        timezone.now()\n        self.last_id += 1\n"
+)
+
+
+@pytest.mark.ci
+def test_page_works(tmp_path):
+    """The command also calls `timezone.now()`, which the recipe promises to work."""
+    (command,) = (line for line in PAGE.splitlines() if line.endswith("manage.py runserver"))
+    with Terminal(tmp_path, PYTHONDONTWRITEBYTECODE="1", PYTHONPATH=str(ROOT)) as terminal:
+        _install, create = block(PAGE, "sh", "startproject").split("\n", 1)
+        terminal.run(create)
+        terminal.run("echo 'TIME_ZONE = \"Europe/Berlin\"' >> shop/settings.py; mkdir shop/templates")
+        for name, language in FILES.items():
+            text = block(PAGE, language, f"# {name}")
+            (tmp_path / name).write_text(text.replace("        self.last_id += 1\n", USES_SETTINGS))
+        shutil.copy(Path(__file__).parent / "programs/django_recipe.py", tmp_path / "browse.py")
+        output = terminal.run(command.replace("manage.py runserver", "browse.py"))
+    assert "the page works" in output
+    assert "lost a change" not in output
+
+
+@pytest.mark.parametrize(
+    ("error", "advice"),
+    [
+        (ImproperlyConfigured("You must either define DJANGO_SETTINGS_MODULE"), "lacks Django's settings"),
+        (AppRegistryNotReady("Apps aren't loaded yet."), "does not call django.setup()"),
+    ],
+)
+def test_error_says_what_the_node_lacks(error, advice, tmp_path, monkeypatch):
+    (note,) = decode_exception(encode_exception(0, error), frozenset()).__notes__
+    assert advice in note
+
+    (tmp_path / "needs_django.py").write_text(f"from django.core.exceptions import *\nraise {error!r}")
+    monkeypatch.syspath_prepend(tmp_path)
+    with pytest.raises(Failed) as failed:
+        import_service("needs_django:service")
+    assert advice in str(failed.value)
