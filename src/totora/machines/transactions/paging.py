@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from ...core.rules import Rule
-from .running import HERE, running_here
+from .running import running_here
 
 
 class _Omitted:
@@ -24,17 +23,12 @@ def require_limit(limit: int) -> None:
 
 
 def accepted_before(before: Any, owner: str) -> Any:
-    """The argument `before`, or None. Raises the TypeError of earlier releases if every node executes an entry of their rules.
+    """The argument `before`, or None. Raises the error of `Running.allow_page_before`.
 
     owner: the class that has the method `page`.
     """
     if before is OMITTED:
         return None
-    running = running_here()
-    is_on_every_node = running is not None and running.moment is not None and HERE.call.new_command is None
-    if running is not None and is_on_every_node:
-        if running.rules < Rule.PAGES_BEFORE:
-            raise TypeError(f"{owner}.page() got an unexpected keyword argument 'before'")
-        if running.group is not None:
-            running.group.depend_on(Rule.PAGES_BEFORE)
+    if (running := running_here()) is not None:
+        running.allow_page_before(owner)
     return before

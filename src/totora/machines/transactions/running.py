@@ -151,6 +151,10 @@ class Running(Protocol):
         """Report that a command reads this index so often that its time grows quadratically."""
         ...
 
+    def allow_page_before(self, owner: str) -> None:
+        """Raises the TypeError of earlier releases for `page(before=...)`, if every node executes an entry of their rules."""
+        ...
+
     def may_have_older_members(self, version: int) -> bool:
         """Whether a member may have had an earlier version of the program when the current entry was appended."""
         ...
