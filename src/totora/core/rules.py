@@ -140,6 +140,8 @@ class Rule(IntEnum):
     """The effects of a command name the keys that it has assigned or deleted without changing them. They count for its size."""
     UNDO = 9
     """An entry can return records to former values, and delete them, for `totora undo`."""
+    PAGES_BEFORE = 9
+    """A command that every node executes can pass `before` to the method `page` of a table or an index."""
 
 
 RULES: Final[int] = max(Rule).value

@@ -148,6 +148,7 @@ def _with_state(status: NodeStatus, replica: Replica) -> NodeStatus:
         release=release,
         lacks=lacks,
         possible_copies=replica.context.local.possible_copies(),
+        lost_changes=replica.context.local.lost_changes(),
         failed_timers=None
         if replica.context.progress.is_restoring
         else replica.context.local.failed_timers(),

@@ -156,6 +156,10 @@ class Running(Protocol):
         """Report that this command may have copied a record without the value of a field that a release lacks."""
         ...
 
+    def allow_page_before(self, owner: str) -> None:
+        """Raises the TypeError of earlier releases for `page(before=...)`, if every node executes an entry of their rules."""
+        ...
+
     def may_have_older_members(self, version: int) -> bool:
         """Whether a member may have had an earlier version of the program when the current entry was appended."""
         ...

@@ -174,6 +174,9 @@ class LocalMachine:
     def possible_copies(self) -> tuple[str, ...]:
         return ()
 
+    def lost_changes(self) -> tuple[str, ...]:
+        return ()
+
     def records_checksum(self) -> int:
         return 0
 
@@ -293,6 +296,9 @@ class LocalObjects(LocalMachine):
 
     def possible_copies(self) -> tuple[str, ...]:
         return self.objects.program.possible_copies.describe()
+
+    def lost_changes(self) -> tuple[str, ...]:
+        return self.objects.group.lost_changes.describe()
 
     def set_aside(self) -> tuple[int, int]:
         jobs = (len(each.jobs) for each in self.replicas.values() if isinstance(each, SetAside))
