@@ -13,8 +13,8 @@ import signal
 import struct
 import subprocess
 import uuid
-from collections.abc import Callable, Mapping, Sequence
-from contextlib import ExitStack
+from collections.abc import Callable, Generator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager
 from ctypes.wintypes import BOOL, DWORD, HANDLE, LPCWSTR, LPVOID
 from typing import Any, Final
 
@@ -26,6 +26,7 @@ STOP_EVENT: Final = "TOTORA_STOP_EVENT"
 _CREATE_SUSPENDED: Final = 4
 _PROCESS_ALL_ACCESS: Final = 0x1F_FFFF
 _FOREVER: Final = 0xFFFF_FFFF
+_ENDED_BY_CTRL_C: Final = 0xC000_013A
 
 _ACCOUNTING_CLASS: Final = 1
 _ACCOUNTING: Final = struct.Struct("40xI4x")
@@ -100,8 +101,9 @@ class ProcessTree:
 
     @property
     def exit_code(self) -> int | None:
-        """That of the first process. None: it still runs."""
-        return self._first.poll()
+        """That of the first process, and 130 as on POSIX if Ctrl-C has ended it. None: it still runs."""
+        code = self._first.poll()
+        return 128 + signal.SIGINT if code == _ENDED_BY_CTRL_C else code
 
     @property
     def has_processes(self) -> bool:
@@ -122,10 +124,27 @@ class ProcessTree:
         self._handles.close()
 
 
+@contextmanager
+def ctrl_c_left_to_child(note: Callable[[int], None]) -> Generator[None]:
+    """In this block, Ctrl-C only calls `note` with its signal, and Ctrl-Break does what Ctrl-C did before.
+
+    A program cannot send Ctrl-C to one process. `uvicorn --reload` sends it to the whole console after each change of a
+    file, and nothing tells that from the key. Counting would not either, because an editor may save twice in a second.
+    """
+    on_ctrl_c = signal.signal(signal.SIGINT, lambda number, _: note(number))
+    on_ctrl_break = signal.signal(signal.SIGBREAK, on_ctrl_c)
+    try:
+        yield
+    finally:
+        signal.signal(signal.SIGINT, on_ctrl_c)
+        signal.signal(signal.SIGBREAK, on_ctrl_break)
+
+
 def stop_when_asked() -> None:
     """Turn `ask_to_stop` of the parent process into SIGTERM, which only a process itself can raise on Windows."""
     if (name := os.environ.pop(STOP_EVENT, None)) is None:
         return
+    signal.signal(signal.SIGBREAK, signal.SIG_IGN)  # Unlike Ctrl-C, it also reaches a new process group.
     event = _create_event(None, True, False, name)  # This opens the event of the parent.
 
     def wait() -> None:

@@ -7,12 +7,11 @@ import sys
 assert sys.platform == "win32", "type checkers skip the rest of this module on other systems"
 
 import asyncio
-import signal
 from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager, closing, suppress
 from typing import Final, Literal
 
-from ...aio.system.windows_processes import ProcessTree
+from ...aio.system.windows_processes import ProcessTree, ctrl_c_left_to_child
 from . import ctrl_c
 from .children import Outcome
 from .exits import Failed
@@ -51,7 +50,7 @@ async def supervised(
 ) -> AsyncGenerator[Child]:
     """Start a command. All its processes are stopped at the end of the block. Raises Failed.
 
-    grace_s: how long the command may take to end, if it can know that it should. Otherwise it is killed at once.
+    grace_s: how long a node may take to end. Another command cannot be asked to end, so it is killed at once.
     gets_signals: True: it gets Ctrl-C from the console. False: it is a node that has called `stop_when_asked`.
     """
     try:
@@ -63,17 +62,21 @@ async def supervised(
         try:
             yield child
         finally:
-            processes.ask_to_stop()
-            if not gets_signals or signal.SIGINT in ctrl_c.received:
+            if not gets_signals:
+                processes.ask_to_stop()
                 await _until(lambda: child.is_over, grace_s)
             processes.kill()
             await _until(lambda: not processes.has_processes, KILL_S)
 
 
 async def run_server(command: Sequence[str], variables: Mapping[str, str], grace_s: float) -> int:
-    """Run a command, and return its exit code. Raises Failed if it cannot be started."""
-    async with supervised(command, variables, "server", grace_s) as child:
-        return (await child.wait()).code
+    """Run a command, and return its exit code. Raises Failed if it cannot be started.
+
+    As at a terminal of POSIX, the command alone decides whether Ctrl-C ends it.
+    """
+    with ctrl_c_left_to_child(ctrl_c.received.add):
+        async with supervised(command, variables, "server", grace_s) as child:
+            return (await child.wait()).code
 
 
 async def _until(condition: Callable[[], bool], timeout_s: float) -> None:
