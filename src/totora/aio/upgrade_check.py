@@ -16,7 +16,6 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, replace
 from os import PathLike
 from pathlib import Path
-from tempfile import TemporaryDirectory
 from types import UnionType
 from typing import Any, Final, NoReturn, Self, TypeAlias
 
@@ -45,6 +44,7 @@ from .server.apply.local_machine import LocalMachine, LocalObjects
 from .server.stored.local import LocalStored
 from .service import Service
 from .system.disk import RealDisk
+from .system.files import temporary_directory
 from .system.machine_directory import MACHINE_DIRECTORY
 from .system.real import real_ports
 
@@ -109,7 +109,7 @@ def check_upgrade(
     Raises ConfigurationError, which lists all missing declarations as code, and StorageError, OSError.
     """
     execute_on = objects.settings.execute_on if isinstance(objects, Service) else None
-    with TemporaryDirectory(prefix="totora-check-") as folder:
+    with temporary_directory("totora-check-") as folder:
         copy = Path(folder, "data")
         id, index = _copy(Path(source), copy)
         node: _Node = _DryRunNode(

@@ -13,13 +13,14 @@ from contextlib import contextmanager, suppress
 from functools import partial
 from inspect import Parameter, signature
 from pathlib import Path
-from tempfile import TemporaryDirectory, mkdtemp
+from tempfile import mkdtemp
 from typing import Any, Final, NamedTuple, TypeVar, cast
 
 import msgspec
 
 from ..aio.server.stored.data import Commands, Executed, Run, StoredData
 from ..aio.server.stored.hooks import require_usable
+from ..aio.system.files import temporary_directory
 from ..core.rules import RULES
 from ..errors import CommandFailed, ConfigurationError
 from ..machines.program.signature import signature_of
@@ -62,7 +63,7 @@ def check_stored_machine(
     Raises AssertionError with the error and its remedy, and ConfigurationError if a node would refuse the machine, or if
     the arguments cannot show an error. Other errors are those of the machine.
     """
-    with TemporaryDirectory(prefix="totora-check-") as folder, ThreadPoolExecutor(1) as thread:
+    with temporary_directory("totora-check-") as folder, ThreadPoolExecutor(1) as thread:
         _Check(make, list(commands), list(queries), Path(folder), thread).run()
 
 

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Final
 
 from ..aio.system.disk import sync_directory
-from ..aio.system.files import file_calls
+from ..aio.system.files import file_calls, remove_if_present
 
 FILE_NAME: Final = "state.sqlite"
 
@@ -81,18 +81,18 @@ class DatabaseFile:
                 yield connection
             file_calls.replace(self._incomplete, self._complete)
         finally:
-            self._incomplete.unlink(missing_ok=True)
+            remove_if_present(self._incomplete)
 
     def settle(self) -> None:
         """Remove an incomplete replacement, and put a complete one in place. No connection may be open."""
-        self._incomplete.unlink(missing_ok=True)
+        remove_if_present(self._incomplete)
         if not self._complete.exists():
             return
         # The old file may be corrupt without its WAL, and the new one would be corrupt with it.
         # So each step must be on the disk before the next one.
         self._sync_directory()
         for suffix in ("-wal", "-shm", "-journal"):
-            self.path.with_name(FILE_NAME + suffix).unlink(missing_ok=True)
+            remove_if_present(self.path.with_name(FILE_NAME + suffix))
         self._sync_directory()
         file_calls.replace(self._complete, self.path)
         self._sync_directory()

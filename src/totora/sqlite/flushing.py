@@ -14,6 +14,8 @@ from pathlib import Path
 from threading import Event
 from typing import Final
 
+from ..aio.system.files import CLOSE_RELEASES_ALL_LOCKS, file_calls
+
 SYNC_BYTES: Final = 16 << 20
 """A file that grows is synced after this much, so that the syncs of the log do not wait for one long flush."""
 LARGE_WAL_BYTES: Final = 128 << 20
@@ -65,16 +67,20 @@ class Flushing:
 
     def close(self) -> None:
         """Call this after all connections of totora are closed."""
+        if self._descriptor is None:
+            return
         # The last connection removes the WAL. Any other one may be in this process, and must keep its locks.
-        if self._descriptor is not None and not self._wal.exists():
-            os.close(self._descriptor)
-            self._descriptor = None
+        if CLOSE_RELEASES_ALL_LOCKS and self._wal.exists():
+            return
+        os.close(self._descriptor)
+        self._descriptor = None
 
 
 def _try_to_open(path: Path) -> int | None:
     """No data depends on these syncs, so a shortage of descriptors does not stop the node."""
     try:
-        return os.open(path, os.O_RDWR)
+        # On Windows, `os.open` would choose the text mode, which removes a last byte 26 from the file.
+        return file_calls.open(str(path), os.O_RDWR)
     except OSError:
         return None
 

@@ -6,19 +6,39 @@ itself, so that a write costs no further call.
 
 from __future__ import annotations
 
+import gc
 import os
+import shutil
 import sys
+from collections.abc import Generator
+from contextlib import contextmanager, suppress
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import Final
 
-__all__ = ["BINARY", "file_calls", "free_bytes", "lock_file", "read_locked_file"]
+from .platforms import IS_POSIX
+
+__all__ = [
+    "BINARY",
+    "CLOSE_RELEASES_ALL_LOCKS",
+    "file_calls",
+    "free_bytes",
+    "lock_file",
+    "read_locked_file",
+    "remove_if_present",
+    "remove_tree",
+    "temporary_directory",
+]
 
 BINARY: Final[int] = getattr(os, "O_BINARY", 0)
 """A flag for `os.open`. Without it, Windows converts the ends of lines, and takes the byte 26 for the end of the file."""
 
+CLOSE_RELEASES_ALL_LOCKS: Final = IS_POSIX
+"""Whether closing any descriptor of a file releases the locks that SQLite holds on it in this process."""
+
 if sys.platform == "win32":
     from . import windows_files as file_calls
-    from .windows_files import free_bytes, lock_file, read_locked_file
+    from .windows_files import free_bytes, lock_file, read_locked_file, remove_tree
 else:
     import fcntl
 
@@ -35,3 +55,27 @@ else:
     def read_locked_file(path: Path) -> bytes:
         """The content of a file, even if a database has locked parts of it."""
         return path.read_bytes()
+
+    def remove_tree(directory: Path) -> None:
+        shutil.rmtree(directory)
+
+
+def remove_if_present(path: str | Path) -> None:
+    with suppress(FileNotFoundError):
+        file_calls.unlink(path)
+
+
+@contextmanager
+def temporary_directory(prefix: str) -> Generator[str]:
+    """A directory that is removed after the block. Windows cannot remove open files, so those stay without an error.
+
+    For example, a stored machine need not have `close`.
+    """
+    directory = TemporaryDirectory(prefix=prefix, ignore_cleanup_errors=not IS_POSIX)
+    try:
+        yield directory.name
+    finally:
+        directory.cleanup()
+        if os.path.exists(directory.name):
+            gc.collect()  # This closes the files of objects that nobody uses any more.
+            directory.cleanup()

@@ -37,6 +37,7 @@ _OPEN_EXISTING: Final = 3
 _OPEN_ALWAYS: Final = 4
 _ATTRIBUTE_NORMAL: Final = 0x80
 _LOCK_VIOLATION: Final = 33
+_DIRECTORY_NOT_EMPTY: Final = 145
 _INVALID_HANDLE: Final = HANDLE(-1).value
 
 _KERNEL: Final = ctypes.WinDLL("kernel32", use_last_error=True)
@@ -91,11 +92,19 @@ def unlink(path: str | Path) -> None:
     _displace(path, lambda: os.unlink(path))
 
 
+def remove_tree(directory: Path) -> None:
+    _displace(directory, lambda: shutil.rmtree(directory))
+
+
 def _displace(path: str | Path, operation: Callable[[], None]) -> None:
     """Repeat an operation that removes this file, until the file is neither open nor read-only."""
     for _ in range(ATTEMPTS_MAX - 1):
-        with suppress(PermissionError):
+        try:
             return operation()
+        except OSError as error:
+            # A deleted file stays in its directory until the last program has closed it.
+            if not isinstance(error, PermissionError) and error.winerror != _DIRECTORY_NOT_EMPTY:
+                raise
         with suppress(OSError):  # The last attempt reports the reason.
             os.chmod(path, stat.S_IREAD | stat.S_IWRITE)
         time.sleep(RETRY_S)

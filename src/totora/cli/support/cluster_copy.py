@@ -7,11 +7,11 @@ from collections.abc import Generator
 from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
-from tempfile import TemporaryDirectory
 
 from ...aio.remote.backup import back_up
 from ...aio.remote.diagnosis import by_history
 from ...aio.system.disk import RealDisk
+from ...aio.system.files import temporary_directory
 from ...aio.system.real import real_ports
 from ...errors import Unavailable
 from ...storage.backup import BackupWriter
@@ -38,7 +38,7 @@ def copy_of_cluster(options: ClusterOptions, *, history: bool = False) -> Genera
         except Unavailable as error:
             raise Failed(await why_failed(options, error)) from error
 
-    with TemporaryDirectory(prefix="totora-copy-") as folder:
+    with temporary_directory("totora-copy-") as folder:
         run(partial(copy, folder), "in order")
         with _exiting_on_sigterm():
             yield Path(folder, "cluster.backup")

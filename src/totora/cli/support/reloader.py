@@ -9,20 +9,19 @@ from __future__ import annotations
 import asyncio
 import json
 import os
-import shutil
 import sys
 import traceback
 from collections.abc import Generator, Iterable, Mapping, Sequence
 from contextlib import AsyncExitStack, aclosing, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
-from tempfile import TemporaryDirectory
 from typing import Final
 
 import click
 
 from ...aio.host.user_code.program import LIBRARIES
 from ...aio.system.breakpoints import SHARED_BYTES
+from ...aio.system.files import file_calls, remove_tree, temporary_directory
 from ...aio.system.platforms import command_that_sets
 from ...environment import DEV_CLOCK
 from ...errors import ConfigurationError
@@ -102,8 +101,7 @@ async def run_with_reloads(command: Sequence[str], grace_s: float, variables: Ma
 
     Raises Failed.
     """
-    # Windows cannot delete the file of the clock while a client in another terminal uses it.
-    with TemporaryDirectory(prefix="totora-dev-", ignore_cleanup_errors=True) as path:
+    with temporary_directory("totora-dev-") as path:
         (clock := Path(path, "clock")).write_bytes(bytes(SHARED_BYTES))
         os.environ[DEV_CLOCK] = str(clock)
         async with aclosing(_Reloader(DevDirectory(Path(path)))) as reloader:
@@ -177,12 +175,14 @@ class _Reloader:
         data = self._directory.data
         if not data.exists():
             return False
-        old = data.rename(data.with_suffix(".old"))
+        old = data.with_suffix(".old")
+        file_calls.replace(data, old)
         if await self.restart() is None:
-            shutil.rmtree(old)
+            remove_tree(old)
             return True
-        shutil.rmtree(data, ignore_errors=True)
-        old.rename(data)
+        if data.exists():
+            remove_tree(data)
+        file_calls.replace(old, data)
         return False
 
 
