@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import ntpath
+import re
 import shlex
 import sys
 from collections.abc import Mapping
@@ -10,6 +12,8 @@ from typing import Final
 from ...errors import ConfigurationError
 
 IS_POSIX: Final = sys.platform != "win32"
+
+_FORBIDDEN_IN_NAMES: Final = re.compile(r'[<>:"|?*]')
 
 
 def posix_refusal(what: str) -> str:
@@ -28,3 +32,20 @@ def command_that_sets(variables: Mapping[str, str]) -> str:
         return "export " + " ".join(f"{name}={shlex.quote(value)}" for name, value in variables.items())
     escaped = {name: value.replace("'", "''") for name, value in variables.items()}
     return "; ".join(f"$env:{name}='{value}'" for name, value in escaped.items())
+
+
+def portable_source(source: bytes) -> bytes:
+    """Source code as a checkout on Linux has it: Git for Windows ends lines with CR LF.
+
+    On POSIX it stays as it is, because data directories contain fingerprints of the unchanged bytes.
+    """
+    return source if IS_POSIX else source.replace(b"\r\n", b"\n")
+
+
+def forbidden_character(path: str) -> str | None:
+    """One that the name of a file cannot have on this system. After a colon, NTFS would write to a hidden stream."""
+    if IS_POSIX:
+        return None
+    _, without_drive = ntpath.splitdrive(path)
+    found = _FORBIDDEN_IN_NAMES.search(without_drive)
+    return found[0] if found else None

@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import asyncio
+import errno
+import io
 import os
 import select
 import stat
+import sys
 from collections.abc import AsyncIterator
 from contextlib import closing
 from functools import partial
-from typing import Final
+from typing import Any, Final, TextIO
 
 from .platforms import IS_POSIX
 from .worker import ThreadWorker, on_worker
@@ -39,6 +42,38 @@ def write_all(descriptor: int, data: bytes) -> None:
             data = data[_write(descriptor, data) :]
         except BlockingIOError:  # Another process that shares the pipe has made it non-blocking.
             select.select((), (descriptor,), ())
+
+
+def adapt_standard_output() -> None:
+    """For Windows: make stdout and stderr behave as on POSIX if they are redirected. Call this before any output."""
+    sys.stdout = _adapted(sys.stdout)
+    sys.stderr = _adapted(sys.stderr)
+
+
+def _adapted(stream: TextIO) -> TextIO:
+    if not isinstance(stream, io.TextIOWrapper) or stream.isatty():
+        return stream
+    raw = _RedirectedOutput(stream.fileno(), "w", closefd=False)
+    # Python would choose the ANSI code page, which lacks most characters.
+    encoding = stream.encoding if os.environ.get("PYTHONIOENCODING") else "utf-8"
+    return io.TextIOWrapper(
+        raw if stream.write_through else io.BufferedWriter(raw),
+        encoding,
+        line_buffering=stream.line_buffering,
+        write_through=stream.write_through,
+    )
+
+
+class _RedirectedOutput(io.FileIO):
+    """Windows reports EINVAL if the reader of a pipe has gone. Only here can that be told from other errors."""
+
+    def write(self, data: Any, /) -> int:
+        try:
+            return super().write(data)
+        except OSError as error:
+            if error.errno == errno.EINVAL:
+                raise BrokenPipeError(errno.EPIPE, os.strerror(errno.EPIPE)) from error
+            raise
 
 
 class Source:

@@ -34,7 +34,7 @@ from ..etcd.members import data_directory, founders
 from ..support.cluster_copy import nodes_to_copy
 from ..support.cluster_options import ClusterOptions, cluster_options
 from ..support.exits import Failed
-from ..support.options import INDEX, json_option, parse_address, parse_nodes
+from ..support.options import INDEX, OutputPath, json_option, parse_address, parse_nodes
 from ..support.points import point_option
 from ..support.running import new_client, run, why_failed
 from ..support.text import ADD_OTHERS, NEW_NUMBERS, count, to_json
@@ -53,7 +53,7 @@ _SALVAGED: Final = (
 
 
 @click.command()
-@click.argument("file", type=click.Path(path_type=Path))
+@click.argument("file", type=OutputPath(path_type=Path))
 @click.option(
     "--id", "node_id", type=INDEX, metavar="N", help="Copy from this node. Default: any node that answers."
 )
@@ -146,7 +146,7 @@ class _RestoreCommand(click.Command):
 @click.option(
     "--data",
     "--data-dir",
-    type=click.Path(path_type=Path),
+    type=OutputPath(path_type=Path),
     metavar="DIRECTORY",
     help="New data directory. It must be empty or not exist. Default without --id: <name>.etcd.",
 )

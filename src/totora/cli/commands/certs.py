@@ -12,7 +12,7 @@ import click
 
 from ...types import Address, NodeId
 from ..support.exits import Failed
-from ..support.options import json_option, nodes_option
+from ..support.options import OutputPath, json_option, nodes_option
 from ..support.text import escape, to_json
 
 _HELP: Final = """Create NAME.pem and NAME.key for each name, and a CA if the directory has none.
@@ -37,7 +37,7 @@ Keys are never replaced. Keep ca.key away from the hosts: it gives full access t
 @click.option(
     "--dir",
     "directory",
-    type=click.Path(path_type=Path, file_okay=False),
+    type=OutputPath(path_type=Path, file_okay=False),
     default="certs",
     show_default=True,
     help="Directory of the CA and the certificates.",

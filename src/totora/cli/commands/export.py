@@ -7,7 +7,7 @@ import os
 import sys
 import tempfile
 from collections.abc import AsyncIterator, Callable, Generator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 from typing import IO, TypeAlias
@@ -16,7 +16,7 @@ import click
 
 from ...aio.past import execute
 from ...aio.points import Point, Wanted
-from ...aio.system.files import file_calls
+from ...aio.system.files import file_calls, remove_if_present
 from ...machines.objects import Objects
 from ...machines.program.records.lacked import lacked_in_values
 from ...machines.program.records.sources import Record, Source, sources_of
@@ -29,6 +29,7 @@ from ..records.omissions import lacked_note, omitted, omitted_state
 from ..records.sqlite_file import require_no_journal, sqlite_file
 from ..support.cluster_options import ClusterOptions, cluster_options
 from ..support.exits import Failed
+from ..support.options import OutputPath
 from ..support.points import NO_SOURCE, point_option, source_option, source_with
 from ..support.progress import Progress
 from ..support.running import run
@@ -39,7 +40,7 @@ _Page: TypeAlias = Sequence[tuple[Source, Record]]
 
 
 @click.command()
-@click.argument("file", type=click.Path(dir_okay=False, allow_dash=True), default="-")
+@click.argument("file", type=OutputPath(dir_okay=False, allow_dash=True), default="-")
 @objects_option
 @click.option(
     "--only",
@@ -51,7 +52,7 @@ _Page: TypeAlias = Sequence[tuple[Source, Record]]
 @click.option(
     "--sqlite",
     metavar="FILE",
-    type=click.Path(dir_okay=False),
+    type=OutputPath(dir_okay=False),
     help="Write an SQLite file instead, with a table for each Table and a column for each field. It cannot be imported.",
 )
 @click.option("--force", is_flag=True, help="Replace FILE if it exists, once the export is complete.")
@@ -194,5 +195,4 @@ def _output(file: str, *, may_replace: bool) -> Generator[IO[bytes]]:
             os.fsync(descriptor)
         file_calls.replace(part, path)
     finally:
-        with suppress(FileNotFoundError):
-            file_calls.unlink(part)
+        remove_if_present(part)

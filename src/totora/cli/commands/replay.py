@@ -9,7 +9,7 @@ import click
 from ...player import Failure, make_page
 from ...trace.check import Verdict, check_trace
 from ..support.exits import Failed
-from ..support.options import json_option
+from ..support.options import OutputPath, json_option
 from ..support.text import count, escape, to_json
 
 
@@ -17,7 +17,7 @@ from ..support.text import count, escape, to_json
 @click.argument("trace", type=click.Path(path_type=Path, dir_okay=False))
 @click.option(
     "--output",
-    type=click.Path(path_type=Path, dir_okay=False),
+    type=OutputPath(path_type=Path, dir_okay=False),
     metavar="FILE",
     help="The page to write. Default: the name of the trace, with .html.",
 )

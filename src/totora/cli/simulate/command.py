@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from ...sim.faults import FAULTS
 from ...sim.shrink import Case
 from ...sim.simulation import Plan, WorkloadName
-from ..support.options import Seeds, json_option
+from ..support.options import OutputPath, Seeds, json_option
 from .runs import print_faults, read_case, replay, run_campaign, unknown_kinds
 
 WORKLOADS: Final = get_args(WorkloadName)
@@ -93,7 +93,7 @@ OF_A_REPLAY: Final = ("trace", "history")
 )
 @click.option(
     "--ledger",
-    type=click.Path(path_type=Path, dir_okay=False),
+    type=OutputPath(path_type=Path, dir_okay=False),
     metavar="FILE",
     help="Record finished seeds in FILE, and skip them next time.",
 )
@@ -119,13 +119,13 @@ OF_A_REPLAY: Final = ("trace", "history")
 )
 @click.option(
     "--trace",
-    type=click.Path(path_type=Path, dir_okay=False),
+    type=OutputPath(path_type=Path, dir_okay=False),
     metavar="FILE",
     help="With --replay: write a trace of all nodes.",
 )
 @click.option(
     "--history",
-    type=click.Path(path_type=Path, dir_okay=False),
+    type=OutputPath(path_type=Path, dir_okay=False),
     metavar="FILE",
     help="With --replay: write the history of the kv clients.",
 )

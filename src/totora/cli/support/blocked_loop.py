@@ -13,6 +13,9 @@ from ...aio.system.native_threads import new_lock, unpatched
 BLOCKED_S: Final = 1.0
 """A wrapper may forward a signal that the process has got itself, so a second one alone is no reason to skip the clean-up."""
 
+PRINT_S: Final = 0.5
+"""How long the message may delay the exit."""
+
 _MESSAGE: Final = b"totora: ends without clean-up after a second signal, because a call does not return\n"
 
 _heard: Final = Counter[asyncio.AbstractEventLoop]()
@@ -34,8 +37,21 @@ def _leave_if_blocked(loop: asyncio.AbstractEventLoop, number: int) -> None:
         while True:
             loop.call_soon_threadsafe(answer.release)
             if not answer.acquire(True, BLOCKED_S) and loop.is_running():
-                with suppress(OSError):
-                    if unpatched("select", "select")((), (2,), (), 0)[1]:  # Its reader may be stalled.
-                        os.write(2, _MESSAGE)
+                _print_message()
                 os._exit(128 + number)
             unpatched("time", "sleep")(BLOCKED_S / 10)
+
+
+def _print_message() -> None:
+    """The reader of stderr may be stalled, and Windows cannot tell that in advance. So another thread writes."""
+    written = new_lock()
+    written.acquire()
+
+    def write() -> None:
+        with suppress(OSError):
+            os.write(2, _MESSAGE)
+        written.release()
+
+    with suppress(RuntimeError):  # No further thread can start.
+        unpatched("_thread", "start_new_thread")(write, ())
+        written.acquire(True, PRINT_S)

@@ -18,6 +18,7 @@ from .discovery import discovered, listed
 from .listeners import ListenerOptions, listener_options
 from .options import (
     INDEX,
+    OutputPath,
     Seconds,
     Security,
     bind_option,
@@ -99,7 +100,7 @@ def node_options(command: Callable[..., None]) -> Callable[..., None]:
             discovery_options,
             click.option(
                 "--data",
-                type=click.Path(path_type=Path),
+                type=OutputPath(path_type=Path),
                 metavar="DIRECTORY",
                 help="Data directory, created if necessary. Without it, node and serve keep the log only in memory.",
             ),

@@ -35,6 +35,17 @@ F = TypeVar("F", bound=Callable[..., Any])
 SECONDS_MAX: Final = 1e6
 
 
+class OutputPath(click.Path):
+    """A file or directory that the command may create."""
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        from ...aio.system.platforms import forbidden_character  # `--help` starts faster without `aio`.
+
+        if (character := forbidden_character(str(value))) is not None:
+            self.fail(f"Windows does not allow {character!r} in the name of a file", param, ctx)
+        return super().convert(value, param, ctx)
+
+
 class _Number(click.IntRange):
     name = "number"  # It is in the error message for text.
 

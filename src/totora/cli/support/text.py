@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import json
 import os
+import re
+import sys
 from collections.abc import Container, Sequence
 from typing import Final, TextIO
 
@@ -34,6 +37,11 @@ _ESCAPES: Final = (
 
 _JSON_ESCAPES: Final = {code: f"\\u{code:04x}" for code in (*range(127, 160), *_TURNS, *_BREAKS)}
 
+IS_JSON_ASCII: Final[bool] = sys.platform == "win32"
+"""PowerShell decodes the output of a program with a code page. This is not in `aio.system`, which `--help` does not load."""
+
+_NOT_ASCII: Final = re.compile(r"[^\x00-\x7f]+")
+
 
 def escape(text: str) -> str:
     """Escape control characters, so that the text stays on one line and cannot control the terminal."""
@@ -45,7 +53,10 @@ def to_json(value: object) -> str:
 
     Characters that control a terminal or that some programs treat as line ends are escaped.
     """
-    return dump(value).decode().translate(_JSON_ESCAPES)
+    text = dump(value).decode().translate(_JSON_ESCAPES)
+    if IS_JSON_ASCII:
+        return _NOT_ASCII.sub(lambda found: json.dumps(found[0]).strip('"'), text)
+    return text
 
 
 def count(number: int, one: str, many: str | None = None) -> str:

@@ -23,6 +23,7 @@ from zipimport import zipimporter
 
 from ....machines.classes.columns import declared_members
 from ....schema.models import is_model
+from ...system.platforms import portable_source
 from .references import each_once, loaded_by, module_of, names_in, variables_of, wrapped_by
 
 LIBRARY_ONLY: Final = 1
@@ -206,9 +207,10 @@ def _source_of(module: str) -> bytes:
     """The source of a module, which may be in a zip file. Empty: it has none."""
     file, _, loader, _ = _locate(module)
     try:
-        return loader.get_data(file) if isinstance(loader, zipimporter) else Path(file).read_bytes()
+        source = loader.get_data(file) if isinstance(loader, zipimporter) else Path(file).read_bytes()
     except OSError:
         return b""
+    return portable_source(source)
 
 
 @lru_cache(maxsize=64)
