@@ -1,12 +1,14 @@
 """The parts of the support for Windows that Linux can run. `make test-windows` tests the rest."""
 
 import asyncio
+import json
 import shlex
 import socket
 import subprocess
 import sys
 import threading
 from dataclasses import replace
+from types import ModuleType
 
 import pytest
 
@@ -14,9 +16,12 @@ from support.ports import free_addresses
 from support.waiting import HANG_S, eventually, run
 from tests.nodes import QUICK
 from totora import Node
+from totora.aio.host.user_code.program import fingerprint_of
 from totora.aio.system.clock import LoopClock
-from totora.aio.system.platforms import command_that_sets
+from totora.aio.system.platforms import command_that_sets, forbidden_character
 from totora.aio.system.sockets import for_event_loop
+from totora.cli.support.text import to_json
+from totora.sqlite.scripts import Scripts
 
 
 class LoopWithoutReaders(asyncio.SelectorEventLoop):
@@ -80,6 +85,44 @@ def test_variables_are_quoted_for_the_shell(monkeypatch):
     assert shlex.split(command_that_sets(variables)) == ["export", "A=1=host:7", "B=Ann's files"]
     monkeypatch.setattr("totora.aio.system.platforms.IS_POSIX", False)
     assert command_that_sets(variables) == "$env:A='1=host:7'; $env:B='Ann''s files'"
+
+
+def test_json_is_ascii_only_on_windows(monkeypatch):
+    value = {"größe": '"数据" \\😀'}
+    assert "数据" in to_json(value)
+    monkeypatch.setattr("totora.cli.support.text.IS_JSON_ASCII", True)
+    assert json.loads(to_json(value).encode("ascii")) == value
+
+
+def test_only_windows_forbids_characters_in_names(monkeypatch):
+    assert forbidden_character("at-12:30?") is None
+    monkeypatch.setattr("totora.aio.system.platforms.IS_POSIX", False)
+    for character in '<>:"|?*':
+        assert forbidden_character(f"C:\\backups\\at{character}noon") == character
+    for path in ("C:\\backups\\noon", "\\\\?\\C:\\noon", "\\\\host\\share\\noon", "-"):
+        assert forbidden_character(path) is None
+
+
+def test_program_with_cr_lf_on_windows_is_the_one_with_lf_on_linux(tmp_path, monkeypatch):
+    module = ModuleType("line_ends")
+    module.__file__ = str(tmp_path / "line_ends.py")
+    monkeypatch.setitem(sys.modules, module.__name__, module)
+    machine = type("Machine", (), {"__module__": module.__name__})
+
+    def fingerprint(end):
+        (tmp_path / "line_ends.py").write_bytes(b"class Machine:" + end + b"    pass" + end)
+        return fingerprint_of([machine])
+
+    on_linux = fingerprint(b"\n")
+    assert fingerprint(b"\r\n") != on_linux, "released versions have stored this fingerprint"
+    monkeypatch.setattr("totora.aio.system.platforms.IS_POSIX", False)
+    assert fingerprint(b"\r\n") == on_linux
+
+
+def test_line_ends_do_not_change_the_checksum_of_sql_scripts():
+    script = "CREATE TABLE rows( -- all\n  name TEXT\n);\n"
+    with_lf, with_cr_lf = (Scripts("Shop", script.replace("\n", end), {}) for end in ("\n", "\r\n"))
+    assert with_lf.checksum(1) == with_cr_lf.checksum(1)
 
 
 @pytest.mark.ci

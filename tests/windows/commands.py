@@ -99,6 +99,17 @@ def test_dev_reloads_and_leaves_no_process_if_it_is_killed(tmp_path):
     eventually_in_thread("the ports are free", lambda: can_bind(node) and can_bind(server))
 
 
+def test_dev_resets_a_state_that_the_new_code_does_not_fit(tmp_path):
+    server = 'import shop, time; print("has", shop.inventory.add.wait("pear", 5)); time.sleep(600)'
+    log = tmp_path / "log"
+    with running(log, "run", "shop:service", "--dev", "--", "python", "-u", "-c", server):
+        wait_for_text(log, "has 5")
+        (tmp_path / "shop.py").write_text(SHOP.replace("stock", "renamed"))
+        wait_for_text(log, "listens on", count=2)
+        wait_for_text(log, "the state is empty now")
+        wait_for_text(log, "has 5", count=2)
+
+
 def test_data_of_a_service_is_changed_exported_and_restored(tmp_path):
     nodes = listed(free_addresses(1))
     address = nodes.removeprefix("1=")
@@ -130,6 +141,66 @@ def test_append_reads_pipes_and_files_as_they_are(tmp_path):
         totora("append", "--nodes", nodes, stdin="d\ne\n")
         lines = in_process("log", "--nodes", nodes, "--json").stdout.splitlines()
     assert [json.loads(line)["value"] for line in lines] == ["a\x1ab", "c", "d", "e"]
+
+
+def test_pipes_carry_utf_8_and_may_be_closed(tmp_path, monkeypatch):
+    monkeypatch.delenv("PYTHONIOENCODING", raising=False)
+    nodes = listed(free_addresses(1))
+    log = tmp_path / "log"
+    text = "Größe 数据 " + "x" * 200
+
+    def first_line(*words):
+        pipe = subprocess.PIPE
+        command = [*TOTORA, "log", "--nodes", nodes, *words]
+        with subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=pipe, stderr=pipe) as process:
+            line = process.stdout.readline()
+            process.stdout.close()
+            assert process.stderr.read() == b""
+        assert process.returncode == 1
+        return line
+
+    with running(log, "node", "--id", "1", "--nodes", nodes):
+        wait_for_text(log, "became the leader")
+        lines = f"{text}\r\n".encode() * 2_000
+        subprocess.run([*TOTORA, "append", "--nodes", nodes], input=lines, capture_output=True, check=True)
+        assert text in first_line().decode("utf-8")
+        assert json.loads(first_line("--json").decode("ascii"))["value"] == text
+
+
+def test_second_signal_ends_a_blocked_loop_with_a_message():
+    program = """
+import asyncio, time
+from totora.cli.support.blocked_loop import count_signal
+
+async def main():
+    for _ in range(2):
+        count_signal(asyncio.get_running_loop(), 2)
+    time.sleep(600)
+
+asyncio.run(main())
+"""
+    ended = subprocess.run(
+        [sys.executable, "-c", program], capture_output=True, timeout=4 * HANG_S, check=False
+    )
+    assert ended.returncode == 130
+    assert b"ends without clean-up" in ended.stderr
+
+
+@pytest.mark.parametrize(
+    "words",
+    [
+        "backup",
+        "export",
+        "export --sqlite",
+        "restore file --data",
+        "replay file --output",
+        "simulate --trace",
+        "node --data",
+    ],
+)
+@pytest.mark.parametrize("name", ["a?b", "at-12:30"])
+def test_name_that_windows_forbids_is_refused(words, name):
+    assert "Windows does not allow" in in_process(*words.split(), name, code=2).stderr
 
 
 def test_demo_loses_no_line():

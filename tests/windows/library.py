@@ -4,7 +4,9 @@ import asyncio
 import importlib
 import os
 import pkgutil
+import signal
 import socket
+import sqlite3
 import struct
 import subprocess
 import sys
@@ -25,10 +27,15 @@ from tests.sqlite.shop import Ledger
 from tests.windows.programs import README
 from totora import Client, ConfigurationError, Node, Service
 from totora.aio.system.disk import RealDisk
-from totora.aio.system.files import read_locked_file
+from totora.aio.system.files import read_locked_file, remove_tree, temporary_directory
+from totora.cli.support import ctrl_c, running
+from totora.cli.support.exits import Interrupted
+from totora.cli.support.windows_children import run_server
 from totora.monitoring import Monitor
 from totora.objects import Counter
 from totora.sim import check_stored_machine
+from totora.sqlite.files import DatabaseFile
+from totora.sqlite.flushing import Flushing
 
 SMALL_FILES = replace(QUICK, segment_bytes=1 << 16, snapshot_bytes=1 << 14, request_timeout_s=HANG_S)
 LOOPS = {"default": asyncio.ProactorEventLoop, "selector": asyncio.SelectorEventLoop}
@@ -194,3 +201,106 @@ def test_node_of_a_closed_event_loop_gives_up_its_port_and_threads(tmp_path):
         )
 
     run(scenario())
+
+
+class WithoutClose:
+    def open(self, directory):
+        self.db = sqlite3.connect(directory / "total.db", check_same_thread=False)
+        self.db.executescript(
+            "CREATE TABLE IF NOT EXISTS total(id PRIMARY KEY, value, applied);"
+            "INSERT OR IGNORE INTO total VALUES (1, 0, 0);"
+        )
+
+    def applied_index(self) -> int:
+        return self.db.execute("SELECT applied FROM total").fetchone()[0]
+
+    def apply(self, amount: int, index: int) -> int:
+        with self.db:
+            self.db.execute("UPDATE total SET value = value + ?, applied = ?", (amount, index))
+        return self.query(None)
+
+    def query(self, _: None) -> int:
+        return self.db.execute("SELECT value FROM total").fetchone()[0]
+
+
+def test_machine_needs_no_close(tmp_path, monkeypatch):
+    monkeypatch.setattr("tempfile.tempdir", str(tmp_path))
+    machines = []
+
+    def make():
+        machines.append(WithoutClose())
+        return machines[-1]
+
+    async def scenario():
+        async with Node(1, free_addresses(1), machine=make()) as node:
+            assert await node.apply(5) == 5
+
+    try:
+        check_stored_machine(make, [1, 2], [None])
+        run(scenario())
+    finally:
+        for machine in machines:
+            if hasattr(machine, "db"):
+                machine.db.close()
+
+
+@pytest.mark.filterwarnings("ignore::ResourceWarning")
+def test_temporary_directory_is_removed_if_only_garbage_has_a_file_open():
+    with temporary_directory("totora-test-") as folder:
+        cycle = [sqlite3.connect(os.path.join(folder, "file"))]
+        cycle[0].execute("CREATE TABLE rows(a)")
+        cycle.append(cycle)
+        del cycle
+    assert not os.path.exists(folder)
+
+
+@pytest.mark.parametrize("remove", [remove_tree, lambda folder: DatabaseFile(folder).settle()])
+def test_removal_waits_for_a_program_that_reads_the_file(remove, tmp_path, monkeypatch):
+    file = tmp_path / "data" / "state.sqlite.incomplete"
+    file.parent.mkdir()
+    with file.open("w") as scanner:
+        monkeypatch.setattr("time.sleep", lambda _: scanner.close())
+        remove(file.parent)
+        assert scanner.closed
+    assert not file.exists()
+
+
+def test_flushing_keeps_the_last_byte_and_leaves_no_file_open(tmp_path, monkeypatch):
+    monkeypatch.setattr("totora.sqlite.flushing.SYNC_BYTES", 1)
+    monkeypatch.setattr("totora.sqlite.flushing.LARGE_WAL_BYTES", 1)
+    files = [tmp_path / "db", tmp_path / "db-wal"]
+    for file in files:
+        file.write_bytes(b"page\x1a")
+    flushing = Flushing(files[0])
+    flushing.after_commit()
+    with flushing.during_copy():
+        pass
+    flushing.close()
+    assert [file.read_bytes() for file in files] == [b"page\x1a"] * 2
+    files[1].replace(files[0])
+
+
+def serve_with_signals(program, *numbers):
+    async def scenario():
+        for number in numbers:
+            asyncio.get_running_loop().call_soon(signal.raise_signal, number)
+        return await run_server([sys.executable, "-S", "-c", program], {}, HANG_S)
+
+    return running.run(scenario, "in order")
+
+
+@pytest.fixture
+def signal_handlers(monkeypatch):
+    monkeypatch.setattr(ctrl_c, "received", set())
+    handlers = {number: signal.getsignal(number) for number in (signal.SIGINT, signal.SIGTERM)}
+    yield
+    for number, handler in handlers.items():
+        signal.signal(number, handler)
+
+
+@pytest.mark.usefixtures("signal_handlers")
+def test_command_decides_about_ctrl_c_but_not_about_ctrl_break():
+    assert serve_with_signals("raise SystemExit(7)", signal.SIGINT, signal.SIGINT) == 7
+    assert serve_with_signals("raise KeyboardInterrupt", signal.SIGINT) == 130
+    with pytest.raises(Interrupted):
+        serve_with_signals("import time; time.sleep(600)", signal.SIGBREAK)

@@ -1,9 +1,11 @@
 """Windows together with Linux. These tests run on Linux, and start programs under Wine."""
 
 import json
+import os
 import signal
 import subprocess
 import sys
+from contextlib import suppress
 from functools import partial
 
 import pytest
@@ -32,6 +34,20 @@ async def main():
 
 print(inventory.add.wait("pear", 1))
 asyncio.run(main())
+"""
+
+RELOADING_SERVER = """
+import os, signal, sys, time
+from shop import inventory
+
+heard = []
+signal.signal(signal.SIGINT, lambda *_: heard.append(True))
+for count in (1, 2, 3):
+    os.kill(0, signal.CTRL_C_EVENT)
+    while len(heard) < count:
+        time.sleep(0.05)
+    total = inventory.add.wait("pear", 5)
+sys.exit(total)
 """
 
 
@@ -104,6 +120,32 @@ def test_ctrl_c_stops_the_node_of_dev():
             process.kill()
     assert "node 1 has stopped" in log
     assert "Traceback" not in log
+
+
+def test_dev_survives_a_server_that_sends_ctrl_c_to_its_console(tmp_path):
+    """`uvicorn --reload` does that to restart its worker. Wine has a console only at a terminal."""
+    (tmp_path / "server.py").write_text(RELOADING_SERVER)
+    command = (*WINDOWS_TOTORA, "run", "shop:service", "--dev", "--", "python", "server.py")
+    screen, terminal = os.openpty()
+    os.set_blocking(screen, False)
+    shown = bytearray()
+
+    def has_ended():
+        with suppress(BlockingIOError):
+            shown.extend(os.read(screen, 1 << 16))
+        return process.poll() is not None
+
+    process = subprocess.Popen(
+        command, stdin=terminal, stdout=terminal, stderr=terminal, start_new_session=True
+    )
+    try:
+        eventually_in_thread("totora has ended", has_ended, 4 * HANG_S, 0.1)
+    finally:
+        process.kill()
+        process.wait()
+        os.close(screen)
+        os.close(terminal)
+    assert process.returncode == 15, shown
 
 
 def test_seed_gives_the_same_run_on_both_systems(tmp_path):
