@@ -32,6 +32,7 @@ from ..store.changes import (
     TimerSet,
     TimerTyped,
     TypeAgreed,
+    UnchangedKeys,
 )
 from ..store.containers.rows import CHUNK_MAX
 from ..store.effects import Effects, checked_item
@@ -45,6 +46,7 @@ from .agreement_choice import new_agreement
 from .callers import result_for
 from .hidden_fields import HiddenFields
 from .leader_timers import LeaderTimers
+from .unchanged_keys import unchanged_keys
 
 EFFECTS_BYTES_MAX: Final = 1 << 30
 """The limit for the effects of one request. Every node keeps them in memory until they are complete."""
@@ -62,6 +64,7 @@ class LeaderState:
     counters: the latest IDs, positions and time, by the `id` of their owner.
     keys: the idempotency keys that were used since `settle`.
     changes: those of the current call. command: its name. is_timer: a timer has made it.
+    unchanged: the keys that it has assigned or deleted without a change.
     caller: how that call differs in the release that has sent it, such as the fields that it lacks; None: not at all.
     size_bytes: of all changes so far. room_bytes: how much the current request may add.
     is_uncertain: it has the rows of an import that the nodes may still refuse (`imports`), or the failure of an interrupted
@@ -85,7 +88,10 @@ class LeaderState:
         self._hidden = frozenset[tuple[str, str]]()
         """The classes of which this program lacks stored fields, in the form of `lacked`."""
 
+        self._rules: Final = rules
+
         self.changes: list[Change] = []
+        self.unchanged: tuple[UnchangedKeys, ...] = ()
         self.caller: CallMatch | None = None
         self.command = ""
         self.is_timer = False
@@ -129,9 +135,15 @@ class LeaderState:
         size_bytes = len(checked_item(Effects(changes))) if changes else 0
         row_changes: list[Change] = []
         changed: list[tuple[Draft, Encoded]] = []
+        unchanged: tuple[UnchangedKeys, ...] = ()
         for draft, written in self._as_agreed(changes, encoded):
             before = self.rows[draft.store.table]
             rows = draft.changed(written, before)  # The log gets no row whose bytes stay the same.
+            if draft.missed or (draft.assigned and len(rows) < len(draft.written)):
+                note = unchanged_keys(self._names[draft.store], draft, rows, self._rules)
+                if note is not None:
+                    unchanged += (note,)
+                    size_bytes += len(_ENCODE(note))
             has_taken_copy = draft.rows is not before  # For example by `clear`.
             has_indexes = before.derived is not None
             if not (rows or draft.removed or has_taken_copy or has_indexes):
@@ -153,6 +165,7 @@ class LeaderState:
         if self._agreement is not None and self._agreement.pending:
             self.changes += self._agreement.take_pending()  # A wider type precedes the values that need it.
         self.changes += row_changes
+        self.unchanged = unchanged
         self.keep(changes, changed, staged)
         self.is_changing = False
 
