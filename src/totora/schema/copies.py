@@ -13,11 +13,10 @@ from enum import Enum
 from functools import partial
 from typing import Any, Final, NoReturn, TypeVar
 
-import msgspec
-
 from ..errors import InvalidRequest
 from .depth import TOO_DEEP
-from .type_info import fields_of
+from .models import is_model
+from .type_info import fields_of, set_field
 
 R = TypeVar("R")
 T = TypeVar("T")
@@ -100,9 +99,10 @@ def with_fields(value: Any, convert: Callable[[Any], Any]) -> Any:
     names = fields_of(type(value))
     if not names or (duplicate := copy(value)) is value:
         return value
-    assign = msgspec.structs.force_setattr if isinstance(value, msgspec.Struct) else object.__setattr__
+    # Reading a deprecated field of a model as an attribute would give a warning.
+    get: Any = vars(value).get if is_model(type(value)) else partial(getattr, value)
     for name in names:
-        field = getattr(value, name, None)
+        field = get(name, None)
         if (converted := convert(field)) is not field:
-            assign(duplicate, name, converted)
+            set_field(duplicate, name, converted)
     return duplicate

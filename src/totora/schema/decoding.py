@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Callable, Container
 from contextlib import suppress
-from functools import lru_cache, reduce
+from functools import lru_cache
 from types import GenericAlias
 from typing import Any, Final, TypeAlias, TypedDict, cast, get_args, get_origin
 
@@ -15,6 +15,7 @@ from msgspec import inspect as mi
 from .defaults import is_constant
 from .field_types import Scalar, as_text, union_of
 from .model_unions import ModelUnion, with_unions
+from .model_validation import check_model, completed_model
 from .models import STATE_KEYS, UNSET_KEY, encode, field_values, first_names, is_model, model_hints, restored
 from .type_info import field_types, model_problem
 
@@ -81,28 +82,29 @@ def _builder(model: Any) -> _Build:
 
 
 def validating_decoder_of(hint: Any) -> Callable[[Any], Any]:
-    """Like `decoder_of`, for data that a person wrote: each model passes its validators, and is what they return."""
+    """Like `decoder_of`, for an argument that a person wrote: each model is a `completed_model`."""
     return msgspec.msgpack.Decoder(with_unions(hint), dec_hook=_validated).decode
 
 
 def _validated(kind: Any, data: Any) -> Any:
     value = _custom(kind, data, _validated)
-    if not is_model(kind):
-        return value
-    given: dict[Any, Any] = {}
-    for name, field in kind.model_fields.items():
-        if name in data:
-            alias = field.validation_alias or name
-            alias = getattr(alias, "choices", [alias])[0]
-            *outer, last = getattr(alias, "path", [alias])
-            reduce(lambda inner, key: inner.setdefault(key, {}), outer, given)[last] = vars(value)[name]
-    try:
-        return kind.model_validate(given, strict=False)
-    except sys.modules["pydantic"].ValidationError as error:
-        first = error.errors()[0]
-        raise ValueError(
-            f"{first['msg']} in `{'.'.join(map(str, (kind.__name__, *first['loc'])))}`"
-        ) from None
+    return completed_model(value, _given_fields(kind, data)) if is_model(kind) else value
+
+
+def checking_decoder_of(hint: Any) -> Callable[[Any], Any]:
+    """Like `decoder_of`, for a record that a person edited: each model must pass `check_model`."""
+    return msgspec.msgpack.Decoder(with_unions(hint), dec_hook=_checked).decode
+
+
+def _checked(kind: Any, data: Any) -> Any:
+    value = _custom(kind, data, _checked)
+    if is_model(kind):
+        check_model(value, _given_fields(kind, data))
+    return value
+
+
+def _given_fields(model: Any, data: Any) -> list[str]:
+    return [name for name in model.model_fields if name in data]
 
 
 def instance_check(hint: Any) -> Callable[[Any], object]:

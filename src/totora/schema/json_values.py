@@ -22,7 +22,7 @@ import msgspec
 from msgspec import UNSET
 from msgspec import inspect as mi
 
-from .decoding import decoder_of, validating_decoder_of
+from .decoding import checking_decoder_of, decoder_of, validating_decoder_of
 from .defaults import default_of, is_constant
 from .evolution import evolution_of
 from .field_types import as_text
@@ -93,17 +93,25 @@ class JsonForm:
     def from_json(self, data: Any, *, validate: bool = False) -> Any:
         """The value for the result of `to_json` or `json_scalars.parse`. Raises ValueError, which names the place.
 
-        validate: pass pydantic models through their validators, as for input. Stored models have passed them before.
+        validate: refuse pydantic models that their validators refuse or change. Stored models have passed them before.
         """
-        return self.unpacked(self.packed(data), validate=validate)
+        return _checked(self._validating if validate else self._decode, self.packed(data))
 
     def packed(self, data: Any) -> bytes:
         """The first half of `from_json`, which gives MessagePack."""
         return bytes(_checked(lambda each: _PACK(self._exact.read(each)), data))
 
-    def unpacked(self, packed: bytes, *, validate: bool = False) -> Any:
+    def unpacked(self, packed: bytes) -> Any:
         """The second half."""
-        return _checked(self._validating if validate else self._decode, packed)
+        return _checked(self._decode, packed)
+
+    def check_models(self, packed: bytes) -> None:
+        """Raise ValueError if the validators of a pydantic model in the result of `packed` refuse it."""
+        _checked(self._checking, packed)
+
+    @cached_property
+    def _checking(self) -> _Convert:
+        return checking_decoder_of(self._hint)
 
     @cached_property
     def _decode(self) -> _Convert:
@@ -378,9 +386,12 @@ class _Record:
 
     def write(self, value: Any, *, has_names: bool) -> Any:
         data: dict[str, Any] = {} if self.tag_field is None else {self.tag_field: self.tag}
-        get, places = dict.get if self._is_dictionary else getattr, self.places
+        places = self.places
+        # Reading a deprecated field of a model as an attribute would give a warning.
+        fields: Any = vars(value) if self._is_model else value
+        get = dict.get if self._is_dictionary or self._is_model else getattr
         for field in self._fields:
-            if (inner := get(value, field.name, UNSET)) is not UNSET:
+            if (inner := get(fields, field.name, UNSET)) is not UNSET:
                 data[field.encode_name] = places[field.encode_name].write(inner)
         for field in self._added:
             if field.encode_name in data and self._is_default(field, data[field.encode_name]):

@@ -28,6 +28,11 @@ def is_model(kind: Any) -> bool:
     return isinstance(kind, type) and base in kind.__mro__[1:] and hasattr(base, "model_rebuild")
 
 
+def pydantic_version() -> tuple[int, ...]:
+    """The major and the minor version of pydantic, which must be imported."""
+    return tuple(map(int, sys.modules["pydantic"].VERSION.split(".")[:2]))
+
+
 def restored(model: Any, fields: dict[str, Any], fields_set: set[str]) -> Any:
     """A model with these values, made as pickle makes it. `model_construct` would apply aliases, and call `model_post_init`."""
     value = object.__new__(model)
@@ -50,7 +55,7 @@ def _can_restore() -> bool:
 def model_hints(model: Any) -> dict[str, Any]:
     """The type of each field of a model. Raises TypeError if the fields do not describe all of its data."""
     name, version = model.__name__, sys.modules["pydantic"].VERSION
-    if tuple(map(int, version.split(".")[:2])) < (2, 6):  # A restored model might not equal the original.
+    if pydantic_version() < (2, 6):  # A restored model might not equal the original.
         raise TypeError(f"{name} needs pydantic 2.6 or newer, not {version}")
     if not _can_restore():
         raise TypeError(

@@ -208,3 +208,15 @@ def fields_of(kind: Any) -> tuple[str, ...]:
     if issubclass(kind, dict) and hasattr(kind, "__total__"):
         return tuple(kind.__annotations__)
     return tuple(field.name for field in getattr(kind, "__attrs_attrs__", ()))
+
+
+def set_field(record: Any, name: str, value: Any) -> None:
+    """Assign a field of a record that may be frozen."""
+    kind: Any = type(record)
+    assign = msgspec.structs.force_setattr if isinstance(record, msgspec.Struct) else object.__setattr__
+    try:
+        assign(record, name, value)
+    except AttributeError:
+        if not is_model(kind) or name not in kind.model_fields:
+            raise
+        vars(record)[name] = value  # A deprecated field has a descriptor that refuses assignments.

@@ -154,7 +154,7 @@ class LineFormat:
         exported, is_from_here = self._stamp(data.get("exported"), key)
         if self._has_models and digest != exported:
             # Only as a check: a validator may change a value each time, and stored models have passed it already.
-            _converted("value", partial(form.unpacked, validate=True), packed)
+            _converted("value", form.check_models, packed)
         at, version = _number(data, "at"), _number(data, "version")
         lacks = (
             _converted("lacks", partial(msgspec.convert, type=list[str]), data["lacks"])

@@ -18,13 +18,14 @@ from uuid import UUID
 import msgspec
 
 from ...errors import ConfigurationError
+from ...schema.type_info import set_field
 from ..classes.replicated import Replicated
 from ..classes.tables.attribute import RowAttribute
 from ..snapshots.findings import Path
 from ..snapshots.headers import header_part
 from ..store.containers.buckets import Buckets
 from ..values.attributes import state_of
-from ..values.builder import Members, set_field
+from ..values.builder import Members
 from ..values.layout import Access, Branch, Layout, Variant
 
 PREFIX: Final = "#"

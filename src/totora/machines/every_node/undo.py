@@ -15,9 +15,9 @@ from typing import Any, NamedTuple
 from msgspec import UNSET
 
 from ...schema.models import is_model
+from ...schema.type_info import set_field
 from ..store.containers.buckets import Buckets
 from ..values.attributes import state_of
-from ..values.builder import set_field
 from ..values.layout import Access, Layout, positions_by_class
 from .corrections import variant_for
 

@@ -14,11 +14,8 @@ from itertools import accumulate, chain
 from operator import is_not
 from typing import Any, Final
 
-from msgspec import Struct
-from msgspec.structs import force_setattr
-
 from ...errors import ConfigurationError
-from ...schema.type_info import fields_of
+from ...schema.type_info import fields_of, set_field
 from .draft import Draft
 from .held import Held
 from .running import HERE
@@ -95,10 +92,9 @@ class Watched:
                 value.clear()
                 value.update(zip(parts[::2], parts[1::2], strict=True) if isinstance(value, dict) else parts)
             else:
-                assign = force_setattr if isinstance(value, Struct) else object.__setattr__
                 for name, part in zip(fields_of(type(value)), parts, strict=True):
                     if part is not _DELETED:
-                        assign(value, name, part)
+                        set_field(value, name, part)
         self._before.clear()  # The traceback of the failure would keep all values in memory.
 
 

@@ -18,6 +18,7 @@ from msgspec import inspect as mi
 from ...schema.decoding import decoder_of, model_with
 from ...schema.field_types import Scalar, field_type, union_of
 from ...schema.models import UNSET_KEY, is_model
+from ...schema.type_info import set_field
 from ...schema.wide_values import decode_wide, may_be_wide
 from ..store.pieces import items_of
 from .layout import Layout, Variant
@@ -183,9 +184,3 @@ def _blank_struct(kind: Any) -> Any:
     blank = unchecked(**dict.fromkeys(kind.__struct_fields__))
     vars(object)["__class__"].__set__(blank, kind)
     return blank
-
-
-def set_field(record: Any, name: str, value: Any) -> None:
-    """Assign a field of a record that may be frozen."""
-    assign = msgspec.structs.force_setattr if isinstance(record, msgspec.Struct) else object.__setattr__
-    assign(record, name, value)

@@ -17,7 +17,7 @@ from ...errors import ConfigurationError
 from ...schema.analyses import once_per_type
 from ...schema.field_types import as_text
 from ...schema.models import encode
-from ...schema.type_info import fields_of, model_problem, type_info, types_in
+from ...schema.type_info import fields_of, model_problem, set_field, type_info, types_in
 
 SHOWN_MAX: Final = 6
 """`shortened` shows only the number of items of a larger collection. `reprlib` would sort all of them."""
@@ -179,11 +179,10 @@ def in_order(value: Any, encoder: Callable[[Any], bytes] = encode) -> Any:
     if isinstance(value, list | tuple):
         return [in_order(inner, encoder) for inner in value]
     if names := fields_of(type(value)):
-        assign = msgspec.structs.force_setattr if isinstance(value, msgspec.Struct) else object.__setattr__
         value = copy(value)
         for name in names:
             if hasattr(value, name):
-                assign(value, name, in_order(getattr(value, name), encoder))
+                set_field(value, name, in_order(getattr(value, name), encoder))
     return value
 
 

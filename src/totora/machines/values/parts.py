@@ -14,8 +14,7 @@ from ...schema.fitting import has_default, member_for, pairs_of
 from ...schema.models import UNSET_KEY
 from ...schema.schema import Compound, Field, Kind, Record, Schema
 from ...schema.translation import ARRAYS, MAPS, Rewriter, ToStored, array_of, keys_and_values
-from ...schema.type_info import types_in
-from .builder import set_field
+from ...schema.type_info import set_field, types_in
 from .watched_dict import WatchedDict
 from .written.check import encode_written
 

@@ -23,8 +23,7 @@ from ...schema.analyses import mark_provisional, once_per_type
 from ...schema.decoding import decoder_of
 from ...schema.evolution import evolution_of
 from ...schema.models import encode
-from ...schema.type_info import class_of, classes_in, fields_of, types_in, walk
-from .builder import set_field
+from ...schema.type_info import class_of, classes_in, fields_of, set_field, types_in, walk
 
 T = TypeVar("T")
 

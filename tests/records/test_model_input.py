@@ -1,0 +1,215 @@
+"""A pydantic model that a call or an import accepts is stored as given, and an exported one can be imported."""
+
+import json
+import random
+from datetime import UTC, datetime
+from decimal import Decimal
+from inspect import Parameter, Signature
+from typing import Annotated, Any
+
+import pydantic
+import pytest
+from pydantic import AfterValidator, AliasChoices, AliasPath, BaseModel, BeforeValidator, Field, RootModel
+from pydantic.alias_generators import to_camel
+
+from tests.records.samples import described
+from totora import Table, Transactional
+from totora.cli.records.line_format import Formats
+from totora.cli.records.methods import Callee, arguments_of
+from totora.cli.support.exits import Failed
+from totora.machines.program.records.sources import sources_of
+from totora.machines.values.hints import in_order
+from totora.schema.copies import copied
+from totora.schema.models import encode, pydantic_version
+
+CONFIGS = [
+    {},
+    {"alias_generator": to_camel},
+    {"alias_generator": to_camel, "populate_by_name": True},
+    {"alias_generator": to_camel, "validate_by_name": True, "validate_by_alias": False},
+    {"strict": True, "extra": "forbid"},
+    {"frozen": True, "validate_default": True},
+]
+
+MARK = 777
+"""A valid value of each constrained field. Its negative is invalid."""
+
+LEAVES = [
+    (Annotated[int, Field(gt=0)], 1, MARK),
+    (list[str], [], ["b", "a"]),
+    (dict[str, Any], {}, {"root": {"a": [1, None]}}),
+    (set[int], set(), [1, 2]),
+    (float, 0.5, {"$float": "NaN"}),
+    (Decimal, Decimal(1), "0.10"),
+    (bytes, b"", {"$base64": "/w=="}),
+    (datetime, datetime(2020, 1, 1, tzinfo=UTC), "2026-01-31T12:00:00Z"),
+    (pydantic.SecretStr | None, None, "pear"),
+]
+"""A type, a default, and another value in JSON."""
+
+
+def field_options(rng, name, number):
+    options = [
+        {},
+        {"alias": name.upper()},
+        {"alias": f"field_{number + 1}"},
+        {"serialization_alias": "other"},
+        {"validation_alias": AliasChoices(AliasPath("inner", name), "other")},
+        {"validation_alias": AliasPath("items", number)},
+        {"exclude": True},
+    ]
+    if pydantic_version() >= (2, 11):
+        options += [{"deprecated": "use another field"}, {"alias": "shared"}, {"alias": "inner"}]
+    return rng.choice(options)
+
+
+def generated_field(rng, depth):
+    """A type, its default or `...`, and a value in JSON."""
+    if depth == 0 or rng.random() < 0.6:
+        return rng.choice([LEAVES[0], rng.choice(LEAVES)])
+    model, data = generated_model(rng, depth - 1)
+    return rng.choice(
+        [
+            (model, ..., data),
+            (model | None, None, data),
+            (list[model], [], [data, data]),
+            (dict[str, model], {}, {"root": data}),
+        ]
+    )
+
+
+def generated_model(rng, depth):
+    """A model, and a valid value in JSON that has all fields."""
+    name = f"Model{rng.getrandbits(32)}"
+    if rng.random() < 0.25:
+        hint, _, data = generated_field(rng, depth)
+        return type(name, (RootModel[hint],), {"__module__": __name__}), {"root": data}
+    fields = {}
+    data = {}
+    for number in range(rng.randint(1, 3)):
+        field = f"field_{number}"
+        hint, default, data[field] = generated_field(rng, depth)
+        fields[field] = (hint, Field(rng.choice([default, ...]), **field_options(rng, field, number)))
+    config = rng.choice(CONFIGS) if pydantic_version() >= (2, 11) else rng.choice(CONFIGS[::2])
+    return pydantic.create_model(name, __config__=config, **fields), data
+
+
+def called(model, data):
+    """The argument that `totora call` sends."""
+    signature = Signature([Parameter("value", Parameter.POSITIONAL_OR_KEYWORD)])
+    bound = arguments_of(Callee(None, signature, {"value": model}, None), [json.dumps(data)])
+    return copied(bound.arguments["value"])
+
+
+class Rows:
+    """The export and the import of a table of models, without a node."""
+
+    def __init__(self, model):
+        kind = type("T", (Transactional,), {"__annotations__": {"rows": Table[str, model]}})
+        (self.source,) = sources_of([kind()])
+        self.formats = Formats([self.source], "cluster", 1)
+
+    def exported(self, stored):
+        return json.loads(self.formats[self.source].write((encode("a"), stored, 0)))
+
+    def imported(self, line):
+        return self.formats.read(1, json.dumps(line)).record[1]
+
+    def added(self, data):
+        return self.imported({"object": "T", "attribute": "rows", "key": "a", "value": data})
+
+
+def with_one_invalid_field(data):
+    first, *parts = json.dumps(data).split(str(MARK))
+    for invalid in range(len(parts)):
+        rest = (f"{-MARK if number == invalid else MARK}{part}" for number, part in enumerate(parts))
+        yield json.loads(first + "".join(rest))
+
+
+@pytest.mark.filterwarnings("ignore:use another field")
+@pytest.mark.parametrize("seed", range(12))
+def test_generated_models_are_stored_as_given_or_refused(seed):
+    rng = random.Random(seed)
+    for _ in range(8):
+        model, data = generated_model(rng, depth=2)
+        rows = Rows(model)
+        line = rows.exported(encode(called(model, data)))
+        assert line["value"] == data
+        assert rows.exported(rows.imported(line)) == line
+        assert rows.exported(rows.added(data)) == line
+        for invalid in with_one_invalid_field(data):
+            with pytest.raises(ValueError, match="greater than 0"):
+                called(model, invalid)
+            with pytest.raises(Failed, match="greater than 0"):
+                rows.imported(line | {"value": invalid})
+            # A command can store such a value, by changing a model in place.
+            stored_line = rows.exported(encode(rows.source.form.from_json(invalid)))
+            assert rows.exported(rows.imported(stored_line))["value"] == invalid
+
+
+def sort_in_place(items):
+    items.sort()
+    return items
+
+
+@pytest.mark.parametrize(
+    ("hint", "data"),
+    [
+        (Annotated[str, AfterValidator(str.lower)], "Ann"),
+        (Annotated[list[int], BeforeValidator(sort_in_place)], [2, 1]),
+        (Annotated[pydantic.SecretStr, AfterValidator(lambda _: pydantic.SecretStr("hash"))], "pear"),
+        (pydantic.Base64Bytes, "cGVhcg=="),
+    ],
+)
+def test_a_value_that_a_validator_changes_is_refused_in_a_call_and_kept_in_an_import(hint, data):
+    model = pydantic.create_model("Item", field=(hint, ...))
+    with pytest.raises(ValueError, match=r"would change `Item\.field`"):
+        called(model, {"field": data})
+    rows = Rows(model)
+    assert rows.exported(rows.added({"field": data}))["value"] == {"field": data}
+
+
+class Note(BaseModel):
+    title: str
+    slug: str = ""
+    text: str = None
+
+    @pydantic.model_validator(mode="after")
+    def fill_slug(self):
+        self.slug = self.slug or self.title.lower()
+        return self
+
+
+def test_validators_fill_the_fields_that_a_call_leaves_out():
+    assert described(called(Note, {"title": "Pear"})) == described(Note(title="Pear"))
+
+
+def test_an_unset_default_is_not_validated():
+    rows = Rows(Note)
+    line = rows.exported(encode(Note(title="Pear")))
+    assert described(called(Note, line["value"])) == described(Note(title="Pear"))
+    line["value"]["title"] = "Plum"
+    assert rows.exported(rows.imported(line))["value"] == line["value"]
+
+
+def test_a_value_that_the_model_ignores_is_refused():
+    class Seats(BaseModel):
+        count: int = Field(1, gt=0)
+
+        @pydantic.model_validator(mode="before")
+        @classmethod
+        def forget(cls, data):
+            return {}
+
+    with pytest.raises(Failed, match=r"ignores the value of `Seats\.count`"):
+        Rows(Seats).added({"count": -5})
+
+
+@pytest.mark.skipif(pydantic_version() < (2, 7), reason="fields cannot be deprecated")
+def test_a_deprecated_field_is_copied_and_sorted():
+    class Item(BaseModel):
+        tags: set[str] = Field(deprecated="use labels")
+
+    assert vars(called(Item, {"tags": ["b", "a"]})) == {"tags": {"a", "b"}}
+    with pytest.warns(DeprecationWarning, match="use labels"):
+        assert vars(in_order(Item(tags={"b", "a"}))) == {"tags": ["a", "b"]}
