@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import os
 import random
 from pathlib import Path
@@ -288,6 +289,34 @@ def test_full_disk_raises_and_leaves_no_files() -> None:
         writer.write_batch(log()[0])
     writer.abandon()
     assert disk.list() == []
+
+
+def writer_without_directory_sync(code: int, *, replace: bool = False) -> tuple[MemoryDisk, BackupWriter]:
+    class Share(WatchedDisk):
+        def sync_dir(self) -> None:
+            raise OSError(code, os.strerror(code))
+
+    disk = Share()
+    writer = BackupWriter(disk, "backup", details_of(None), replace=replace)
+    for batch in log():
+        writer.write_batch(batch)
+    return disk, writer
+
+
+@pytest.mark.parametrize("code", [errno.EINVAL, errno.ENOTSUP])
+def test_backup_succeeds_where_directories_cannot_be_synced(code: int) -> None:
+    disk, writer = writer_without_directory_sync(code)
+    contents = writer.finish()
+    with open_backup(disk, "backup") as backup:
+        assert backup.verify() == contents
+
+
+@pytest.mark.parametrize(("replace", "left"), [(False, []), (True, ["backup"])])
+def test_failed_directory_sync_is_named_and_keeps_only_a_replacement(replace: bool, left: list[str]) -> None:
+    disk, writer = writer_without_directory_sync(errno.EIO, replace=replace)
+    with pytest.raises(StorageError, match=r"directory cannot be synced: .*: check the disk"):
+        writer.finish()
+    assert disk.list() == left
 
 
 # -- damage ----------------------------------------------------------------------------------------

@@ -9,6 +9,7 @@ same name can remove files that a killed process left behind. The format of the 
 
 from __future__ import annotations
 
+import errno
 import struct
 import zlib
 from collections.abc import Generator, Iterator
@@ -55,6 +56,10 @@ SPARE_BYTES: Final = 32 << 20
 
 ANOTHER: Final = "take another backup"
 """The advice for a damaged backup. No part of it can be trusted."""
+
+_NO_SPACE: Final = (errno.ENOSPC, errno.EDQUOT)
+_NO_DIRECTORY_SYNC: Final = (errno.EINVAL, errno.EBADF, errno.ENOSYS, errno.ENOTSUP, errno.EOPNOTSUPP)
+"""How file systems, such as some network shares, say that they cannot sync directories."""
 
 _RECORD: Final = struct.Struct("<II")
 _CHECKSUM: Final = struct.Struct("<I")
@@ -342,12 +347,29 @@ class BackupWriter:
                     raise self._taken() from None
                 self._file = None
                 file.close()
-                self._disk.sync_dir()
+            self._sync_name()
         except RaftError:
             self.abandon()
             raise
         self._release()
         return account
+
+    def _sync_name(self) -> None:
+        """Make the final name durable, if the file system offers that. The content is durable already."""
+        try:
+            self._disk.sync_dir()
+        except OSError as error:
+            if error.errno in _NO_DIRECTORY_SYNC:
+                return
+            # A file that has replaced another one stays, because it may be the only backup now.
+            if not self._replace:
+                with suppress(OSError):
+                    self._disk.remove(self._name)
+            raise StorageError(
+                f"{self._disk.path}/{self._name}",
+                None,
+                f"its directory cannot be synced: {error.strerror or error}: check the disk, or write elsewhere",
+            ) from error
 
     def abandon(self) -> None:
         """Remove the file if it is not finished. May be called again."""
@@ -378,8 +400,11 @@ class BackupWriter:
         try:
             yield
         except OSError as error:
+            remedy = "check the disk and its permissions"
+            if error.errno in _NO_SPACE:
+                remedy = f"free at least {self._end + SPARE_BYTES:,} bytes there"
             raise StorageError(
                 f"{self._disk.path}/{self.part}",
                 None,
-                f"{error.strerror or error}: free at least {self._end + SPARE_BYTES:,} bytes there, or write elsewhere",
+                f"{error.strerror or error}: {remedy}, or write elsewhere",
             ) from error
