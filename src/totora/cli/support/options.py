@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 import click
 import msgspec
 
-from ...config import checked_nodes, is_loopback, is_number, parse_host_port
+from ...config import checked_nodes, is_loopback, is_number, list_items, parse_host_port
 from ...core.configuration import MEMBERS_MAX
 from ...environment import variable_of
 from ...errors import ConfigurationError
@@ -132,8 +132,7 @@ DISCOVERY_PORT: Final = 7000
 def parse_names(text: str) -> list[Address]:
     """Parse `name[:port],...`. IPv6 addresses are in brackets. Raises BadParameter."""
     names = []
-    for part in text.split(","):
-        name = part.strip()
+    for name in list_items(text) or [text]:
         has_port = ":" in name.rpartition("]")[2]
         names.append(parse_address(name if has_port else f"{name}:{DISCOVERY_PORT}"))
     return names
