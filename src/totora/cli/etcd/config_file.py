@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import codecs
+import json
 from collections.abc import Iterator
+from contextlib import suppress
 from itertools import chain
 from pathlib import Path
 from typing import Any, Final, cast
@@ -67,14 +69,27 @@ def read_file(file: Path) -> Flags:
             continue
         spellings[name] = key
         parts = cast("list[object]", value) if isinstance(value, list) else [value]
-        if not all(isinstance(part, str | None) for part in parts):
+        if not all(isinstance(part, str | bool | None) for part in parts):
             raise Unusable(f"{key} in {file} needs a value or a list: check the indentation after it")
-        text = ",".join(str(part).strip() for part in parts if part is not None)
+        try:
+            text = _with_joined_surrogates(",".join(_part_text(part) for part in parts if part is not None))
+        except UnicodeError:
+            raise Unusable(f"{key} in {file} has an escape for half of a character: complete it") from None
         if "\N{REPLACEMENT CHARACTER}" in text or "\0" in text:
             raise Unusable(f"{key} in {file} has an invalid character: save the file as UTF-8")
         values[name] = _WORDS.get(text.lower(), text) if name in SWITCHES else text
     ignored = {f"etcd has no such key at this place of {file}": unknown} if unknown else {}
     return Flags({name: text for name, text in values.items() if text}, spellings, ignored, str(file))
+
+
+def _part_text(part: object) -> str:
+    """Only JSON gives values that are not text."""
+    return json.dumps(part) if isinstance(part, bool) else str(part).strip()
+
+
+def _with_joined_surrogates(text: str) -> str:
+    """JSON writes a character beyond U+FFFF as two escapes. PyYAML keeps them apart, as in JSON with comments."""
+    return text.encode("utf-16", "surrogatepass").decode("utf-16")
 
 
 def _entries(file: Path, document: object) -> Iterator[tuple[str, str | None, object]]:
@@ -104,9 +119,13 @@ def _load(file: Path) -> object:
     if len(data) > FILE_BYTES_MAX:
         raise Unusable(f"{file} has more than {FILE_BYTES_MAX:,} bytes: give the configuration file of etcd")
     encoding = "utf-16" if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)) else "utf-8-sig"
+    text = data.decode(encoding, "replace")  # Comments may have another encoding.
+    # PyYAML refuses or changes some characters that JSON allows in text.
+    with suppress(ValueError, RecursionError):
+        return json.loads(text, parse_int=str, parse_float=str, parse_constant=str)
     try:
-        # Comments may have another encoding. Go accepts tabs around values, and PyYAML does not.
-        return _first_document(file, data.decode(encoding, "replace").expandtabs())
+        # Go accepts tabs around values, and PyYAML does not.
+        return _first_document(file, text.expandtabs())
     except yaml.MarkedYAMLError as error:
         line = "" if error.problem_mark is None else f", line {error.problem_mark.line + 1}"
         raise Unusable(f"{file}{line} is not valid YAML: {error.problem}") from error
