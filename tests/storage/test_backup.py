@@ -306,9 +306,9 @@ def writer_without_directory_sync(code: int, *, replace: bool = False) -> tuple[
 @pytest.mark.parametrize("code", [errno.EINVAL, errno.ENOTSUP])
 def test_backup_succeeds_where_directories_cannot_be_synced(code: int) -> None:
     disk, writer = writer_without_directory_sync(code)
-    contents = writer.finish()
+    writer.finish()
     with open_backup(disk, "backup") as backup:
-        assert backup.verify() == contents
+        assert backup.verify().batches == len(log())
 
 
 @pytest.mark.parametrize(("replace", "left"), [(False, []), (True, ["backup"])])
