@@ -210,13 +210,18 @@ def fields_of(kind: Any) -> tuple[str, ...]:
     return tuple(field.name for field in getattr(kind, "__attrs_attrs__", ()))
 
 
+def set_attribute(record: Any, name: str, value: Any) -> None:
+    """Assign an attribute of a record that may be frozen. Raises AttributeError for a deprecated field of a model."""
+    assign = msgspec.structs.force_setattr if isinstance(record, msgspec.Struct) else object.__setattr__
+    assign(record, name, value)
+
+
 def set_field(record: Any, name: str, value: Any) -> None:
     """Assign a field of a record that may be frozen."""
-    kind: Any = type(record)
-    assign = msgspec.structs.force_setattr if isinstance(record, msgspec.Struct) else object.__setattr__
     try:
-        assign(record, name, value)
+        set_attribute(record, name, value)
     except AttributeError:
+        kind: Any = type(record)
         if not is_model(kind) or name not in kind.model_fields:
             raise
         vars(record)[name] = value  # A deprecated field has a descriptor that refuses assignments.

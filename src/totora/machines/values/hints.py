@@ -170,19 +170,23 @@ def _is_frozen(kind: Any) -> bool:
     return issubclass(kind, enum.Enum) or (dataclass is not None and dataclass.frozen)
 
 
-def in_order(value: Any, encoder: Callable[[Any], bytes] = encode) -> Any:
+def in_order(
+    value: Any, encoder: Callable[[Any], bytes] = encode, assign: Callable[[Any, str, Any], None] = set_field
+) -> Any:
     """A copy of the value in which sets are sorted lists, so that equal values have equal encodings."""
     if isinstance(value, set | frozenset):
-        return sorted(map(in_order, value, repeat(encoder)), key=lambda member: encoder(as_text(member)))
+        return sorted(
+            map(in_order, value, repeat(encoder), repeat(assign)), key=lambda member: encoder(as_text(member))
+        )
     if isinstance(value, dict):
-        return {key: in_order(inner, encoder) for key, inner in value.items()}
+        return {key: in_order(inner, encoder, assign) for key, inner in value.items()}
     if isinstance(value, list | tuple):
-        return [in_order(inner, encoder) for inner in value]
+        return [in_order(inner, encoder, assign) for inner in value]
     if names := fields_of(type(value)):
         value = copy(value)
         for name in names:
             if hasattr(value, name):
-                set_field(value, name, in_order(getattr(value, name), encoder))
+                assign(value, name, in_order(getattr(value, name), encoder, assign))
     return value
 
 

@@ -19,6 +19,7 @@ from ....errors import InvalidRequest
 from ....schema.depth import DEPTH_MAX, is_too_deep
 from ....schema.lossless import check_zone
 from ....schema.models import encode
+from ....schema.type_info import set_attribute
 from ....wire.entries import EntryCodec
 from ..hints import in_order
 from ..layout import Access, Branch, Layout, Variant
@@ -44,7 +45,8 @@ def encode_in_order(codec: EntryCodec[Any], value: Any, depth_max: int = DEPTH_M
         raise InvalidRequest(
             f"the value has more than {DEPTH_MAX} levels: refer to other records by their keys"
         )
-    return codec.encode(in_order(value))
+    # A model with a deprecated field has failed the command under these rules, so it still does.
+    return codec.encode(in_order(value, assign=set_attribute))
 
 
 def job_encoder(hint: Any) -> Callable[[Any], bytes]:
