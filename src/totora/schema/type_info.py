@@ -208,3 +208,20 @@ def fields_of(kind: Any) -> tuple[str, ...]:
     if issubclass(kind, dict) and hasattr(kind, "__total__"):
         return tuple(kind.__annotations__)
     return tuple(field.name for field in getattr(kind, "__attrs_attrs__", ()))
+
+
+def set_attribute(record: Any, name: str, value: Any) -> None:
+    """Assign an attribute of a record that may be frozen. Raises AttributeError for a deprecated field of a model."""
+    assign = msgspec.structs.force_setattr if isinstance(record, msgspec.Struct) else object.__setattr__
+    assign(record, name, value)
+
+
+def set_field(record: Any, name: str, value: Any) -> None:
+    """Assign a field of a record that may be frozen."""
+    try:
+        set_attribute(record, name, value)
+    except AttributeError:
+        kind: Any = type(record)
+        if not is_model(kind) or name not in kind.model_fields:
+            raise
+        vars(record)[name] = value  # A deprecated field has a descriptor that refuses assignments.

@@ -17,7 +17,7 @@ from ...errors import ConfigurationError
 from ...schema.analyses import once_per_type
 from ...schema.field_types import as_text
 from ...schema.models import encode
-from ...schema.type_info import fields_of, model_problem, type_info, types_in
+from ...schema.type_info import fields_of, model_problem, set_field, type_info, types_in
 
 SHOWN_MAX: Final = 6
 """`shortened` shows only the number of items of a larger collection. `reprlib` would sort all of them."""
@@ -170,20 +170,23 @@ def _is_frozen(kind: Any) -> bool:
     return issubclass(kind, enum.Enum) or (dataclass is not None and dataclass.frozen)
 
 
-def in_order(value: Any, encoder: Callable[[Any], bytes] = encode) -> Any:
+def in_order(
+    value: Any, encoder: Callable[[Any], bytes] = encode, assign: Callable[[Any, str, Any], None] = set_field
+) -> Any:
     """A copy of the value in which sets are sorted lists, so that equal values have equal encodings."""
     if isinstance(value, set | frozenset):
-        return sorted(map(in_order, value, repeat(encoder)), key=lambda member: encoder(as_text(member)))
+        return sorted(
+            map(in_order, value, repeat(encoder), repeat(assign)), key=lambda member: encoder(as_text(member))
+        )
     if isinstance(value, dict):
-        return {key: in_order(inner, encoder) for key, inner in value.items()}
+        return {key: in_order(inner, encoder, assign) for key, inner in value.items()}
     if isinstance(value, list | tuple):
-        return [in_order(inner, encoder) for inner in value]
+        return [in_order(inner, encoder, assign) for inner in value]
     if names := fields_of(type(value)):
-        assign = msgspec.structs.force_setattr if isinstance(value, msgspec.Struct) else object.__setattr__
         value = copy(value)
         for name in names:
             if hasattr(value, name):
-                assign(value, name, in_order(getattr(value, name), encoder))
+                assign(value, name, in_order(getattr(value, name), encoder, assign))
     return value
 
 
