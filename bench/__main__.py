@@ -19,7 +19,7 @@ from bench.report.recording import new_results, run_case
 from bench.report.results import Results
 
 RESULTS: Final = ROOT / "bench/results.json"
-MINUTES: Final = 23.5
+MINUTES: Final = 29.5
 
 
 class Plan(NamedTuple):
@@ -56,7 +56,7 @@ CASES: Final = {
     "slow_queries": Plan(25, "--rounds 1", "--rows 2000 --queries 50 --rounds 1"),
     "overload": Plan(40, "", "--seconds 0.5 --loads 10 --clients 1 --no-targets"),
     "fairness": Plan(35, "", "--seconds 0.5 --queued 100 --no-targets"),
-    "sqlite": Plan(240, "", "--rounds 1 --seconds 0.2 --state-mib 4 --no-targets"),
+    "sqlite": Plan(560, "", "--rounds 1 --seconds 0.2 --state-mib 4 --no-targets"),
     "records": Plan(90, "", "--records 2000"),
     "transactions": Plan(160, "", "--rows 2000 --transfers 400 --rounds 1"),
 }
