@@ -22,7 +22,8 @@ from totora.wire import exceptions
 SOURCE = Path(totora.__file__).parent
 
 PERMITTED = {
-    "sys._getframe": ("aio/host/user_code/", "sim/determinism/"),  # The documentation of `sys` describes it.
+    # The documentation of `sys` describes it.
+    "sys._getframe": ("aio/api/pending.py", "aio/host/user_code/", "sim/determinism/"),
     "sys._current_frames": ("aio/system/call_threads.py", "aio/system/interpreter.py"),  # And this one.
     "os._exit": ("",),  # So does that of `os`.
     **{

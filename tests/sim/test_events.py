@@ -115,7 +115,8 @@ def test_listener_that_arrives_with_the_answer_shares_it(monkeypatch):
         answer, queries = asyncio.get_running_loop().create_future(), []
         reader = SimpleNamespace(page=lambda *arguments: queries.append(arguments) or answer)
         monkeypatch.setattr("totora.objects.feed._reader", lambda _: reader)
-        feed, replica = Feed("Holds", "changes"), SimpleNamespace(caller=None)
+        monkeypatch.setattr("totora.objects.feed.attached_caller", lambda _: None)
+        feed, replica = Feed("Holds", "changes"), SimpleNamespace()
         first = asyncio.create_task(feed.after(replica, 4))
         await asyncio.sleep(0)
         answer.set_result((5, [b"event"]))

@@ -3,15 +3,14 @@
 from __future__ import annotations
 
 import asyncio
-import dis
 import logging
 import sys
 from collections.abc import Coroutine, Generator
-from functools import lru_cache
-from types import CodeType, CoroutineType, FrameType
+from types import CoroutineType, FrameType
 from typing import Any, TypeVar, cast
 
 from ...errors import ConfigurationError
+from ...machines.transactions.bytecode import discards_result
 from ..system.log_messages import log_event
 from ..system.running_loop import current_loop
 
@@ -106,13 +105,8 @@ def _is_discarded(frame: FrameType | None) -> bool:
     """Whether the call that has reached this frame of totora is a statement of its own."""
     while frame is not None and _is_call_of_wrapper(frame):
         frame = frame.f_back
-    return frame is not None and _instruction_after(frame.f_code, frame.f_lasti) == "POP_TOP"
+    return frame is not None and discards_result(frame.f_code, frame.f_lasti)
 
 
 def _is_call_of_wrapper(frame: FrameType) -> bool:
     return frame.f_code.co_name == "__call__" and str(frame.f_globals.get("__name__")).startswith("totora.")
-
-
-@lru_cache(maxsize=256)
-def _instruction_after(code: CodeType, offset: int) -> str:
-    return next((step.opname for step in dis.get_instructions(code) if step.offset > offset), "")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import dis
 import sys
 from collections.abc import Callable, Iterator
-from functools import cache
+from functools import cache, lru_cache
 from types import CodeType
 from typing import Any, Final
 
@@ -31,6 +31,7 @@ EXPECTED: Final = frozenset(
         ("STORE_ATTR", "assigned"),
         ("LOAD_ATTR", "read"),
         ("LOAD_NAME", "name"),
+        ("POP_TOP", None),
     )
 )
 """The instructions that callers look for, with their arguments in the sample."""
@@ -46,6 +47,13 @@ def only_reads_attributes(code: CodeType) -> bool:
     """Whether a function has only the instructions of `lambda a: (a.one, a.other)`, whatever this Python calls them."""
     known = {step.opname for step in instructions(_reads_attributes)} | {"NOP", "EXTENDED_ARG"}
     return all(step.opname in known for step in instructions(code))
+
+
+@lru_cache(maxsize=256)
+def discards_result(code: CodeType, offset: int) -> bool:
+    """Whether the call at this offset is a statement of its own, so that nothing uses its result."""
+    following = (step.opname for step in instructions(code) if step.offset > offset)
+    return next(following, "") == "POP_TOP"
 
 
 def _reads_attributes(a: Any) -> object:

@@ -274,7 +274,12 @@ class Table(TableView[K, V], MutableMapping[K, V]):
     if not TYPE_CHECKING:  # It has the signatures of `MutableMapping.pop`.
 
         def pop(self, key, default=_NO_DEFAULT):
-            """Delete a row, and return its value. If it does not exist, return the default, or raise KeyError."""
+            """Delete a row, and return its value. If it does not exist, return the default, or raise KeyError::
+
+                account = self.accounts.pop("ann", None)
+
+            Like a deletion, this is a conflict for the undo of an earlier write, even if the row does not exist.
+            """
             try:
                 value = self[key]
             except KeyError:
