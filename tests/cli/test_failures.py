@@ -155,8 +155,8 @@ def test_log_with_other_entry_type_is_refused(tmp_path: Path) -> None:
     host, port = nodes[1]
 
     async def scenario() -> None:
-        async with Node(1, nodes, entry_type=bytes, data_dir=tmp_path, settings=QUICK):
-            pass
+        async with Node(1, nodes, entry_type=bytes, data_dir=tmp_path, settings=QUICK) as node:
+            await node.propose(b"entry")  # A directory with an empty log accepts any program.
 
     run(scenario())
     ended = totora("node", "--id", "1", "--nodes", f"1={host}:{port}", "--data", tmp_path)
