@@ -68,8 +68,8 @@ def test_directory_of_another_entry_type_is_refused(tmp_path: Path) -> None:
     nodes = free_addresses(1)
 
     async def scenario() -> None:
-        async with running(nodes, tmp_path):
-            pass
+        async with running(nodes, tmp_path) as started:
+            await started[1].propose("entry")  # A directory with an empty log accepts any program.
         why = await refused_start(
             Node[bytes](1, nodes, entry_type=bytes, data_dir=tmp_path / "node-1", settings=QUICK)
         )

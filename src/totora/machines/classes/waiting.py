@@ -9,6 +9,7 @@ Nothing here is replicated. Each node knows only its own waiting queries (docs/d
 from __future__ import annotations
 
 from collections.abc import Hashable
+from typing import cast
 
 from ...errors import NotYet
 from ..store.changes import QueriesWoken
@@ -40,9 +41,17 @@ def not_yet(replica: Replicated, why: str, *, key: Hashable = None, prefix: str 
     own = object_here(replica).__totora__
     if replica.__totora_transactional__:
         # The event loop hashes and compares these, so they must not have methods of the user.
-        key = QueriesWoken.of(own.name, key).woken
+        if not _is_built_in(key):
+            key = QueriesWoken.of(own.name, key).woken
         prefix = None if prefix is None else str.__str__(prefix)
     return Topic(own.waiters, key, prefix).not_yet(why)
+
+
+def _is_built_in(key: object) -> bool:
+    """Whether a key consists only of Python's own types. Subclasses do not count, because they may have other methods."""
+    if type(key) is tuple:
+        return all(map(_is_built_in, cast("tuple[object, ...]", key)))
+    return key is None or type(key) in (str, int, float, bool, bytes)
 
 
 def wake(replica: Replicated, key: Hashable = None) -> None:
