@@ -171,7 +171,10 @@ def key_of(item):
 def check_history(site, seed):
     rng, entries = random.Random(seed), []
     state = state_of(site)
-    for _ in range(14):
+    backup_at = rng.randrange(14)
+    for number in range(14):
+        if number == backup_at:
+            site.backup("--force")
         written, cleared = random_entry(site, rng, state)
         entries.append((site.index(), state, written, cleared))
         state = state_of(site)
@@ -191,7 +194,7 @@ def check_history(site, seed):
     } == later
 
     resolution = rng.choice(["keep", "overwrite"])
-    words = *mistakes, "--write", *[f"--conflicts={resolution}"] * bool(later)
+    words = *mistakes, "--data=now.backup", "--write", *[f"--conflicts={resolution}"] * bool(later)
     done = undo(site, *words)["summary"][0]["entries"]
     returned = {key: each for key, each in former.items() if resolution == "overwrite" or key not in later}
     assert state_of(site) == {key: each for key, each in (state | returned).items() if each is not None}
@@ -358,6 +361,16 @@ def test_only_a_command_that_writes_without_a_change_has_a_note(site):
         UnchangedKeys("Book", "records", [b"\x01"], []),
         UnchangedKeys("Book", "numbers", [], [b"\x03"]),
     ]
+
+
+def test_mistake_on_both_sides_of_a_backup_is_replayed_once(site):
+    site.visits.add.wait(100)
+    first = put(site, a=1)
+    site.backup()
+    put(site, z=1)
+    site.visits.add.wait(5)
+    undo(site, first, site.index(), "--data=now.backup", "--write")
+    assert site.visits.get.wait() == 100
 
 
 def test_calls_of_one_batch_are_told_apart(site):
