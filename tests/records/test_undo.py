@@ -8,6 +8,7 @@ from contextlib import ExitStack
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
+from typing import Annotated
 
 import msgspec
 import pytest
@@ -339,6 +340,34 @@ def test_unique_values_return_unless_another_row_has_taken_them(monkeypatch, cha
         assert site.names() == before
         undo(site, bad, "--write", "--conflicts=keep")
         assert site.names() == {1: "a", 2: "b", 3: "c", 4: "d", 5: "e", 6: "y", 9: "f"}
+
+
+class Codes(Transactional):
+    rows: Table[Annotated[str, msgspec.Meta(max_length=3)], int]
+
+    @command
+    def put(self, key: str) -> None:
+        self.rows[key] = 1
+
+    @command
+    def discard(self, key: str) -> None:
+        self.rows.pop(key, None)
+
+
+def codes():
+    return [Codes()]
+
+
+def test_deletion_of_a_key_that_the_table_refuses_is_ignored():
+    with running(codes) as site:
+        (table,) = site.objects
+        table.put.wait("abc")
+        at = site.index()
+        table.discard.wait("abc")
+        bad = site.index()
+        table.discard.wait("too long")
+        assert undo(site, bad)["summary"][0]["add"] == 1
+        assert "added 1" in site.undo(at, f"--until={bad}").stdout
 
 
 # -- entries and history

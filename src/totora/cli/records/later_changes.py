@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Iterator
+from contextlib import suppress
 from itertools import chain, islice
 from typing import Any, Final, NamedTuple
 
@@ -238,11 +239,17 @@ class LaterChanges:
             return NO_KEY
         return encode(source.decode_key(key))
 
+    def _noted_keys(self, name: Name, keys: Iterable[bytes]) -> Iterator[bytes]:
+        """A command may try to delete a key that the type of the table refuses. No record has that, so it is left out."""
+        for key in keys:
+            with suppress(ValueError, TypeError):
+                yield self._row_key(name, key)
+
     def _of_effects(self, effects: Effects) -> Iterator[_Touched]:
         for note in effects.unchanged if isinstance(effects, NotedEffects) else ():
             name = note.owner, note.attribute
-            yield from (_Touched(name, self._row_key(name, key), True) for key in note.deleted)
-            yield from (_Touched(name, self._row_key(name, key), False) for key in note.assigned)
+            yield from (_Touched(name, key, True) for key in self._noted_keys(name, note.deleted))
+            yield from (_Touched(name, key, False) for key in self._noted_keys(name, note.assigned))
         yield from self._of_changes(effects.changes)
 
     def _of_changes(self, changes: Iterable[Change]) -> Iterator[_Touched]:
