@@ -17,7 +17,7 @@ from support.ports import free_addresses
 from support.waiting import HANG_S, eventually_in_thread
 from tests.records import test_past_lines as past
 from tests.records.test_past_lines import folder, running  # noqa: F401
-from totora import Events, Node, Service, Settings, Table, Transactional, command, query
+from totora import Context, Events, Node, Service, Settings, Table, Transactional, command, query
 from totora.aio.past import open_past
 from totora.aio.points import find_point
 from totora.cli.records import batching, undoing
@@ -62,6 +62,20 @@ class Book(Transactional):
     @command
     def set(self, key: int, number: int) -> None:
         self.records[key].number = number
+
+    @command
+    def set_all(self, number: int) -> None:
+        for each in self.records.values():
+            each.number = number
+
+    @command
+    def set_soon(self, number: int) -> None:
+        Context(self).after(0, self.set_and_count, number)
+
+    @command
+    def set_and_count(self, number: int) -> None:
+        self.set_all(number)
+        self.last += 1
 
     @command
     def announce(self, text: str) -> None:
@@ -131,7 +145,7 @@ def state_of(site):
 
 
 def random_entry(site, rng, state):
-    """Makes a call. Returns the keys that it assigns or deletes, and those that it would delete if they existed."""
+    """Makes a call. Returns the keys that it assigns or deletes, and the others for which it is a conflict."""
     key, number = rng.choice(KEYS), rng.randrange(2)
     if rng.random() < 0.25:
         call, written = rng.choice(
@@ -153,7 +167,9 @@ def random_entry(site, rng, state):
             written.add((name, 0))
         elif verb in ("put", "pop"):
             written.add((name, key))
-        elif verb != "read":
+        elif verb == "read":
+            cleared |= {(name, key)} & state.keys() if name == "records" else set()
+        else:
             written |= {each for each in state if each[0] == name and (verb == "clear" or each[1] >= key)}
             if verb == "clear":
                 cleared |= {(name, each) for each in KEYS}
@@ -255,14 +271,10 @@ def test_plan_names_what_it_cannot_know_or_take_back(site):
     site.book.announce.wait("sale")
     site.mails.put.wait("mail")
     last = site.index()
-    site.book.set.wait(7, 2)
-    in_place = site.index()
     other = do(site, ("put", "records", 8, 1))
     said = site.run("undo", f"{bad}-{last}").stdout
     assert "cannot be taken back: events of Book.news (1)" in said
     assert "cannot be taken back: calls of mails.put (1)" in said
-    assert f"Book.set in entry {in_place} has the key of Book.records[7] as an argument" in said
-    assert f"Book.set in entry {in_place} changed no record" in said
     assert (
         f"Book.records was written later, which may depend on what is undone: Book.do in entry {other}"
         in said
@@ -370,14 +382,41 @@ def test_deletion_of_a_key_that_the_table_refuses_is_ignored():
         assert "added 1" in site.undo(at, f"--until={bad}").stdout
 
 
+@pytest.mark.parametrize("is_timer", [False, True])
+@pytest.mark.parametrize("fetched_max", [1, 100])
+def test_equal_change_in_place_is_a_possible_conflict(site, monkeypatch, is_timer, fetched_max):
+    monkeypatch.setattr(unchanged_keys, "FETCHED_MAX", fetched_max)
+    do(site, *(("put", "records", key, 1) for key in (1, 2, 3)))
+    at = site.index()
+    bad = do(site, ("put", "records", 1, 2), ("put", "records", 2, 2), ("pop", "records", 3, 0))
+    (site.book.set_soon if is_timer else site.book.set_and_count).wait(2)
+    eventually_in_thread("it has run", lambda: ("last", 0, 1) in site.book.all.wait())
+    do(site, ("put", "records", 2, 2))
+    said = site.run("undo", bad, "--write", code=1).stdout
+    assert "! Book.records[1] was possibly written later, by " in said
+    assert "+ Book.records[3]" in said, "no command can fetch a missing row"
+    assert "2 conflicts" in said
+    assert "records[1] was possibly written later" in site.undo(at, f"--until={bad}", "--dry-run").stdout
+    undo(site, bad, "--write", "--conflicts=keep")
+    assert [number for _, _, number in site.book.all.wait()[:3]] == [2, 2, 1]
+    undo(site, bad, "--write", "--conflicts=keep-written")
+    assert [number for _, _, number in site.book.all.wait()[:3]] == [1, 2, 1]
+
+
 # -- entries and history
 
 
-def test_only_a_command_that_writes_without_a_change_has_a_note(site):
+def test_only_a_command_that_leaves_a_used_row_unchanged_has_a_note(site):
     """Nodes of all releases must decode the note as if it were not there."""
     do(site, ("put", "records", 1, 1), ("put", "numbers", 1, 1))
-    do(site, ("read", "records", 1, 0), ("put", "numbers", 1, 2))
-    do(site, ("put", "records", 1, 1), ("put", "records", 2, 1), ("pop", "numbers", 3, 0))
+    do(site, ("read", "numbers", 1, 0), ("put", "records", 5, 2))
+    do(
+        site,
+        ("put", "records", 1, 1),
+        ("put", "records", 2, 1),
+        ("read", "records", 5, 0),
+        ("pop", "numbers", 3, 0),
+    )
     site.backup()
     with open_past(Path("now.backup")) as found:
         pieces = [
@@ -387,8 +426,8 @@ def test_only_a_command_that_writes_without_a_change_has_a_note(site):
     assert lengths == [len(Effects.__struct_fields__) + extra for extra in (0, 0, 1)]
     assert type(decode_items(pieces[-1])[0]) is Effects
     assert decode_noted_items(pieces[-1])[0].unchanged == [
-        UnchangedKeys("Book", "records", [b"\x01"], []),
-        UnchangedKeys("Book", "numbers", [], [b"\x03"]),
+        UnchangedKeys("Book", "records", [b"\x01"], [], b"\x91\x05"),
+        UnchangedKeys("Book", "numbers", [], [b"\x03"], b"\x90"),
     ]
 
 

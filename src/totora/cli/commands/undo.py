@@ -63,8 +63,9 @@ def _parse_ranges(
 @click.option(
     "--conflicts",
     "resolution",
-    type=click.Choice(["keep", "overwrite"]),
-    help="What happens to the records that other entries have written since.",
+    type=click.Choice(["keep", "keep-written", "overwrite"]),
+    help="What happens to the records that other entries have written since. keep-written returns those that were only "
+    "possibly written.",
 )
 @click.option("--write", is_flag=True, help="Make the changes. Without it, only the plan is shown.")
 @cluster_options(30.0)
@@ -83,7 +84,8 @@ def undo(
     """Undo the entries with these INDEXES, such as 1204 1300-1310, while the cluster serves. Each record that they have
     written returns to its state before the first of them, and those that they have added are deleted.
 
-    A record that another entry has assigned or deleted since is a conflict. Then nothing is written without --conflicts.
+    A record that another entry has assigned or deleted since is a conflict. So is a mutable row that a command has fetched,
+    because it has possibly set a field to the same value. Then nothing is written without --conflicts.
 
     Up to 1,000 records that fit into an entry are one transaction. After an interruption, run the same command again. This
     process holds the whole state, as with totora state.
@@ -176,15 +178,15 @@ def _require_complete(later: LaterChanges) -> None:
 
 
 def _why_refused(work: Undo, resolution: Resolution | None) -> str | None:
-    if work.duplicates and resolution != "keep":
+    if work.duplicates and resolution not in ("keep", "keep-written"):
         return (
             f"a unique index refuses {count(work.duplicates, 'record')}: free those values first, or leave all conflicts "
             "as they are with --conflicts keep"
         )
     if work.conflicts and resolution is None:
         return (
-            f"other entries have written {count(work.conflicts, 'record')} since: undo those too, or choose "
-            "--conflicts keep or --conflicts overwrite"
+            f"other entries have written or possibly written {count(work.conflicts, 'record')} since: undo those too, or choose "
+            "--conflicts keep, keep-written or overwrite"
         )
     return None
 

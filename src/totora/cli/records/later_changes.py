@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
-from itertools import chain, islice
+from itertools import chain
 from typing import Any, Final, NamedTuple
 
 import msgspec
@@ -54,9 +54,6 @@ from .touches import Calls, Touch, Touches
 MIGRATION: Final = "a migration"
 UNDO: Final = f"{RECORDS}.undo"
 
-ARGUMENTS_MAX: Final = 100
-"""So many values in the arguments of a call are compared with keys."""
-
 _LEADER: Final = "the leader"
 _ITEMS: Final = msgspec.msgpack.Decoder(list[msgspec.Raw]).decode
 _DECODE: Final = msgspec.msgpack.decode
@@ -64,13 +61,14 @@ _NO_CONFLICTS: Final = encode([])
 
 
 class _Touched(NamedTuple):
-    """key: None: all keys. The last two fields are those of `Touch`."""
+    """key: None: all keys. The other fields are those of `Touch`."""
 
     name: Name
     key: bytes | None
     is_deleted: bool
     returns_to: LogIndex = 0
     is_certain: bool = True
+    is_fetch: bool = False
 
 
 class Tally(dict[str, Calls]):
@@ -98,7 +96,6 @@ class LaterChanges:
     index: the last entry that it has read. gap: why it may have missed changes; None: it has seen all.
     is_incomplete: the reason is that entries are missing.
     undone: the calls of the mistake. lasting: what they have done besides writing records, with how often.
-    idle: the later commands of transactional objects that have succeeded without a change.
     unnoted_until: the last later command whose rules do not note unchanged keys; 0: none.
     undos: the entries that end an undo, by the ID of their pieces.
     """
@@ -122,7 +119,6 @@ class LaterChanges:
         self.is_incomplete = False
         self.undone: Final = Tally()
         self.lasting: Final = Counter[str]()
-        self.idle: Final = Tally()
         self.unnoted_until: LogIndex = 0
         self.undos: Final[dict[bytes, LogIndex]] = {}
 
@@ -136,7 +132,7 @@ class LaterChanges:
         if self.unnoted_until:
             yield (
                 f"up to entry {self.unnoted_until:,}, the log has the rules of an earlier totora: if a command there has "
-                "assigned the value that a record had, or deleted a missing one, that conflict cannot be seen"
+                "assigned the value that a record or a field had, or deleted a missing one, that conflict cannot be seen"
             )
         if version := self.undone_version:
             yield f"this undoes the migration to version {version}, which does not run again"
@@ -199,11 +195,8 @@ class LaterChanges:
                 self.lasting.update(_lasting(effects.changes))
             elif not has_touched and call.object != RECORDS:
                 self.lasting[f"calls of {name}"] += 1
-        elif self.undone and effects is not None and call.object in self._own_objects and _has_run(effects):
-            self._touches.add_arguments(islice(_possible_keys(call.arguments), ARGUMENTS_MAX), index, name)
-            if not has_touched:
-                self.idle.add(name, index)
-            if rules < Rule.UNCHANGED_KEYS:
+        elif self.undone and effects is not None and rules < Rule.UNCHANGED_KEYS:
+            if _has_run(effects, is_own_call=call.object in self._own_objects):
                 self.unnoted_until = index
 
     def _note(self, index: LogIndex, command: str, touched: Iterable[_Touched], *, is_undone: bool) -> bool:
@@ -213,10 +206,18 @@ class LaterChanges:
         def known() -> Iterator[tuple[Source, bytes | None, Touch]]:
             nonlocal has_touched
             for each in touched:
+                if each.is_fetch and is_undone:  # The row has not changed, so there is nothing to take back.
+                    continue
                 if source := self._sources.get(each.name):
                     has_touched = True
                     touch = Touch(
-                        index, command, each.is_deleted, is_undone, each.returns_to, each.is_certain
+                        index,
+                        command,
+                        each.is_deleted,
+                        is_undone,
+                        each.returns_to,
+                        each.is_certain,
+                        each.is_fetch,
                     )
                     yield source, each.key, touch
                 elif is_undone:
@@ -250,6 +251,11 @@ class LaterChanges:
             name = note.owner, note.attribute
             yield from (_Touched(name, key, True) for key in self._noted_keys(name, note.deleted))
             yield from (_Touched(name, key, False) for key in self._noted_keys(name, note.assigned))
+            if note.fetched is None:
+                yield _Touched(name, None, False, is_fetch=True)
+            else:
+                fetched = self._noted_keys(name, map(bytes, _ITEMS(note.fetched)))
+                yield from (_Touched(name, key, False, is_fetch=True) for key in fetched)
         yield from self._of_changes(effects.changes)
 
     def _of_changes(self, changes: Iterable[Change]) -> Iterator[_Touched]:
@@ -302,9 +308,11 @@ class LaterChanges:
             self.gap = "the log lacks the changes of commands that every node executes"
 
 
-def _has_run(effects: Effects) -> bool:
+def _has_run(effects: Effects, *, is_own_call: bool) -> bool:
+    """Whether a command of the user has succeeded, for a client or for a timer."""
+    is_timer = any(isinstance(each, TimerFired) and each.is_executed for each in effects.changes)
     is_retry = any(isinstance(each, KeyUsed) and not each.is_new for each in effects.changes)
-    return effects.raised is None and not is_retry
+    return (is_own_call or is_timer) and effects.raised is None and not is_retry
 
 
 def _lasting(changes: Iterable[Change]) -> Iterator[str]:
@@ -319,19 +327,3 @@ def _lasting(changes: Iterable[Change]) -> Iterator[str]:
             yield "timers cancelled"
         elif isinstance(change, KeyUsed) and change.is_new:
             yield "idempotency keys used"
-
-
-def _possible_keys(value: Any) -> Iterator[bytes]:
-    """The parts of a value in its JSON form that may be keys, encoded."""
-    if type(value) in (str, int):
-        yield encode(value)
-    elif isinstance(value, dict):
-        for each in value.values():
-            yield from _possible_keys(each)
-    elif isinstance(value, list):
-        # The items of a tuple key are one argument, or the first ones.
-        for length in range(1, min(len(value), 4) + 1):
-            if all(type(each) in (str, int) for each in value[:length]):
-                yield encode(value[:length])
-        for each in value:
-            yield from _possible_keys(each)

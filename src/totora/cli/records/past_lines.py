@@ -37,7 +37,9 @@ class PastLines:
         return Outcome.ADD
 
     def _touches_of(self, line: Line) -> list[Touch]:
-        return list(self._plan.touches.in_effect(line.source, line.record[0]))
+        """Without an end, only missing records return, and a deletion has replaced what was set in them."""
+        touches = self._plan.touches.in_effect(line.source, line.record[0])
+        return [each for each in touches if self._has_end or not each.is_fetch]
 
     def _obstacle(self, touches: list[Touch]) -> Touch | None:
         return next(
@@ -48,13 +50,18 @@ class PastLines:
         """The later change of its record; None: the log shows none."""
         if (found := self._obstacle(self._touches_of(line))) is None:
             return None
-        return f"was {'deleted' if found.is_deleted else 'written'} later, by {escape(found.command)} in entry {found.entry:,}"
+        return f"was {found.verb} later, by {escape(found.command)} in entry {found.entry:,}"
 
     def is_overtaken(self, write: Write) -> bool:
         """Whether the log has changed a record since the check began."""
         if self._is_forced:
             return False
-        return bool(self._plan.touches.after(write.source, write.record[0], self._checked_index))
+        with_fetches = self._has_end and not write.is_new
+        return bool(
+            self._plan.touches.after(
+                write.source, write.record[0], self._checked_index, with_fetches=with_fetches
+            )
+        )
 
     def notes(self) -> Iterator[str]:
         """What the user should know after the check."""

@@ -1,4 +1,4 @@
-"""`Touches`: the entries that have assigned or deleted each record since a point, in a temporary database."""
+"""`Touches`: the entries that have assigned, deleted or fetched each record since a point, in a temporary database."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from ...machines.program.records.sources import Source
 from ...types import LogIndex
 
 _ALL_KEYS: Final = 0
-"""What the database has as the key if an entry has cleared a table. Real keys are bytes."""
+"""What the database has as the key if an entry has cleared or scanned a table. Real keys are bytes."""
 
 
 class Touch(NamedTuple):
@@ -18,6 +18,7 @@ class Touch(NamedTuple):
 
     returns_to: it is an undo, which has given the record its state before this entry; 0: it is none.
     is_certain: False: the log does not show whether that undo has succeeded.
+    is_fetch: it has only fetched the mutable row. That looks the same as setting a field to the value that it has.
     """
 
     entry: LogIndex
@@ -26,6 +27,14 @@ class Touch(NamedTuple):
     is_undone: bool
     returns_to: LogIndex = 0
     is_certain: bool = True
+    is_fetch: bool = False
+
+    @property
+    def verb(self) -> str:
+        """What has happened to the record, for a message."""
+        if self.is_fetch:
+            return "possibly written"
+        return "deleted" if self.is_deleted else "written"
 
 
 class Calls(NamedTuple):
@@ -43,11 +52,10 @@ class Touches:
         self._sources = sources
         self._positions = {source: position for position, source in enumerate(sources)}
         database.execute(
-            "CREATE TABLE touches (source, key, entry, command, deleted, undone, returns_to, certain, "
+            "CREATE TABLE touches (source, key, entry, command, deleted, undone, returns_to, certain, fetched, "
             "PRIMARY KEY (source, key, entry)) WITHOUT ROWID"
         )
         database.execute("CREATE INDEX undone_touches ON touches (entry) WHERE undone")
-        database.execute("CREATE TABLE arguments (key PRIMARY KEY, entry, command) WITHOUT ROWID")
 
     def add(self, touches: Iterable[tuple[Source, bytes | None, Touch]]) -> None:
         """None stands for all keys."""
@@ -55,12 +63,7 @@ class Touches:
             (self._positions[source], _ALL_KEYS if key is None else key, *each)
             for source, key, each in touches
         )
-        self._database.executemany("REPLACE INTO touches VALUES (?, ?, ?, ?, ?, ?, ?, ?)", rows)
-
-    def add_arguments(self, keys: Iterable[bytes], entry: LogIndex, command: str) -> None:
-        """Remember that this is the latest call with these arguments, which are encoded like keys."""
-        rows = ((key, entry, command) for key in keys)
-        self._database.executemany("REPLACE INTO arguments VALUES (?, ?, ?)", rows)
+        self._database.executemany("REPLACE INTO touches VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?)", rows)
 
     # -- one record
 
@@ -69,21 +72,32 @@ class Touches:
         # An entry may clear a table and then write the key, so the key's own touch comes first.
         query = "SELECT * FROM touches WHERE source = ? AND key IN (?, ?) ORDER BY entry DESC, key DESC"
         limit: LogIndex | None = None
+        scans: list[
+            Touch
+        ] = []  # They count only if the record existed then, which the touch before them shows.
         for row in self._database.execute(query, (self._positions[source], key, _ALL_KEYS)):
             touch = Touch(*row[2:])
             if limit is not None and touch.entry >= limit:
                 continue
             if touch.returns_to and touch.is_certain and not touch.is_undone:
                 limit = touch.returns_to
-            else:
-                limit = touch.entry
-                yield touch
+                continue
+            limit = touch.entry
+            if touch.is_fetch and row[1] == _ALL_KEYS:
+                scans.append(touch)
+                continue
+            if not touch.is_deleted:
+                yield from scans
+            scans.clear()
+            yield touch
+        yield from scans
 
-    def after(self, source: Source, key: bytes, entry: LogIndex) -> list[Touch]:
+    def after(self, source: Source, key: bytes, entry: LogIndex, *, with_fetches: bool) -> list[Touch]:
         """All touches of a record after this entry, in their order."""
         query = "SELECT * FROM touches WHERE source = ? AND key IN (?, ?) AND entry > ? ORDER BY entry"
         found = self._database.execute(query, (self._positions[source], key, _ALL_KEYS, entry))
-        return [Touch(*row[2:]) for row in found]
+        touches = (Touch(*row[2:]) for row in found)
+        return [each for each in touches if with_fetches or not each.is_fetch]
 
     # -- the mistake
 
@@ -105,17 +119,7 @@ class Touches:
         query = (
             "SELECT source, command, count(DISTINCT entry), min(entry), max(entry) FROM touches "
             "JOIN (SELECT source, min(entry) AS first FROM touches WHERE undone GROUP BY source) USING (source) "
-            "WHERE NOT undone AND NOT returns_to AND entry > first GROUP BY source, command"
+            "WHERE NOT undone AND NOT returns_to AND NOT fetched AND entry > first GROUP BY source, command"
         )
         for position, *calls in self._database.execute(query):
             yield self._sources[position], Calls(*calls)
-
-    def later_arguments(self) -> Iterator[tuple[Source, bytes, LogIndex, str]]:
-        """The keys of the mistake that a later call has as an argument, without a touch. Each has that entry and command."""
-        query = (
-            "SELECT DISTINCT source, key, arguments.entry, arguments.command FROM touches AS own "
-            "JOIN arguments USING (key) WHERE undone AND arguments.entry > own.entry AND NOT EXISTS "
-            "(SELECT * FROM touches WHERE source = own.source AND key = own.key AND entry = arguments.entry)"
-        )
-        for position, key, entry, command in self._database.execute(query):
-            yield self._sources[position], key, entry, command

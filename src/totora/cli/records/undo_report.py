@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from itertools import islice
 from typing import Any, Final
 
 from ...machines.program.records.sources import SetSource
@@ -11,11 +10,11 @@ from ..support.text import count, escape, to_json
 from .cluster import Cluster
 from .differences import change_lines, shown_value
 from .later_changes import LaterChanges, Tally, calls_text
-from .touches import Touches
+from .touches import Touch, Touches
 from .undoing import Action, Step, Undo
 
 SHOWN_MAX: Final = 50
-"""The text has so many changes, and so many warnings about arguments. It has all conflicts, and JSON has everything."""
+"""The text has so many changes. It has all conflicts, and JSON has everything."""
 
 _MARKS: Final = {Action.ADD: "+", Action.CHANGE: "~", Action.DELETE: "-"}
 
@@ -26,6 +25,7 @@ class UndoReport:
         self._later = later
         self._as_json = as_json
         self._changes = 0
+        self._has_fetches = False
 
     def entries(self) -> None:
         for calls in self._later.undone.values():
@@ -35,6 +35,7 @@ class UndoReport:
         is_conflict = bool(step.later or step.duplicate)
         if step.action is Action.UNCHANGED and not is_conflict:
             return
+        self._has_fetches |= any(each.is_fetch for each in step.later)
         if self._as_json:
             print(to_json(self._data_of(step)))
             return
@@ -61,7 +62,10 @@ class UndoReport:
             if value is not None:
                 data[name] = shown_value(step.source, value)
         if step.later:
-            data["later"] = [{"entry": each.entry, "command": each.command} for each in step.later]
+            data["later"] = [
+                {"entry": each.entry, "command": each.command} | ({"possibly": True} if each.is_fetch else {})
+                for each in step.later
+            ]
         if step.duplicate:
             data["duplicate"] = step.duplicate
         return data
@@ -80,16 +84,11 @@ class UndoReport:
     def _warnings(self, cluster: Cluster, touches: Touches) -> Iterator[str]:
         for source, calls in touches.later_writers():
             yield f"{escape(source.label)} was written later, which may depend on what is undone: {calls_text(calls)}"
-        arguments = touches.later_arguments()
-        for source, key, entry, command in islice(arguments, None if self._as_json else SHOWN_MAX):
+        if self._has_fetches:
             yield (
-                f"{escape(command)} in entry {entry:,} has the key of {self._undo.formats[source].label(key)} as an "
-                "argument: it may have read it, or set a field to the value that it had"
+                "a row was possibly written if a command has fetched it and left it unchanged: the command has only read "
+                "it, or has set a field to the value that it had"
             )
-        if rest := sum(1 for _ in arguments):
-            yield f"the same holds for {count(rest, 'more key')}, which --json shows"
-        for calls in self._later.idle.values():
-            yield f"{calls_text(calls)} changed no record, possibly because of the mistake"
         for source in filter(self._undo.sources.__contains__, cluster.sources):
             if names := cluster.lacked.get(source.name):
                 yield f"this release lacks {escape(', '.join(names))}: existing rows of {escape(source.label)} keep that data"
@@ -122,8 +121,13 @@ class UndoReport:
 
 
 def _later_text(step: Step) -> str:
+    writes = [each for each in step.later if not each.is_fetch]
+    fetches = [each for each in step.later if each.is_fetch]
+    return "; ".join(_touches_text(touches) for touches in (writes, fetches) if touches)
+
+
+def _touches_text(touches: list[Touch]) -> str:
     writers = Tally()
-    for each in step.later:
+    for each in touches:
         writers.add(each.command, each.entry)
-    verb = "deleted" if step.later[-1].is_deleted else "written"
-    return f"was {verb} later, by {', '.join(map(calls_text, writers.values()))}"
+    return f"was {touches[-1].verb} later, by {', '.join(map(calls_text, writers.values()))}"

@@ -25,7 +25,7 @@ from .plan import Plan, Write
 from .touches import Touch
 from .uniqueness import Uniqueness
 
-Resolution: TypeAlias = Literal["keep", "overwrite"]
+Resolution: TypeAlias = Literal["keep", "keep-written", "overwrite"]
 
 _PIECE_BYTES: Final = 64
 """The most that the call of a piece adds to an entry."""
@@ -93,6 +93,7 @@ class Undo:
         self._later = later
         self._former = former
         self._resolution = resolution
+        self._protects_fetches: Final = resolution in (None, "keep")
         self._piece_bytes = entry_max_bytes - _PIECE_BYTES
         self._room_bytes = room_bytes(cluster.sources, self._piece_bytes)
         self._planned_index: Final = later.index
@@ -162,7 +163,7 @@ class Undo:
         later = record.later
         if is_equal and later and later[-1].returns_to == record.entry:
             later = []  # The log does not show the outcome of that undo, but the value does.
-        if later and self._resolution != "overwrite":
+        if any(map(self._is_protected, later)):
             action = Action.KEEP
         elif is_equal:
             action = Action.UNCHANGED
@@ -171,6 +172,10 @@ class Undo:
         else:
             action = Action.ADD if present is None else Action.CHANGE
         return Step(record.source, record.key, action, present, former, later)
+
+    def _is_protected(self, touch: Touch) -> bool:
+        """Whether this later touch keeps its record from being written."""
+        return self._protects_fetches if touch.is_fetch else self._resolution != "overwrite"
 
     def _are_equal(self, source: Source, one: bytes | None, other: bytes | None) -> bool:
         if one == other or one is None or other is None:
@@ -255,12 +260,15 @@ class Undo:
 
     def _since_plan(self, writes: list[Write]) -> Iterator[tuple[Write, Touch]]:
         for write in writes:
-            for touch in self._plan.touches.after(write.source, write.record[0], self._planned_index):
+            with_fetches = self._protects_fetches and not write.is_new  # No command can fetch a missing row.
+            for touch in self._plan.touches.after(
+                write.source, write.record[0], self._planned_index, with_fetches=with_fetches
+            ):
                 yield write, touch
 
     def _require_untouched(self, writes: list[Write]) -> None:
         for write, touch in self._since_plan(writes):
-            raise Failed(f"{self._label(write)} was written since the plan, by {_by(touch)}")
+            raise Failed(f"{self._label(write)} was {touch.verb} since the plan, by {_by(touch)}")
 
     def _require_not_overwritten(self, writes: list[Write], entry: LogIndex) -> None:
         """The cluster compares only values. So it misses a write of an equal one within the round trip."""

@@ -64,7 +64,7 @@ class LeaderState:
     counters: the latest IDs, positions and time, by the `id` of their owner.
     keys: the idempotency keys that were used since `settle`.
     changes: those of the current call. command: its name. is_timer: a timer has made it.
-    unchanged: the keys that it has assigned or deleted without a change.
+    unchanged: the keys that it has assigned, deleted or fetched without a change.
     caller: how that call differs in the release that has sent it, such as the fields that it lacks; None: not at all.
     size_bytes: of all changes so far. room_bytes: how much the current request may add.
     is_uncertain: it has the rows of an import that the nodes may still refuse (`imports`), the failure of an interrupted
@@ -139,7 +139,7 @@ class LeaderState:
         for draft, written in self._as_agreed(changes, encoded):
             before = self.rows[draft.store.table]
             rows = draft.changed(written, before)  # The log gets no row whose bytes stay the same.
-            if draft.missed or (draft.assigned and len(rows) < len(draft.written)):
+            if draft.missed or len(rows) < len(draft.written):
                 note = unchanged_keys(self._names[draft.store], draft, rows, self._rules)
                 if note is not None:
                     unchanged += (note,)

@@ -221,12 +221,15 @@ class UnchangedKeys(msgspec.Struct, array_like=True, gc=False):
     """What a command has done to an attribute without changing it. Each key is encoded.
 
     assigned: they got the values that they had. deleted: they did not exist.
+    fetched: one encoded list of the other mutable rows that it has used. It may have set their fields to equal values.
+        None: they were too many, so that holds for the whole table.
     """
 
     owner: str
     attribute: str
     assigned: list[bytes]
     deleted: list[bytes]
+    fetched: bytes | None
 
 
 class Agreed(msgspec.Struct, frozen=True, array_like=True):

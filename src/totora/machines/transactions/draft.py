@@ -346,11 +346,6 @@ class Draft:
         find = before.get
         return [(key, row) for key, row in encoded if row != (known[key] if key in known else find(key))]
 
-    def assigned_without_change(self, changed: Encoded) -> list[Any]:
-        """The keys that were assigned the values that they had. An equal change in place cannot be told from a read."""
-        changed_keys = dict(changed)
-        return [key for key in self.assigned if key not in changed_keys and key in self.written]
-
     def require_read_as_stored(self, changed: Encoded, before: Rows) -> None:
         """Raises InvalidRequest if one of these rows may differ because of its decoding, which can depend on any setting."""
         if self.is_cleared:
