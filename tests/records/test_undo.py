@@ -403,6 +403,35 @@ def test_equal_change_in_place_is_a_possible_conflict(site, monkeypatch, is_time
     assert [number for _, _, number in site.book.all.wait()[:3]] == [1, 2, 1]
 
 
+def test_failed_undo_with_a_ready_made_object_has_written_nothing(site, monkeypatch):
+    async def overtaken(*arguments, method=Cluster.undo):
+        await site.prices.put("x", 7)
+        return await method(*arguments)
+
+    put(site, a=1, b=1)
+    first = put(site, a=2, b=2)
+    site.prices.put.wait("x", 1)
+    last = site.index()
+    with monkeypatch.context() as patch:
+        patch.setattr(Cluster, "undo", overtaken)
+        assert "has changed since the plan" in site.run("undo", first, last, "--write", code=1).stderr
+    undo(site, first, last, "--write", "--conflicts=keep")
+    assert numbers(site) == {"a": 1, "b": 1}
+    assert site.prices.get.wait("x") == 7
+
+
+@pytest.mark.parametrize("words", [(), ("--data=now.backup",)])
+def test_writes_of_a_ready_made_object_are_undone_one_after_the_other(site, words):
+    site.prices.put.wait("x", 1)
+    first = site.index()
+    site.prices.put.wait("x", 2)
+    second = site.index()
+    site.backup()
+    for entry, price in (second, 1), (first, None):
+        undo(site, entry, "--write", *words)
+        assert site.prices.get.wait("x") == price
+
+
 # -- entries and history
 
 

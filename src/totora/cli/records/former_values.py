@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterator
-from itertools import groupby, takewhile
+from itertools import groupby
 from operator import itemgetter
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from ...aio.past import execute_in_turn, open_past
+import msgspec
+
+from ...aio.past import open_past, open_replay
 from ...errors import Compacted
 from ...machines.objects import Objects
 from ...machines.program.records.lacked import lacked_in_values
@@ -44,37 +46,43 @@ class FormerValues:
         )
 
     def find(self, whole: Objects, options: ClusterOptions, backup: Path | None) -> None:
-        """Replay the backup as far as it has the states before the mistake, and a copy of the cluster for the rest."""
-        entries = self._plan.touches.undone_entries
+        """Replay the backup as far as it has the states before the mistake, and a copy of the cluster for the rest.
+
+        This also settles whether the imports and undos since have succeeded.
+        """
+        touches = self._plan.touches
+        entries = touches.entries_to_replay
         done: LogIndex = 0
         if backup is not None:
             with open_past(backup) as past:
-                has_beginning = past.earliest_index < next(entries(), 0)
-                last = past.last_index + 1
+                # It has the state before the next entry, but not the outcome of that.
+                last = past.last_index if touches.is_uncertain(past.last_index + 1) else past.last_index + 1
+                has_beginning = past.earliest_index < next(entries(0), 0) <= last
             if has_beginning:
-                self._replay(whole, backup, 0, last)
+                self._replay(whole, backup, next(entries(0)), last)
                 done = last
-        first = next((each for each in entries() if each > done), None)
+        first = next(entries(done), None)
         if first is None:
             return
         try:
             with source_with(options, None, first - 1) as (copy, _):
-                self._replay(whole, copy, done, None)
+                self._replay(whole, copy, first, None)
         except Compacted as error:
             raise Failed(
                 f"no member has the state before entry {first:,} any more: give --data with an earlier backup"
             ) from error
 
-    def _replay(self, whole: Objects, file: Path, after: LogIndex, last: LogIndex | None) -> None:
-        def entries() -> Iterator[LogIndex]:
-            later = (each for each in self._plan.touches.undone_entries() if each > after)
-            return takewhile(lambda each: last is None or each <= last, later)
-
-        previous = (each - 1 for each in entries())
-        if (first := next(previous, None)) is not None:
-            for entry, time_ns in zip(entries(), execute_in_turn(file, whole, first, previous), strict=True):
-                rows = self._rows(whole, entry, time_ns or time.time_ns())
+    def _replay(self, whole: Objects, file: Path, first: LogIndex, last: LogIndex | None) -> None:
+        touches = self._plan.touches
+        with open_replay(file, whole, first - 1) as replay:
+            for entry in touches.entries_to_replay(first - 1):
+                if last is not None and entry > last:
+                    break
+                replay.run_to(entry - 1)
+                rows = self._rows(whole, entry, replay.time_ns or time.time_ns())
                 self._database.executemany("REPLACE INTO former VALUES (?, ?, ?, ?, ?, ?, ?)", rows)
+                if touches.is_uncertain(entry):
+                    touches.settle(entry, has_succeeded=_is_success(replay.outcome_of(entry)))
 
     def _rows(self, whole: Objects, entry: LogIndex, time_ns: int) -> Iterator[tuple[object, ...]]:
         """For an entry, while the objects have the state before it."""
@@ -113,6 +121,11 @@ class FormerValues:
         query = "SELECT * FROM former WHERE source = ? AND key = ? AND entry = ?"
         row = self._database.execute(query, (self._plan.position_of(source), key, entry)).fetchone()
         return None if row is None else Former(*row[3:])
+
+
+def _is_success(outcome: object) -> bool:
+    """For an import or an undo, whose result lists the records that have changed."""
+    return isinstance(outcome, msgspec.Raw) and msgspec.msgpack.decode(outcome) == []
 
 
 def _values(source: Source, keys: Iterator[bytes | None]) -> Iterator[tuple[bytes, bytes | None]]:

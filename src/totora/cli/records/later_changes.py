@@ -67,7 +67,6 @@ class _Touched(NamedTuple):
     key: bytes | None
     is_deleted: bool
     returns_to: LogIndex = 0
-    is_certain: bool = True
     is_fetch: bool = False
 
 
@@ -188,7 +187,8 @@ class LaterChanges:
         touched = self._of_call(data) if effects is None else self._of_effects(effects)
         if name == UNDO:
             touched = chain(touched, self._of_undo(index, data, effects))
-        has_touched = self._note(index, name, touched, is_undone=is_undone)
+        is_certain = call.object != RECORDS or _has_outcome(effects)
+        has_touched = self._note(index, name, touched, is_undone=is_undone, is_certain=is_certain)
         if is_undone:
             self.undone.add(name, index)
             if effects is not None:
@@ -199,7 +199,15 @@ class LaterChanges:
             if _has_run(effects, is_own_call=call.object in self._own_objects):
                 self.unnoted_until = index
 
-    def _note(self, index: LogIndex, command: str, touched: Iterable[_Touched], *, is_undone: bool) -> bool:
+    def _note(
+        self,
+        index: LogIndex,
+        command: str,
+        touched: Iterable[_Touched],
+        *,
+        is_undone: bool,
+        is_certain: bool = True,
+    ) -> bool:
         """Returns whether the entry has touched a record."""
         has_touched = False
 
@@ -216,7 +224,7 @@ class LaterChanges:
                         each.is_deleted,
                         is_undone,
                         each.returns_to,
-                        each.is_certain,
+                        is_certain,
                         each.is_fetch,
                     )
                     yield source, each.key, touch
@@ -282,12 +290,11 @@ class LaterChanges:
         if not whole or (effects is not None and effects.result != _NO_CONFLICTS):
             return
         self.undos[id] = index
-        is_certain = effects is not None and RecordsReturned not in map(type, effects.changes)
         _, names, records = decode_undo(whole)
         for each in records:
             # The entries up to `at` are not read, so nothing shows what an undo of those has left.
             returns_to = each.before_entry if each.before_entry > self.at else 0
-            yield _Touched(names[each.source], each.key, each.is_deleted, returns_to, is_certain)
+            yield _Touched(names[each.source], each.key, each.is_deleted, returns_to)
 
     def _of_call(self, call: bytes) -> Iterator[_Touched]:
         """A call that every node executes counts even if its condition has failed, because the log lacks its outcome."""
@@ -306,6 +313,13 @@ class LaterChanges:
             yield _Touched(source.name, key, command == "remove")
         elif owner in self._own_objects or (self._own_objects and (owner, command) == (TIMERS, "fire")):
             self.gap = "the log lacks the changes of commands that every node executes"
+
+
+def _has_outcome(effects: Effects | None) -> bool:
+    """For an import or an undo. The records of ready-made objects are checked only when the entry is applied."""
+    return effects is not None and not any(
+        isinstance(each, RecordsImported | RecordsReturned) for each in effects.changes
+    )
 
 
 def _has_run(effects: Effects, *, is_own_call: bool) -> bool:

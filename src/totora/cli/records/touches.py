@@ -17,7 +17,7 @@ class Touch(NamedTuple):
     """An entry has assigned or deleted a record. is_undone: it belongs to the mistake that the user has named.
 
     returns_to: it is an undo, which has given the record its state before this entry; 0: it is none.
-    is_certain: False: the log does not show whether that undo has succeeded.
+    is_certain: False: it is an import or an undo, and the log does not show whether it has succeeded.
     is_fetch: it has only fetched the mutable row. That looks the same as setting a field to the value that it has.
     """
 
@@ -56,6 +56,7 @@ class Touches:
             "PRIMARY KEY (source, key, entry)) WITHOUT ROWID"
         )
         database.execute("CREATE INDEX undone_touches ON touches (entry) WHERE undone")
+        database.execute("CREATE INDEX uncertain_touches ON touches (entry) WHERE NOT certain")
 
     def add(self, touches: Iterable[tuple[Source, bytes | None, Touch]]) -> None:
         """None stands for all keys."""
@@ -101,12 +102,23 @@ class Touches:
 
     # -- the mistake
 
-    def undone_entries(self) -> Iterator[LogIndex]:
-        """The entries of the mistake that have touched records, in their order."""
-        query = "SELECT min(entry) FROM touches WHERE undone AND entry > ?"
-        entry = 0
+    def entries_to_replay(self, after: LogIndex) -> Iterator[LogIndex]:
+        """The later entries of the mistake that have touched records, and the uncertain ones since its start, in their order."""
+        undone = "SELECT min(entry) AS entry FROM touches WHERE undone AND entry > ?1"
+        uncertain = "SELECT min(entry) FROM touches WHERE NOT certain AND entry > max(?1, (SELECT min(entry) FROM touches WHERE undone))"
+        query = f"SELECT min(entry) FROM ({undone} UNION ALL {uncertain})"
+        entry = after
         while entry := self._database.execute(query, (entry,)).fetchone()[0]:
             yield entry
+
+    def is_uncertain(self, entry: LogIndex) -> bool:
+        query = "SELECT 1 FROM touches WHERE NOT certain AND entry = ? LIMIT 1"
+        return self._database.execute(query, (entry,)).fetchone() is not None
+
+    def settle(self, entry: LogIndex, *, has_succeeded: bool) -> None:
+        """Note the outcome of an uncertain entry. One that has failed has touched nothing."""
+        change = "UPDATE touches SET certain = 1" if has_succeeded else "DELETE FROM touches"
+        self._database.execute(f"{change} WHERE NOT certain AND entry = ?", (entry,))
 
     def keys_of(self, entry: LogIndex) -> Iterator[tuple[Source, bytes | None]]:
         """What an entry of the mistake has touched. None stands for all keys."""

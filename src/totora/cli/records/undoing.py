@@ -161,8 +161,6 @@ class Undo:
         former = None if has_expired else record.former.value
         is_equal = self._are_equal(record.source, present, former)
         later = record.later
-        if is_equal and later and later[-1].returns_to == record.entry:
-            later = []  # The log does not show the outcome of that undo, but the value does.
         if any(map(self._is_protected, later)):
             action = Action.KEEP
         elif is_equal:
