@@ -3,6 +3,7 @@
 import asyncio
 import json
 import random
+import shlex
 import shutil
 from contextlib import ExitStack
 from dataclasses import dataclass
@@ -15,6 +16,7 @@ import pytest
 
 from support.ports import free_addresses
 from support.waiting import HANG_S, eventually_in_thread
+from tests.cli.in_process import invoke
 from tests.records import test_past_lines as past
 from tests.records.test_past_lines import folder, running  # noqa: F401
 from totora import Context, Events, Node, Service, Settings, Table, Transactional, command, query
@@ -432,6 +434,32 @@ def test_writes_of_a_ready_made_object_are_undone_one_after_the_other(site, word
         assert site.prices.get.wait("x") == price
 
 
+def printed_command(result):
+    return shlex.split(result.stderr.partition(": totora ")[2].splitlines()[0])
+
+
+def test_printed_command_writes_the_plan_that_was_read(site):
+    put(site, a=1)
+    bad = put(site, a=2)
+    command = printed_command(site.run("undo", f"--from={bad}"))
+    put(site, g=9)
+    assert "--write needs --to" in site.run("undo", f"--from={bad}", "--write", code=2).stderr
+    assert invoke(*command).exit_code == 0
+    assert numbers(site) == {"a": 1, "g": 9}
+
+
+def test_conflict_that_is_newer_than_the_plan_is_not_overwritten(site):
+    bad = put(site, a=1, b=1)
+    put(site, a=2)
+    command = printed_command(site.run("undo", bad, code=1))
+    put(site, b=2)
+    refused = invoke(*command, "--conflicts=overwrite")
+    assert "1 conflict that your plan did not have" in refused.stderr
+    assert numbers(site) == {"a": 2, "b": 2}
+    assert invoke(*printed_command(refused)).exit_code == 0
+    assert numbers(site) == {}
+
+
 # -- entries and history
 
 
@@ -494,7 +522,7 @@ def test_command_and_time_select_the_entries(site):
     site.book.announce.wait("later")
     words = "--command=announce", f"--from={start}"
     assert undo(site, *words, f"--to={end}", code=1)["calls"][0]["number"] == 2
-    undo(site, *words, "--write")
+    undo(site, *words, f"--to={site.index()}", "--write")
     assert site.book.all.wait() == [("numbers", 97, 1), ("last", 0, 1)]
 
 
@@ -502,7 +530,7 @@ def test_wrong_selection_is_refused(site):
     bad = put(site, a=1)
     for words in (), ("--command=do",), (bad, "--from=1"), (bad, "--to=9"), ("5-3",), ("x",), ("0",):
         site.run("undo", *words, code=2)
-    for words in (1,), (bad, 1), (bad + 1,), (bad, "--command=typo"), (f"--from={bad + 5}",):
+    for words in (1,), (bad, 1), (bad + 1,), (bad, "--command=typo"), (f"--from={bad + 5}", f"--to={bad}"):
         assert "nothing was written" in site.run("undo", *words, "--write", code=1).stderr
     assert numbers(site) == {"a": 1}
 
@@ -603,7 +631,10 @@ def test_rows_that_have_missed_a_migration_are_refused():
         said = site.run("undo", bad, "--write", "--conflicts=keep", code=1).stderr
         assert "the migration Capitals.convert lies between" in said
         assert site.names() == {2: "B"}
-        assert "undoes the migration" in site.run("undo", f"--from={bad + 1}", "--write").stdout
+        assert (
+            "undoes the migration"
+            in site.run("undo", f"--from={bad + 1}", f"--to={site.index()}", "--write").stdout
+        )
         assert site.names() == {2: "b"}
 
 

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import shlex
 import sys
 from collections.abc import Sequence
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
 import click
 
@@ -31,6 +32,16 @@ from ..support.running import new_client, run, why_failed
 from ..support.text import count
 from ..support.user_code import import_named, objects_in, objects_option
 
+_WORDS: Final = "totora.undo.words"
+
+
+class _KeepsWords(click.Command):
+    """Keeps the arguments as they were given, for `_command_to_write`."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        ctx.meta[_WORDS] = list(args)
+        return super().parse_args(ctx, args)
+
 
 def _parse_ranges(
     context: click.Context, option: click.Parameter, texts: Any
@@ -44,11 +55,15 @@ def _parse_ranges(
     return ranges
 
 
-@click.command()
+@click.command(cls=_KeepsWords)
 @click.argument("ranges", metavar="[INDEXES]", nargs=-1, callback=_parse_ranges)
 @objects_option
 @point_option("--from", "first", meaning="Instead of indexes: the first entry.")
-@point_option("--to", "last", meaning="With --from: the last entry. Default: the end of the log.")
+@point_option(
+    "--to",
+    "last",
+    meaning="With --from: the last entry. --write needs it; a plan may reach to the end of the log.",
+)
 @click.option(
     "--object", "owners", metavar="NAME", multiple=True, help="Only calls of this object. Can be repeated."
 )
@@ -67,6 +82,12 @@ def _parse_ranges(
     help="What happens to the records that other entries have written since. keep-written returns those that were only "
     "possibly written.",
 )
+@click.option(
+    "--seen",
+    type=INDEX,
+    metavar="N",
+    help="The last entry that your plan has read. A conflict that is newer is not overwritten.",
+)
 @click.option("--write", is_flag=True, help="Make the changes. Without it, only the plan is shown.")
 @cluster_options(30.0)
 def undo(
@@ -79,6 +100,7 @@ def undo(
     commands: Sequence[str],
     backup: Path | None,
     resolution: Resolution | None,
+    seen: LogIndex | None,
     write: bool,
 ) -> None:
     """Undo the entries with these INDEXES, such as 1204 1300-1310, while the cluster serves. Each record that they have
@@ -95,6 +117,12 @@ def undo(
     """
     if bool(ranges) == (first is not None) or (ranges and last is not None):
         raise click.UsageError("give either the indexes of the entries, or --from and possibly --to")
+    is_open = first is not None and last is None
+    if write and is_open:
+        raise click.UsageError(
+            "--write needs --to, or it would also undo what came after your plan: run it without --write, which prints the command"
+        )
+    words: list[str] = click.get_current_context().meta[_WORDS]
     found = import_named(name)
     whole = Objects(objects_in(found))
     started: list[Undo] = []
@@ -110,9 +138,10 @@ def undo(
     async def undoing(plan: Plan, later: LaterChanges, former: FormerValues) -> None:
         async with connected(options, whole) as cluster:
             cluster.require_undo()
+            end = later.index  # The mistake ends with the entries that were read first.
             await later.follow(History(cluster.log))  # The replay may have taken long.
             _require_complete(later)
-            work = Undo(cluster, plan, later, former, resolution, entry_limit(found))
+            work = Undo(cluster, plan, later, former, resolution, entry_limit(found), seen)
             started.append(work)
             report = UndoReport(work, later, as_json=options.as_json)
             report.entries()
@@ -125,10 +154,12 @@ def undo(
             if write and refusal is None:
                 await _write(work)
             report.summary(transactions, is_written=write and refusal is None)
+            command = _command_to_write(words, end if is_open else None, later.index)
             if refusal is not None:
+                print(f"to write this plan, add your choice to: {command}", file=sys.stderr)
                 raise Failed(refusal)
             if work.planned and not write:
-                print("nothing was written: add --write to make these changes", file=sys.stderr)
+                print(f"nothing was written; to write this plan: {command}", file=sys.stderr)
 
     def account() -> str:
         if not started or not (started[0].written or started[0].is_writing):
@@ -177,7 +208,16 @@ def _require_complete(later: LaterChanges) -> None:
         raise Failed(f"{later.gap}: {remedy}, or go back with totora restore --at")
 
 
+def _command_to_write(words: Sequence[str], end: LogIndex | None, seen: LogIndex) -> str:
+    """end: that of a range for which the user has given none."""
+    kept = [each for each in words if each != "--write" and not each.startswith("--seen=")]
+    added = [] if end is None else [f"--to={end}"]
+    return shlex.join(["totora", "undo", *kept, *added, f"--seen={seen}", "--write"])
+
+
 def _why_refused(work: Undo, resolution: Resolution | None) -> str | None:
+    if work.unseen:
+        return f"this would overwrite {count(work.unseen, 'conflict')} that your plan did not have: read this plan first"
     if work.duplicates and resolution not in ("keep", "keep-written"):
         return (
             f"a unique index refuses {count(work.duplicates, 'record')}: free those values first, or leave all conflicts "

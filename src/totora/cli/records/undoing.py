@@ -73,8 +73,10 @@ class _Record(NamedTuple):
 
 class Undo:
     """resolution: what the user wants for conflicts; None: nothing may be written if there is one.
+    seen: the last entry of the plan that the user has read; None: it is unknown.
 
     counts: the records by their action. conflicts: those that were touched later. duplicates: those that an index refuses.
+    unseen: those that it would overwrite because of a conflict after that entry.
     written: the records that are known to be written. is_writing: the outcome of a further transaction is unknown.
     entries: those of its own transactions.
     """
@@ -87,12 +89,14 @@ class Undo:
         former: FormerValues,
         resolution: Resolution | None,
         entry_max_bytes: int,
+        seen: LogIndex | None,
     ) -> None:
         self._cluster = cluster
         self._plan = plan
         self._later = later
         self._former = former
         self._resolution = resolution
+        self._seen = seen
         self._protects_fetches: Final = resolution in (None, "keep")
         self._piece_bytes = entry_max_bytes - _PIECE_BYTES
         self._room_bytes = room_bytes(cluster.sources, self._piece_bytes)
@@ -103,6 +107,7 @@ class Undo:
         self.counts: Final = Counter[Action]()
         self.conflicts = 0
         self.duplicates = 0
+        self.unseen = 0
         self.planned = 0
         self.written = 0
         self.is_writing = False
@@ -123,6 +128,7 @@ class Undo:
                 self.counts[step.action] += 1
                 self.conflicts += bool(step.later)
                 if step.action is not Action.KEEP:
+                    self.unseen += self._is_unseen(step.later)
                     writes.append((self._write_for(record, step), present))
                 yield step
             self._plan.add_writes(write for write, _ in writes)
@@ -170,6 +176,14 @@ class Undo:
         else:
             action = Action.ADD if present is None else Action.CHANGE
         return Step(record.source, record.key, action, present, former, later)
+
+    def _is_unseen(self, later: list[Touch]) -> bool:
+        """A further fetch of a known conflict does not count, or a row that is often read could never return."""
+        if self._seen is None or not later:
+            return False
+        return later[0].entry > self._seen or any(
+            each.entry > self._seen and not each.is_fetch for each in later
+        )
 
     def _is_protected(self, touch: Touch) -> bool:
         """Whether this later touch keeps its record from being written."""
