@@ -460,6 +460,18 @@ def test_conflict_that_is_newer_than_the_plan_is_not_overwritten(site):
     assert numbers(site) == {}
 
 
+def test_plan_warns_of_an_entry_that_is_only_partly_undone(site):
+    whole = put(site, z=1)
+    bad = do(site, ("put", "last", 0, 1), ("put", "numbers", 1, 1))
+    do(site, ("put", "numbers", 1, 2))
+    for words, code in ((), 1), (("--conflicts=keep",), 0):
+        said = site.run("undo", whole, bad, *words, code=code).stdout
+        (warning,) = [line for line in said.splitlines() if "partly undone" in line]
+        assert f"entry {bad} is" in warning
+        assert warning.endswith("Kept: Book.numbers[1]. Returned: Book.last")
+    assert "partly" not in site.run("undo", whole, bad, "--conflicts=overwrite").stdout
+
+
 # -- entries and history
 
 

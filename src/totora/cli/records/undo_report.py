@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from itertools import islice
 from typing import Any, Final
 
 from ...machines.program.records.sources import SetSource
+from ...types import LogIndex
 from ..support.text import count, escape, to_json
 from .cluster import Cluster
 from .differences import change_lines, shown_value
@@ -14,7 +16,10 @@ from .touches import Touch, Touches
 from .undoing import Action, Step, Undo
 
 SHOWN_MAX: Final = 50
-"""The text has so many changes. It has all conflicts, and JSON has everything."""
+"""The text has so many changes, and so many entries that are partly undone. It has all conflicts, and JSON has everything."""
+
+NAMED_MAX: Final = 5
+"""A warning names so many records."""
 
 _MARKS: Final = {Action.ADD: "+", Action.CHANGE: "~", Action.DELETE: "-"}
 
@@ -82,6 +87,7 @@ class UndoReport:
             self._print({"kind": "warning", "text": text}, [f"warning: {text}"])
 
     def _warnings(self, cluster: Cluster, touches: Touches) -> Iterator[str]:
+        yield from self._partial_warnings()
         for source, calls in touches.later_writers():
             yield f"{escape(source.label)} was written later, which may depend on what is undone: {calls_text(calls)}"
         if self._has_fetches:
@@ -93,6 +99,23 @@ class UndoReport:
             if names := cluster.lacked.get(source.name):
                 yield f"this release lacks {escape(', '.join(names))}: existing rows of {escape(source.label)} keep that data"
         yield from self._later.warnings()
+
+    def _partial_warnings(self) -> Iterator[str]:
+        entries = self._undo.partial.entries()
+        for entry in islice(entries, None if self._as_json else SHOWN_MAX):
+            yield (
+                f"if conflicts are kept, entry {entry:,} is only partly undone, so check that its records still fit together, "
+                f"such as a counter of IDs and its rows. Kept: {self._names(entry, are_kept=True)}. "
+                f"Returned: {self._names(entry, are_kept=False)}"
+            )
+        if rest := sum(1 for _ in entries):
+            yield f"further entries that are only partly undone: {rest:,}, which --json shows"
+
+    def _names(self, entry: LogIndex, *, are_kept: bool) -> str:
+        records = self._undo.partial.records_of(entry, are_kept=are_kept)
+        names = ", ".join(self._undo.formats[source].label(key) for source, key in islice(records, NAMED_MAX))
+        rest = sum(1 for _ in records)
+        return f"{names} and {rest:,} more" if rest else names
 
     def summary(self, transactions: int, *, is_written: bool) -> None:
         undo = self._undo

@@ -21,6 +21,7 @@ from .former_values import Former, FormerValues
 from .history import History
 from .later_changes import LaterChanges
 from .line_format import Formats
+from .partial_entries import PartialEntries
 from .plan import Plan, Write
 from .touches import Touch
 from .uniqueness import Uniqueness
@@ -103,6 +104,7 @@ class Undo:
         self._planned_index: Final = later.index
         self.formats: Final = Formats(cluster.sources, cluster.id, cluster.version)
         self._unique: Final = Uniqueness(cluster, plan, self.formats)
+        self.partial: Final = PartialEntries(plan)
         self.sources: Final[set[Source]] = set()
         self.counts: Final = Counter[Action]()
         self.conflicts = 0
@@ -127,6 +129,8 @@ class Undo:
                 step = self._step_for(record, present)
                 self.counts[step.action] += 1
                 self.conflicts += bool(step.later)
+                if step.action is not Action.UNCHANGED:
+                    self.partial.decide(step.source, step.key, is_kept=step.action is Action.KEEP)
                 if step.action is not Action.KEEP:
                     self.unseen += self._is_unseen(step.later)
                     writes.append((self._write_for(record, step), present))
@@ -138,6 +142,7 @@ class Undo:
             self.duplicates += 1
             self.counts[Action.ADD if write.is_new else Action.CHANGE] -= 1
             self.counts[Action.KEEP] += 1
+            self.partial.decide(write.source, write.record[0], is_kept=True)
             yield Step(write.source, write.record[0], Action.KEEP, write.expected, write.record[1], [], why)
 
     def _records(self) -> Iterator[_Record]:
