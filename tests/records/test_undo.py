@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Annotated
+from uuid import UUID
 
 import msgspec
 import pytest
@@ -19,7 +20,18 @@ from support.waiting import HANG_S, eventually_in_thread
 from tests.cli.in_process import invoke
 from tests.records import test_past_lines as past
 from tests.records.test_past_lines import folder, running  # noqa: F401
-from totora import Context, Events, Node, Service, Settings, Table, Transactional, command, query
+from totora import (
+    Context,
+    Events,
+    InvalidRequest,
+    Node,
+    Service,
+    Settings,
+    Table,
+    Transactional,
+    command,
+    query,
+)
 from totora.aio.past import open_past
 from totora.aio.points import find_point
 from totora.cli.records import batching, undoing
@@ -665,3 +677,38 @@ LARGE = {"object": "names", "attribute": "rows", "key": 1, "value": "x" * 9_000}
 
 def small_entries():
     return Service(*past.first(), settings=Settings(entry_max_bytes=2_000))
+
+
+# -- dry runs of an import
+
+
+def small_ledger():
+    return Service(*past.objects(), settings=Settings(entry_max_bytes=2_000))
+
+
+def accounts_file(count):
+    lines = [
+        {
+            "object": "Ledger",
+            "attribute": "accounts",
+            "key": [str(UUID(int=1)), id],
+            "value": {"name": f"{id:0100}"},
+        }
+        for id in range(1, count + 1)
+    ]
+    return past.saved(Path("accounts.jsonl"), lines)
+
+
+def test_dry_run_finds_a_duplicate_or_says_why_it_cannot(monkeypatch):
+    async def refused(*_):
+        raise InvalidRequest("it is refused")
+
+    with running(entry_max_bytes=2_000) as site:
+        site.words = (site.words[0], f"--objects={__name__}:small_ledger", site.words[2])
+        site.write({0: f"{40:0100}"})
+        words = "import", accounts_file(60), "--dry-run"
+        assert "would be a duplicate" in site.run(*words, code=1).stderr
+        monkeypatch.setattr(Cluster, "holders", refused)
+        assert "it is refused" in site.run(*words, code=1).stderr
+        monkeypatch.setattr(Cluster, "has_holders", False)
+        assert "indexes of Ledger.accounts were not checked" in site.run(*words).stderr

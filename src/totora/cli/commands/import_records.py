@@ -124,7 +124,7 @@ async def _check(
                 print(_conflict(work, line, current), file=sys.stderr)
     sys.stdout.buffer.flush()
     await work.end_check()
-    for note in work.past.notes() if work.past else ():
+    for note in work.notes():
         print(note, file=sys.stderr)
 
 

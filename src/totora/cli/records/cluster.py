@@ -122,6 +122,11 @@ class Cluster:
     def log(self) -> Backend:
         return self.client._backend()
 
+    @property
+    def has_holders(self) -> bool:
+        """That query came with the same release as the undo."""
+        return self._has_undo
+
     def require_undo(self) -> None:
         if not self._has_undo:
             raise Failed(
@@ -277,13 +282,11 @@ class Cluster:
             return next((record[1] for _, record in await self._page(id, 1)), None)
 
     async def holders(self, source: Source, values: Sequence[tuple[str, bytes]]) -> list[tuple[bytes, ...]]:
-        """The keys of the rows that have each of these `Source.unique_values`."""
+        """The keys of the rows that have each of these `Source.unique_values`. It needs `has_holders`."""
         found: list[tuple[bytes, ...]] = []
-        # A node of an earlier totora lacks this query. Its unique indexes still refuse a duplicate when it is written.
-        with suppress(InvalidRequest):
-            while len(found) < len(values):
-                found += await self._records.holders(source.name, tuple(values[len(found) :]))
-        return found + [()] * (len(values) - len(found))
+        while len(found) < len(values):
+            found += await self._records.holders(source.name, tuple(values[len(found) :]))
+        return found
 
     async def require_pieces(self) -> None:
         """Raises InvalidRequest or VersionTooNew unless the cluster takes records in pieces."""

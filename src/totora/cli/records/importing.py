@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import AsyncIterator, Callable, Iterable
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator
 from dataclasses import dataclass
 from itertools import chain
 from pathlib import Path
@@ -63,10 +63,10 @@ class Import:
         self.on_conflict: Callable[[str], object] = lambda _: None
         self._too_large: str | None = None
         self._left_out: Final[set[int]] = set()
-        self._unique: Final = Uniqueness(cluster, plan, self.formats)
         self._readable: set[Source] = set()
         self._writable: set[Source] = set()
         self._room_bytes = room_bytes(cluster.sources, choices.entry_max_bytes)
+        self._unique: Final = Uniqueness(cluster, plan, self.formats, self._room_bytes)
 
     @property
     def planned(self) -> int:
@@ -120,6 +120,12 @@ class Import:
                 raise Failed(
                     f"{self._too_large}; it cannot be sent in pieces ({error}): remove it, or use totora restore"
                 ) from error
+
+    def notes(self) -> Iterator[str]:
+        """What the user should know after the check."""
+        if self.past is not None:
+            yield from self.past.notes()
+        yield from (f"warning: {each}" for each in self._unique.warnings())
 
     async def _note_point(self, line: Line) -> None:
         until = self._choices.until

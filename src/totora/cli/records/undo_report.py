@@ -98,6 +98,7 @@ class UndoReport:
         for source in filter(self._undo.sources.__contains__, cluster.sources):
             if names := cluster.lacked.get(source.name):
                 yield f"this release lacks {escape(', '.join(names))}: existing rows of {escape(source.label)} keep that data"
+        yield from self._undo.unique.warnings()
         yield from self._later.warnings()
 
     def _partial_warnings(self) -> Iterator[str]:

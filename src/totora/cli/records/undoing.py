@@ -103,7 +103,7 @@ class Undo:
         self._room_bytes = room_bytes(cluster.sources, self._piece_bytes)
         self._planned_index: Final = later.index
         self.formats: Final = Formats(cluster.sources, cluster.id, cluster.version)
-        self._unique: Final = Uniqueness(cluster, plan, self.formats)
+        self.unique: Final = Uniqueness(cluster, plan, self.formats, self._room_bytes)
         self.partial: Final = PartialEntries(plan)
         self.sources: Final[set[Source]] = set()
         self.counts: Final = Counter[Action]()
@@ -136,8 +136,8 @@ class Undo:
                     writes.append((self._write_for(record, step), present))
                 yield step
             self._plan.add_writes(write for write, _ in writes)
-            await self._unique.add(writes)
-        for write, why in self._unique.remove_duplicates():
+            await self.unique.add(writes)
+        for write, why in self.unique.remove_duplicates():
             self.planned -= 1
             self.duplicates += 1
             self.counts[Action.ADD if write.is_new else Action.CHANGE] -= 1
@@ -245,7 +245,7 @@ class Undo:
     # -- writing
 
     def transactions(self) -> Iterator[list[Write]]:
-        for groups in batches(self._unique.groups(), _size_of, self._room_bytes, len):
+        for groups in batches(self.unique.groups(), _size_of, self._room_bytes, len):
             yield list(chain.from_iterable(groups))
 
     async def write(self, progress: Callable[[float], None]) -> None:

@@ -3,16 +3,20 @@
 from __future__ import annotations
 
 from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
-from typing import Final
+from typing import Final, TypeAlias
 
 from ...machines.program.records.records import CHANGES_MAX
 from ...machines.program.records.sources import Source
 from ..support.text import escape
+from .batching import batches, record_bytes
 from .cluster import Cluster
 from .line_format import Formats
 from .plan import Plan, Write
 
 _SAME_VALUE: Final = "FROM uniques AS own JOIN uniques AS other USING (source, name, head)"
+
+_Claim: TypeAlias = tuple[int, tuple[str, bytes]]
+"""The number of a write, and an index with the value that it wants there."""
 
 
 class Uniqueness:
@@ -21,10 +25,12 @@ class Uniqueness:
     `holders` has the rows of the cluster that have a value which a planned row wants.
     """
 
-    def __init__(self, cluster: Cluster, plan: Plan, formats: Formats) -> None:
+    def __init__(self, cluster: Cluster, plan: Plan, formats: Formats, room_bytes: int) -> None:
         self._cluster = cluster
         self._plan = plan
         self._formats = formats
+        self._room_bytes = room_bytes
+        self._unchecked: Final[dict[Source, str]] = {}
         self._database: Final = plan.database
         self._groups: list[list[int]] = []
         self._database.execute("CREATE TABLE uniques (number, source, name, head, had, gets)")
@@ -35,7 +41,7 @@ class Uniqueness:
 
     async def add(self, writes: Iterable[tuple[Write, bytes | None]]) -> None:
         """Note planned writes, each with the present value of its record."""
-        wanted: dict[Source, list[tuple[int, tuple[str, bytes]]]] = {}
+        wanted: dict[Source, list[_Claim]] = {}
         for write, present in writes:
             source = write.source
             had = source.unique_values(present)
@@ -46,13 +52,30 @@ class Uniqueness:
                 if value not in had:
                     wanted.setdefault(source, []).append((write.number, value))
         for source, claims in wanted.items():
-            found = await self._cluster.holders(source, [value for _, value in claims])
+            await self._add_holders(source, claims)
+
+    async def _add_holders(self, source: Source, claims: list[_Claim]) -> None:
+        if not self._cluster.has_holders:
+            self._unchecked[source] = "a member runs a totora before 0.7.0"
+            return
+        for batch in batches(claims, _size_of, self._room_bytes):
+            if _size_of(batch[0]) > self._room_bytes:
+                self._unchecked[source] = "a value is too large for the query"
+                continue
+            found = await self._cluster.holders(source, [value for _, value in batch])
             rows = (
                 (number, self._plan.position_of(source), name, key)
-                for (number, (name, _)), keys in zip(claims, found, strict=True)
+                for (number, (name, _)), keys in zip(batch, found, strict=True)
                 for key in keys
             )
             self._database.executemany("INSERT INTO holders VALUES (?, ?, ?, ?)", rows)
+
+    def warnings(self) -> Iterator[str]:
+        for source, why in self._unchecked.items():
+            yield (
+                f"the unique indexes of {escape(source.label)} were not checked against the cluster, because {why}: "
+                "a duplicate is refused only when it is written, possibly after other records"
+            )
 
     def remove_duplicates(self) -> Iterator[tuple[Write, str]]:
         """Take the rows that cannot be written out of the plan. Yields each with the reason. Call it once, after `add`."""
@@ -118,6 +141,11 @@ class Uniqueness:
         waiting = {number for group in self._groups for number in group}
         yield from ([write] for write in self._plan.writes() if write.number not in waiting)
         yield from ([self._plan.write(number) for number in group] for group in self._groups)
+
+
+def _size_of(claim: _Claim) -> int:
+    _, (name, value) = claim
+    return record_bytes((name.encode(), value, 0), None)
 
 
 def _needed(first: Iterable[int], needs: Mapping[int, Sequence[int]], placed: Container[int]) -> list[int]:
