@@ -712,3 +712,14 @@ def test_dry_run_finds_a_duplicate_or_says_why_it_cannot(monkeypatch):
         assert "it is refused" in site.run(*words, code=1).stderr
         monkeypatch.setattr(Cluster, "has_holders", False)
         assert "indexes of Ledger.accounts were not checked" in site.run(*words).stderr
+
+
+@pytest.mark.parametrize("execute_on", ["leader", "all"])
+def test_dry_run_of_a_large_record_appends_nothing(execute_on):
+    with running(past.first, entry_max_bytes=2_000, execute_on=execute_on) as site:
+        site.words = (site.words[0], f"--objects={__name__}:small_entries", site.words[2])
+        site.write({2: "b"})
+        before = site.index()
+        said = site.run("import", past.saved(Path("large.jsonl"), [LARGE]), "--dry-run").stderr
+        assert ("not checked whether it can be sent in pieces" in said) == (execute_on == "all")
+        assert site.index() == before

@@ -84,7 +84,7 @@ def import_records(
     """
     found = import_named(name)
     whole = Objects(objects_in(found))
-    choices = Choices(force, only_edited, entry_limit(found), until, backup)
+    choices = Choices(force, only_edited, entry_limit(found), until, backup, dry_run)
     started: list[Import] = []
 
     async def importing() -> None:

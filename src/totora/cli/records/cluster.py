@@ -113,6 +113,7 @@ class Cluster:
         self._fittings: dict[Source, Fitting] = {}
         self.id: Final = cluster_id_of(statuses)
         self.version: Final = description.version
+        self.has_catalog: Final = description.has_catalog
         self.lacked: Final = description.lacked
         self.names: Final = list(self._described)
         self.whole: Final = whole
@@ -126,6 +127,14 @@ class Cluster:
     def has_holders(self) -> bool:
         """That query came with the same release as the undo."""
         return self._has_undo
+
+    def may_take_pieces(self) -> bool:
+        """Like `require_pieces`, without an entry. Only `has_catalog` makes that certain."""
+        has_rules = all(
+            each.upgrade and each.upgrade.rules_in_force >= Rule.LARGE_IMPORTS
+            for each in self._statuses.values()
+        )
+        return has_rules and self.whole.program.can_run_once(self.version)
 
     def require_undo(self) -> None:
         if not self._has_undo:
@@ -289,7 +298,7 @@ class Cluster:
         return found
 
     async def require_pieces(self) -> None:
-        """Raises InvalidRequest or VersionTooNew unless the cluster takes records in pieces."""
+        """Raises InvalidRequest or VersionTooNew unless the cluster takes records in pieces. It appends an entry."""
         await self._records.write_piece(token_bytes(16), 0, b"", True)
 
     async def write(

@@ -32,6 +32,8 @@ BATCH_BYTES_MAX: Final = 256 << 10
 ATTEMPTS_MAX: Final = 5
 """How often a record is sent while others write it again with equal values."""
 
+_PIECES_NEED: Final = "that needs a leader that executes the commands, and an upgrade that is finalized"
+
 
 @dataclass(frozen=True)
 class Choices:
@@ -42,6 +44,7 @@ class Choices:
     entry_max_bytes: int
     until: Wanted | None = None
     backup: Path | None = None
+    is_dry_run: bool = False
 
 
 class Import:
@@ -113,19 +116,27 @@ class Import:
         if self.past is not None or not self.counts[Outcome.CONFLICT]:  # Otherwise the plan lacks some lines.
             for write, why in self._unique.remove_duplicates():
                 self._leave_out(write, why)
-        if self._too_large is not None:
-            try:
-                await self._cluster.require_pieces()
-            except (InvalidRequest, VersionTooNew) as error:
-                raise Failed(
-                    f"{self._too_large}; it cannot be sent in pieces ({error}): remove it, or use totora restore"
-                ) from error
+        if self._too_large is not None and (why := await self._why_no_pieces()):
+            raise Failed(
+                f"{self._too_large}; it cannot be sent in pieces ({why}): remove it, or use totora restore"
+            )
+
+    async def _why_no_pieces(self) -> str | None:
+        if self._choices.is_dry_run:  # It appends nothing to the log.
+            return None if self._cluster.may_take_pieces() else _PIECES_NEED
+        try:
+            await self._cluster.require_pieces()
+        except (InvalidRequest, VersionTooNew) as error:
+            return str(error)
+        return None
 
     def notes(self) -> Iterator[str]:
         """What the user should know after the check."""
         if self.past is not None:
             yield from self.past.notes()
         yield from (f"warning: {each}" for each in self._unique.warnings())
+        if self._too_large is not None and self._choices.is_dry_run and not self._cluster.has_catalog:
+            yield f"warning: {self._too_large}; it was not checked whether it can be sent in pieces: {_PIECES_NEED}"
 
     async def _note_point(self, line: Line) -> None:
         until = self._choices.until

@@ -58,12 +58,14 @@ class Description(msgspec.Struct, frozen=True):
     """version: of the program, in force. latest: that of this node. sources: those that exist in `version`.
 
     lacked: `lacked_data` for the release of this node.
+    has_catalog: the database has one, so the leader executes the commands. Before 0.7.0, it is always False.
     """
 
     version: int
     latest: int
     sources: tuple[Described, ...]
     lacked: dict[Name, list[str]] = {}
+    has_catalog: bool = False
 
 
 class Records(Replicated):
@@ -128,7 +130,8 @@ class Records(Replicated):
             )
             for name, each in self._available().items()
         )
-        return Description(self._version, self.latest, tuple(described), self.lacked())
+        has_catalog = group_of(self).database.catalog is not None
+        return Description(self._version, self.latest, tuple(described), self.lacked(), has_catalog)
 
     def _values_in_force(self, source: Source) -> bytes:
         if (schema := self.type_in_force(source.name)) is None:
