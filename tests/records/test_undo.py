@@ -638,6 +638,18 @@ def test_keys_get_their_former_expiry_also_without_transactional_classes():
             ]
 
 
+def test_plan_shows_a_change_of_the_expiry(site):
+    site.prices.put.wait("x", 1, ttl_s=900)
+    site.prices.put.wait("x", 1)
+    bad = site.index()
+    assert '~ prices["x"] expires: never -> in ' in site.run("undo", bad).stdout
+    plan = undo(site, bad, "--write")
+    assert plan["record"][0]["ttl_s"]["before"] is None
+    assert 0 < plan["record"][0]["ttl_s"]["after"] <= 900
+    (done,) = plan["summary"][0]["entries"]
+    assert " s -> never" in site.run("undo", done).stdout
+
+
 def test_commands_that_every_node_executes_are_refused():
     with running(past.first, execute_on="all") as site:
         site.write({1: "a"})

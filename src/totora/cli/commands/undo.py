@@ -113,7 +113,7 @@ def undo(
     process holds the whole state, as with totora state.
 
     --json: objects whose kind is calls, record, lasting, warning, and finally summary. A record has action, object, attribute,
-    key or member, before and after, and with a conflict later or duplicate.
+    key or member, before and after, with a new expiry ttl_s, and with a conflict later or duplicate.
     """
     if bool(ranges) == (first is not None) or (ranges and last is not None):
         raise click.UsageError("give either the indexes of the entries, or --from and possibly --to")

@@ -19,7 +19,7 @@ from ...errors import ConfigurationError, InvalidRequest, RaftError
 from ...machines.objects import Objects
 from ...machines.program.records.exports import PIECE_BYTES, Page
 from ...machines.program.records.records import Description
-from ...machines.program.records.sources import Record, Source
+from ...machines.program.records.sources import DictSource, Record, Source
 from ...machines.store.changes import RecordChange, ReturnedRecord
 from ...schema.fitting import Fitting, Unfit
 from ...schema.schema import Schema
@@ -289,6 +289,15 @@ class Cluster:
         await self._records.begin_record(id := token_bytes(16), source.name, key)
         async with self._exporting(id):
             return next((record[1] for _, record in await self._page(id, 1)), None)
+
+    async def ttls_ns(self, keys: Sequence[tuple[Source, bytes]]) -> dict[tuple[Source, bytes], int]:
+        """The time until each of these records expires, if it is one of a `Dict`; 0: never. See `require_undo`."""
+        found: dict[tuple[Source, bytes], int] = {}
+        for source in {source for source, _ in keys if isinstance(source, DictSource)}:
+            own = [each for each in keys if each[0] is source]
+            ttls_ns = await self._records.ttls_ns(source.name, tuple(key for _, key in own))
+            found.update(zip(own, ttls_ns, strict=True))
+        return found
 
     async def holders(self, source: Source, values: Sequence[tuple[str, bytes]]) -> list[tuple[bytes, ...]]:
         """The keys of the rows that have each of these `Source.unique_values`. It needs `has_holders`."""

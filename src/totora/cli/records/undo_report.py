@@ -52,10 +52,7 @@ class UndoReport:
         if step.action in _MARKS:
             self._changes += 1
             if self._changes <= SHOWN_MAX:
-                print(
-                    *change_lines(f"{_MARKS[step.action]} {label}", step.source, step.present, step.former),
-                    sep="\n",
-                )
+                print(*_lines_of(f"{_MARKS[step.action]} {label}", step), sep="\n")
 
     def _data_of(self, step: Step) -> dict[str, Any]:
         data = {"kind": "record", "action": step.action.value} | self._undo.formats[step.source].located(
@@ -66,6 +63,8 @@ class UndoReport:
         for name, value in ("before", step.present), ("after", step.former):
             if value is not None:
                 data[name] = shown_value(step.source, value)
+        if step.expiry is not None:
+            data["ttl_s"] = {"before": step.expiry.before_s, "after": step.expiry.after_s}
         if step.later:
             data["later"] = [
                 {"entry": each.entry, "command": each.command} | ({"possibly": True} if each.is_fetch else {})
@@ -142,6 +141,14 @@ class UndoReport:
 
     def _print(self, data: dict[str, Any], lines: Iterable[str]) -> None:
         print(*([to_json(data)] if self._as_json else lines), sep="\n")
+
+
+def _lines_of(label: str, step: Step) -> Iterator[str]:
+    if step.present != step.former:
+        yield from change_lines(label, step.source, step.present, step.former)
+    if step.expiry is not None:
+        before, after = ("never" if each is None else f"in {each:,} s" for each in step.expiry)
+        yield f"{label} expires {after}" if step.present is None else f"{label} expires: {before} -> {after}"
 
 
 def _later_text(step: Step) -> str:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import time
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Iterator
@@ -34,6 +35,9 @@ _PIECE_BYTES: Final = 64
 _RETURNED_BYTES: Final = 10
 """The most that a `ReturnedRecord` has beyond the record of an import."""
 
+_EXPIRY_ERROR_NS: Final = 1_000_000_000
+"""The clocks of the log and of this process differ, so a smaller difference is no change of an expiry."""
+
 
 class Action(Enum):
     """What an undo does with a record."""
@@ -47,10 +51,18 @@ class Action(Enum):
     """It has a conflict, and is not overwritten."""
 
 
+class Expiry(NamedTuple):
+    """The seconds until a record expires, before and after the undo; None: never."""
+
+    before_s: int | None
+    after_s: int | None
+
+
 class Step(NamedTuple):
     """The plan for one record. None: it does not exist.
 
     later: the other entries that have touched it since, in their order. duplicate: why a unique index refuses it.
+    expiry: None: that stays as it is.
     """
 
     source: Source
@@ -60,6 +72,7 @@ class Step(NamedTuple):
     former: bytes | None
     later: list[Touch]
     duplicate: str | None = None
+    expiry: Expiry | None = None
 
 
 class _Record(NamedTuple):
@@ -123,10 +136,12 @@ class Undo:
             for source in {each.source for each in batch} - self.sources:
                 self._cluster.require_writable(source)
                 self.sources.add(source)
-            values = await self._cluster.read([(each.source, each.key) for each in batch])
+            keys = [(each.source, each.key) for each in batch]
+            values = await self._cluster.read(keys)
+            ttls_ns = await self._cluster.ttls_ns(keys)
             writes: list[tuple[Write, bytes | None]] = []
             for record, present in zip(batch, values, strict=True):
-                step = self._step_for(record, present)
+                step = self._step_for(record, present, ttls_ns.get((record.source, record.key), 0))
                 self.counts[step.action] += 1
                 self.conflicts += bool(step.later)
                 if step.action is not Action.UNCHANGED:
@@ -167,10 +182,13 @@ class Undo:
             source, key, *earliest, [each for each in reversed(others) if each.entry > earliest[0]]
         )
 
-    def _step_for(self, record: _Record, present: bytes | None) -> Step:
-        has_expired = 0 < record.former.end_ns <= time.time_ns()
+    def _step_for(self, record: _Record, present: bytes | None, ttl_ns: int) -> Step:
+        now_ns = time.time_ns()
+        has_expired = 0 < record.former.end_ns <= now_ns
         former = None if has_expired else record.former.value
-        is_equal = self._are_equal(record.source, present, former)
+        former_ttl_ns = record.former.end_ns - now_ns if former is not None and record.former.end_ns else 0
+        expiry = _expiry_change(ttl_ns, former_ttl_ns) if former is not None else None
+        is_equal = expiry is None and self._are_equal(record.source, present, former)
         later = record.later
         if any(map(self._is_protected, later)):
             action = Action.KEEP
@@ -180,7 +198,7 @@ class Undo:
             action = Action.DELETE
         else:
             action = Action.ADD if present is None else Action.CHANGE
-        return Step(record.source, record.key, action, present, former, later)
+        return Step(record.source, record.key, action, present, former, later, expiry=expiry)
 
     def _is_unseen(self, later: list[Touch]) -> bool:
         """A further fetch of a known conflict does not count, or a row that is often read could never return."""
@@ -302,6 +320,13 @@ class Undo:
 
     def _label(self, write: Write) -> str:
         return self.formats[write.source].label(write.record[0])
+
+
+def _expiry_change(before_ns: int, after_ns: int) -> Expiry | None:
+    """For the times until a record expires; 0: never."""
+    if bool(before_ns) == bool(after_ns) and abs(before_ns - after_ns) < _EXPIRY_ERROR_NS:
+        return None
+    return Expiry(math.ceil(before_ns / 1e9) or None, math.ceil(after_ns / 1e9) or None)
 
 
 def _size_of(writes: list[Write]) -> int:

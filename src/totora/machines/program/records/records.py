@@ -190,6 +190,12 @@ class Records(Replicated):
         return tuple(page_of(values, lambda value: len(value or b"")))
 
     @query
+    def ttls_ns(self, name: Name, keys: tuple[bytes, ...]) -> tuple[int, ...]:
+        """The time until each of these records expires; 0: never."""
+        (source,) = self._find((name,))
+        return tuple(map(source.ttl_ns, keys))
+
+    @query
     def holders(self, name: Name, values: tuple[tuple[str, bytes], ...]) -> tuple[tuple[bytes, ...], ...]:
         """The keys of the rows that have each of these `Source.unique_values`, for as many as fit into a page."""
         (source,) = self._find((name,))
