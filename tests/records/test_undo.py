@@ -88,7 +88,7 @@ class Book(Transactional):
 
     @command
     def set_and_count(self, number: int) -> None:
-        self.set_all(number)
+        self.set_all.direct(number)
         self.last += 1
 
     @command

@@ -120,7 +120,8 @@ def undo(
     is_open = first is not None and last is None
     if write and is_open:
         raise click.UsageError(
-            "--write needs --to, or it would also undo what came after your plan: run it without --write, which prints the command"
+            "--write needs --to, or it would also undo what came after your plan: "
+            "run it without --write, which prints the command"
         )
     words: list[str] = click.get_current_context().meta[_WORDS]
     found = import_named(name)

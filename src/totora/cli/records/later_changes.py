@@ -195,9 +195,12 @@ class LaterChanges:
                 self.lasting.update(_lasting(effects.changes))
             elif not has_touched and call.object != RECORDS:
                 self.lasting[f"calls of {name}"] += 1
-        elif self.undone and effects is not None and rules < Rule.UNCHANGED_KEYS:
-            if _has_run(effects, is_own_call=call.object in self._own_objects):
-                self.unnoted_until = index
+        elif (
+            self.undone
+            and rules < Rule.UNCHANGED_KEYS
+            and _has_run(effects, is_own_call=call.object in self._own_objects)
+        ):
+            self.unnoted_until = index
 
     def _note(
         self,
@@ -322,8 +325,10 @@ def _has_outcome(effects: Effects | None) -> bool:
     )
 
 
-def _has_run(effects: Effects, *, is_own_call: bool) -> bool:
+def _has_run(effects: Effects | None, *, is_own_call: bool) -> bool:
     """Whether a command of the user has succeeded, for a client or for a timer."""
+    if effects is None:
+        return False
     is_timer = any(isinstance(each, TimerFired) and each.is_executed for each in effects.changes)
     is_retry = any(isinstance(each, KeyUsed) and not each.is_new for each in effects.changes)
     return (is_own_call or is_timer) and effects.raised is None and not is_retry

@@ -105,7 +105,8 @@ class Touches:
     def entries_to_replay(self, after: LogIndex) -> Iterator[LogIndex]:
         """The later entries of the mistake that have touched records, and the uncertain ones since its start, in their order."""
         undone = "SELECT min(entry) AS entry FROM touches WHERE undone AND entry > ?1"
-        uncertain = "SELECT min(entry) FROM touches WHERE NOT certain AND entry > max(?1, (SELECT min(entry) FROM touches WHERE undone))"
+        start = "SELECT min(entry) FROM touches WHERE undone"
+        uncertain = f"SELECT min(entry) FROM touches WHERE NOT certain AND entry > max(?1, ({start}))"
         query = f"SELECT min(entry) FROM ({undone} UNION ALL {uncertain})"
         entry = after
         while entry := self._database.execute(query, (entry,)).fetchone()[0]:
