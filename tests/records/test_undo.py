@@ -138,8 +138,10 @@ def numbers(site):
 def undo(site, *words, code=0):
     """Returns the items of the plan by their kind."""
     found = {"calls": [], "record": [], "lasting": [], "warning": [], "summary": []}
-    for item in map(json.loads, site.run("undo", "--json", *words, code=code).stdout.splitlines()):
+    result = site.run("undo", "--json", *words, code=code)
+    for item in map(json.loads, result.stdout.splitlines()):
         found[item["kind"]].append(item)
+    assert found["summary"], result.stderr
     return found
 
 
