@@ -116,9 +116,9 @@ class Import:
         if self.past is not None or not self.counts[Outcome.CONFLICT]:  # Otherwise the plan lacks some lines.
             for write, why in self._unique.remove_duplicates():
                 self._leave_out(write, why)
-        if self._too_large is not None and (why := await self._why_no_pieces()):
+        if self._too_large is not None and (refusal := await self._why_no_pieces()):
             raise Failed(
-                f"{self._too_large}; it cannot be sent in pieces ({why}): remove it, or use totora restore"
+                f"{self._too_large}; it cannot be sent in pieces ({refusal}): remove it, or use totora restore"
             )
 
     async def _why_no_pieces(self) -> str | None:
