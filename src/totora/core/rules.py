@@ -137,7 +137,7 @@ class Rule(IntEnum):
     CANCELLED_TIMERS = 9
     """An entry can cancel timers by their ID or their command, for `totora timers`."""
     UNCHANGED_KEYS = 9
-    """The effects of a command name the keys that it has assigned, deleted or fetched without a change. They count for its size."""
+    """Effects name the keys that a command has assigned, deleted or fetched without a change. They count for their size."""
     UNDO = 9
     """An entry can return records to former values, and delete them, for `totora undo`."""
     PAGES_BEFORE = 9
