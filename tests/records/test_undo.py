@@ -3,20 +3,35 @@
 import asyncio
 import json
 import random
+import shlex
 import shutil
 from contextlib import ExitStack
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
+from typing import Annotated
+from uuid import UUID
 
 import msgspec
 import pytest
 
 from support.ports import free_addresses
 from support.waiting import HANG_S, eventually_in_thread
+from tests.cli.in_process import invoke
 from tests.records import test_past_lines as past
 from tests.records.test_past_lines import folder, running  # noqa: F401
-from totora import Events, Node, Service, Settings, Table, Transactional, command, query
+from totora import (
+    Context,
+    Events,
+    InvalidRequest,
+    Node,
+    Service,
+    Settings,
+    Table,
+    Transactional,
+    command,
+    query,
+)
 from totora.aio.past import open_past
 from totora.aio.points import find_point
 from totora.cli.records import batching, undoing
@@ -61,6 +76,20 @@ class Book(Transactional):
     @command
     def set(self, key: int, number: int) -> None:
         self.records[key].number = number
+
+    @command
+    def set_all(self, number: int) -> None:
+        for each in self.records.values():
+            each.number = number
+
+    @command
+    def set_soon(self, number: int) -> None:
+        Context(self).after(0, self.set_and_count, number)
+
+    @command
+    def set_and_count(self, number: int) -> None:
+        self.set_all.direct(number)
+        self.last += 1
 
     @command
     def announce(self, text: str) -> None:
@@ -109,8 +138,10 @@ def numbers(site):
 def undo(site, *words, code=0):
     """Returns the items of the plan by their kind."""
     found = {"calls": [], "record": [], "lasting": [], "warning": [], "summary": []}
-    for item in map(json.loads, site.run("undo", "--json", *words, code=code).stdout.splitlines()):
+    result = site.run("undo", "--json", *words, code=code)
+    for item in map(json.loads, result.stdout.splitlines()):
         found[item["kind"]].append(item)
+    assert found["summary"], result.stderr
     return found
 
 
@@ -130,7 +161,7 @@ def state_of(site):
 
 
 def random_entry(site, rng, state):
-    """Makes a call. Returns the keys that it assigns or deletes, and those that it would delete if they existed."""
+    """Makes a call. Returns the keys that it assigns or deletes, and the others for which it is a conflict."""
     key, number = rng.choice(KEYS), rng.randrange(2)
     if rng.random() < 0.25:
         call, written = rng.choice(
@@ -152,7 +183,9 @@ def random_entry(site, rng, state):
             written.add((name, 0))
         elif verb in ("put", "pop"):
             written.add((name, key))
-        elif verb != "read":
+        elif verb == "read":
+            cleared |= {(name, key)} & state.keys() if name == "records" else set()
+        else:
             written |= {each for each in state if each[0] == name and (verb == "clear" or each[1] >= key)}
             if verb == "clear":
                 cleared |= {(name, each) for each in KEYS}
@@ -171,7 +204,10 @@ def key_of(item):
 def check_history(site, seed):
     rng, entries = random.Random(seed), []
     state = state_of(site)
-    for _ in range(14):
+    backup_at = rng.randrange(14)
+    for number in range(14):
+        if number == backup_at:
+            site.backup("--force")
         written, cleared = random_entry(site, rng, state)
         entries.append((site.index(), state, written, cleared))
         state = state_of(site)
@@ -191,7 +227,7 @@ def check_history(site, seed):
     } == later
 
     resolution = rng.choice(["keep", "overwrite"])
-    words = *mistakes, "--write", *[f"--conflicts={resolution}"] * bool(later)
+    words = *mistakes, "--data=now.backup", "--write", *[f"--conflicts={resolution}"] * bool(later)
     done = undo(site, *words)["summary"][0]["entries"]
     returned = {key: each for key, each in former.items() if resolution == "overwrite" or key not in later}
     assert state_of(site) == {key: each for key, each in (state | returned).items() if each is not None}
@@ -251,14 +287,10 @@ def test_plan_names_what_it_cannot_know_or_take_back(site):
     site.book.announce.wait("sale")
     site.mails.put.wait("mail")
     last = site.index()
-    site.book.set.wait(7, 2)
-    in_place = site.index()
     other = do(site, ("put", "records", 8, 1))
     said = site.run("undo", f"{bad}-{last}").stdout
     assert "cannot be taken back: events of Book.news (1)" in said
     assert "cannot be taken back: calls of mails.put (1)" in said
-    assert f"Book.set in entry {in_place} has the key of Book.records[7] as an argument" in said
-    assert f"Book.set in entry {in_place} changed no record" in said
     assert (
         f"Book.records was written later, which may depend on what is undone: Book.do in entry {other}"
         in said
@@ -338,14 +370,136 @@ def test_unique_values_return_unless_another_row_has_taken_them(monkeypatch, cha
         assert site.names() == {1: "a", 2: "b", 3: "c", 4: "d", 5: "e", 6: "y", 9: "f"}
 
 
+class Codes(Transactional):
+    rows: Table[Annotated[str, msgspec.Meta(max_length=3)], int]
+
+    @command
+    def put(self, key: str) -> None:
+        self.rows[key] = 1
+
+    @command
+    def discard(self, key: str) -> None:
+        self.rows.pop(key, None)
+
+
+def codes():
+    return [Codes()]
+
+
+def test_deletion_of_a_key_that_the_table_refuses_is_ignored():
+    with running(codes) as site:
+        (table,) = site.objects
+        table.put.wait("abc")
+        at = site.index()
+        table.discard.wait("abc")
+        bad = site.index()
+        table.discard.wait("too long")
+        assert undo(site, bad)["summary"][0]["add"] == 1
+        assert "added 1" in site.undo(at, f"--until={bad}").stdout
+
+
+@pytest.mark.parametrize("is_timer", [False, True])
+@pytest.mark.parametrize("fetched_max", [1, 100])
+def test_equal_change_in_place_is_a_possible_conflict(site, monkeypatch, is_timer, fetched_max):
+    monkeypatch.setattr(unchanged_keys, "FETCHED_MAX", fetched_max)
+    do(site, *(("put", "records", key, 1) for key in (1, 2, 3)))
+    at = site.index()
+    bad = do(site, ("put", "records", 1, 2), ("put", "records", 2, 2), ("pop", "records", 3, 0))
+    (site.book.set_soon if is_timer else site.book.set_and_count).wait(2)
+    eventually_in_thread("it has run", lambda: ("last", 0, 1) in site.book.all.wait())
+    do(site, ("put", "records", 2, 2))
+    said = site.run("undo", bad, "--write", code=1).stdout
+    assert "! Book.records[1] was possibly written later, by " in said
+    assert "+ Book.records[3]" in said, "no command can fetch a missing row"
+    assert "2 conflicts" in said
+    assert "records[1] was possibly written later" in site.undo(at, f"--until={bad}", "--dry-run").stdout
+    undo(site, bad, "--write", "--conflicts=keep")
+    assert [number for _, _, number in site.book.all.wait()[:3]] == [2, 2, 1]
+    undo(site, bad, "--write", "--conflicts=keep-written")
+    assert [number for _, _, number in site.book.all.wait()[:3]] == [1, 2, 1]
+
+
+def test_failed_undo_with_a_ready_made_object_has_written_nothing(site, monkeypatch):
+    async def overtaken(*arguments, method=Cluster.undo):
+        await site.prices.put("x", 7)
+        return await method(*arguments)
+
+    put(site, a=1, b=1)
+    first = put(site, a=2, b=2)
+    site.prices.put.wait("x", 1)
+    last = site.index()
+    with monkeypatch.context() as patch:
+        patch.setattr(Cluster, "undo", overtaken)
+        assert "has changed since the plan" in site.run("undo", first, last, "--write", code=1).stderr
+    undo(site, first, last, "--write", "--conflicts=keep")
+    assert numbers(site) == {"a": 1, "b": 1}
+    assert site.prices.get.wait("x") == 7
+
+
+@pytest.mark.parametrize("words", [(), ("--data=now.backup",)])
+def test_writes_of_a_ready_made_object_are_undone_one_after_the_other(site, words):
+    site.prices.put.wait("x", 1)
+    first = site.index()
+    site.prices.put.wait("x", 2)
+    second = site.index()
+    site.backup()
+    for entry, price in (second, 1), (first, None):
+        undo(site, entry, "--write", *words)
+        assert site.prices.get.wait("x") == price
+
+
+def printed_command(result):
+    return shlex.split(result.stderr.partition(": totora ")[2].splitlines()[0])
+
+
+def test_printed_command_writes_the_plan_that_was_read(site):
+    put(site, a=1)
+    bad = put(site, a=2)
+    command = printed_command(site.run("undo", f"--from={bad}"))
+    put(site, g=9)
+    assert "--write needs --to" in site.run("undo", f"--from={bad}", "--write", code=2).stderr
+    assert invoke(*command).exit_code == 0
+    assert numbers(site) == {"a": 1, "g": 9}
+
+
+def test_conflict_that_is_newer_than_the_plan_is_not_overwritten(site):
+    bad = put(site, a=1, b=1)
+    put(site, a=2)
+    command = printed_command(site.run("undo", bad, code=1))
+    put(site, b=2)
+    refused = invoke(*command, "--conflicts=overwrite")
+    assert "1 conflict that your plan did not have" in refused.stderr
+    assert numbers(site) == {"a": 2, "b": 2}
+    assert invoke(*printed_command(refused)).exit_code == 0
+    assert numbers(site) == {}
+
+
+def test_plan_warns_of_an_entry_that_is_only_partly_undone(site):
+    whole = put(site, z=1)
+    bad = do(site, ("put", "last", 0, 1), ("put", "numbers", 1, 1))
+    do(site, ("put", "numbers", 1, 2))
+    for words, code in ((), 1), (("--conflicts=keep",), 0):
+        said = site.run("undo", whole, bad, *words, code=code).stdout
+        (warning,) = [line for line in said.splitlines() if "partly undone" in line]
+        assert f"entry {bad} is" in warning
+        assert warning.endswith("Kept: Book.numbers[1]. Returned: Book.last")
+    assert "partly" not in site.run("undo", whole, bad, "--conflicts=overwrite").stdout
+
+
 # -- entries and history
 
 
-def test_only_a_command_that_writes_without_a_change_has_a_note(site):
+def test_only_a_command_that_leaves_a_used_row_unchanged_has_a_note(site):
     """Nodes of all releases must decode the note as if it were not there."""
     do(site, ("put", "records", 1, 1), ("put", "numbers", 1, 1))
-    do(site, ("read", "records", 1, 0), ("put", "numbers", 1, 2))
-    do(site, ("put", "records", 1, 1), ("put", "records", 2, 1), ("pop", "numbers", 3, 0))
+    do(site, ("read", "numbers", 1, 0), ("put", "records", 5, 2))
+    do(
+        site,
+        ("put", "records", 1, 1),
+        ("put", "records", 2, 1),
+        ("read", "records", 5, 0),
+        ("pop", "numbers", 3, 0),
+    )
     site.backup()
     with open_past(Path("now.backup")) as found:
         pieces = [
@@ -355,9 +509,19 @@ def test_only_a_command_that_writes_without_a_change_has_a_note(site):
     assert lengths == [len(Effects.__struct_fields__) + extra for extra in (0, 0, 1)]
     assert type(decode_items(pieces[-1])[0]) is Effects
     assert decode_noted_items(pieces[-1])[0].unchanged == [
-        UnchangedKeys("Book", "records", [b"\x01"], []),
-        UnchangedKeys("Book", "numbers", [], [b"\x03"]),
+        UnchangedKeys("Book", "records", [b"\x01"], [], b"\x91\x05"),
+        UnchangedKeys("Book", "numbers", [], [b"\x03"], b"\x90"),
     ]
+
+
+def test_mistake_on_both_sides_of_a_backup_is_replayed_once(site):
+    site.visits.add.wait(100)
+    first = put(site, a=1)
+    site.backup()
+    put(site, z=1)
+    site.visits.add.wait(5)
+    undo(site, first, site.index(), "--data=now.backup", "--write")
+    assert site.visits.get.wait() == 100
 
 
 def test_calls_of_one_batch_are_told_apart(site):
@@ -384,7 +548,7 @@ def test_command_and_time_select_the_entries(site):
     site.book.announce.wait("later")
     words = "--command=announce", f"--from={start}"
     assert undo(site, *words, f"--to={end}", code=1)["calls"][0]["number"] == 2
-    undo(site, *words, "--write")
+    undo(site, *words, f"--to={site.index()}", "--write")
     assert site.book.all.wait() == [("numbers", 97, 1), ("last", 0, 1)]
 
 
@@ -392,7 +556,7 @@ def test_wrong_selection_is_refused(site):
     bad = put(site, a=1)
     for words in (), ("--command=do",), (bad, "--from=1"), (bad, "--to=9"), ("5-3",), ("x",), ("0",):
         site.run("undo", *words, code=2)
-    for words in (1,), (bad, 1), (bad + 1,), (bad, "--command=typo"), (f"--from={bad + 5}",):
+    for words in (1,), (bad, 1), (bad + 1,), (bad, "--command=typo"), (f"--from={bad + 5}", f"--to={bad}"):
         assert "nothing was written" in site.run("undo", *words, "--write", code=1).stderr
     assert numbers(site) == {"a": 1}
 
@@ -476,6 +640,18 @@ def test_keys_get_their_former_expiry_also_without_transactional_classes():
             ]
 
 
+def test_plan_shows_a_change_of_the_expiry(site):
+    site.prices.put.wait("x", 1, ttl_s=900)
+    site.prices.put.wait("x", 1)
+    bad = site.index()
+    assert '~ prices["x"] expires: never -> in ' in site.run("undo", bad).stdout
+    plan = undo(site, bad, "--write")
+    assert plan["record"][0]["ttl_s"]["before"] is None
+    assert 0 < plan["record"][0]["ttl_s"]["after"] <= 900
+    (done,) = plan["summary"][0]["entries"]
+    assert " s -> never" in site.run("undo", done).stdout
+
+
 def test_commands_that_every_node_executes_are_refused():
     with running(past.first, execute_on="all") as site:
         site.write({1: "a"})
@@ -493,7 +669,10 @@ def test_rows_that_have_missed_a_migration_are_refused():
         said = site.run("undo", bad, "--write", "--conflicts=keep", code=1).stderr
         assert "the migration Capitals.convert lies between" in said
         assert site.names() == {2: "B"}
-        assert "undoes the migration" in site.run("undo", f"--from={bad + 1}", "--write").stdout
+        assert (
+            "undoes the migration"
+            in site.run("undo", f"--from={bad + 1}", f"--to={site.index()}", "--write").stdout
+        )
         assert site.names() == {2: "b"}
 
 
@@ -512,3 +691,49 @@ LARGE = {"object": "names", "attribute": "rows", "key": 1, "value": "x" * 9_000}
 
 def small_entries():
     return Service(*past.first(), settings=Settings(entry_max_bytes=2_000))
+
+
+# -- dry runs of an import
+
+
+def small_ledger():
+    return Service(*past.objects(), settings=Settings(entry_max_bytes=2_000))
+
+
+def accounts_file(count):
+    lines = [
+        {
+            "object": "Ledger",
+            "attribute": "accounts",
+            "key": [str(UUID(int=1)), id],
+            "value": {"name": f"{id:0100}"},
+        }
+        for id in range(1, count + 1)
+    ]
+    return past.saved(Path("accounts.jsonl"), lines)
+
+
+def test_dry_run_finds_a_duplicate_or_says_why_it_cannot(monkeypatch):
+    async def refused(*_):
+        raise InvalidRequest("it is refused")
+
+    with running(entry_max_bytes=2_000) as site:
+        site.words = (site.words[0], f"--objects={__name__}:small_ledger", site.words[2])
+        site.write({0: f"{40:0100}"})
+        words = "import", accounts_file(60), "--dry-run"
+        assert "would be a duplicate" in site.run(*words, code=1).stderr
+        monkeypatch.setattr(Cluster, "holders", refused)
+        assert "it is refused" in site.run(*words, code=1).stderr
+        monkeypatch.setattr(Cluster, "has_holders", False)
+        assert "indexes of Ledger.accounts were not checked" in site.run(*words).stderr
+
+
+@pytest.mark.parametrize("execute_on", ["leader", "all"])
+def test_dry_run_of_a_large_record_appends_nothing(execute_on):
+    with running(past.first, entry_max_bytes=2_000, execute_on=execute_on) as site:
+        site.words = (site.words[0], f"--objects={__name__}:small_entries", site.words[2])
+        site.write({2: "b"})
+        before = site.index()
+        said = site.run("import", past.saved(Path("large.jsonl"), [LARGE]), "--dry-run").stderr
+        assert ("not checked whether it can be sent in pieces" in said) == (execute_on == "all")
+        assert site.index() == before

@@ -84,7 +84,7 @@ def import_records(
     """
     found = import_named(name)
     whole = Objects(objects_in(found))
-    choices = Choices(force, only_edited, entry_limit(found), until, backup)
+    choices = Choices(force, only_edited, entry_limit(found), until, backup, dry_run)
     started: list[Import] = []
 
     async def importing() -> None:
@@ -124,7 +124,7 @@ async def _check(
                 print(_conflict(work, line, current), file=sys.stderr)
     sys.stdout.buffer.flush()
     await work.end_check()
-    for note in work.past.notes() if work.past else ():
+    for note in work.notes():
         print(note, file=sys.stderr)
 
 

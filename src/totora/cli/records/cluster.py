@@ -19,7 +19,7 @@ from ...errors import ConfigurationError, InvalidRequest, RaftError
 from ...machines.objects import Objects
 from ...machines.program.records.exports import PIECE_BYTES, Page
 from ...machines.program.records.records import Description
-from ...machines.program.records.sources import Record, Source
+from ...machines.program.records.sources import DictSource, Record, Source
 from ...machines.store.changes import RecordChange, ReturnedRecord
 from ...schema.fitting import Fitting, Unfit
 from ...schema.schema import Schema
@@ -113,6 +113,7 @@ class Cluster:
         self._fittings: dict[Source, Fitting] = {}
         self.id: Final = cluster_id_of(statuses)
         self.version: Final = description.version
+        self.has_catalog: Final = description.has_catalog
         self.lacked: Final = description.lacked
         self.names: Final = list(self._described)
         self.whole: Final = whole
@@ -121,6 +122,19 @@ class Cluster:
     @property
     def log(self) -> Backend:
         return self.client._backend()
+
+    @property
+    def has_holders(self) -> bool:
+        """That query came with the same release as the undo."""
+        return self._has_undo
+
+    def may_take_pieces(self) -> bool:
+        """Like `require_pieces`, without an entry. Only `has_catalog` makes that certain."""
+        has_rules = all(
+            each.upgrade and each.upgrade.rules_in_force >= Rule.LARGE_IMPORTS
+            for each in self._statuses.values()
+        )
+        return has_rules and self.whole.program.can_run_once(self.version)
 
     def require_undo(self) -> None:
         if not self._has_undo:
@@ -276,17 +290,24 @@ class Cluster:
         async with self._exporting(id):
             return next((record[1] for _, record in await self._page(id, 1)), None)
 
+    async def ttls_ns(self, keys: Sequence[tuple[Source, bytes]]) -> dict[tuple[Source, bytes], int]:
+        """The time until each of these records expires, if it is one of a `Dict`; 0: never. See `require_undo`."""
+        found: dict[tuple[Source, bytes], int] = {}
+        for source in {source for source, _ in keys if isinstance(source, DictSource)}:
+            own = [each for each in keys if each[0] is source]
+            ttls_ns = await self._records.ttls_ns(source.name, tuple(key for _, key in own))
+            found.update(zip(own, ttls_ns, strict=True))
+        return found
+
     async def holders(self, source: Source, values: Sequence[tuple[str, bytes]]) -> list[tuple[bytes, ...]]:
-        """The keys of the rows that have each of these `Source.unique_values`."""
+        """The keys of the rows that have each of these `Source.unique_values`. It needs `has_holders`."""
         found: list[tuple[bytes, ...]] = []
-        # A node of an earlier totora lacks this query. Its unique indexes still refuse a duplicate when it is written.
-        with suppress(InvalidRequest):
-            while len(found) < len(values):
-                found += await self._records.holders(source.name, tuple(values[len(found) :]))
-        return found + [()] * (len(values) - len(found))
+        while len(found) < len(values):
+            found += await self._records.holders(source.name, tuple(values[len(found) :]))
+        return found
 
     async def require_pieces(self) -> None:
-        """Raises InvalidRequest or VersionTooNew unless the cluster takes records in pieces."""
+        """Raises InvalidRequest or VersionTooNew unless the cluster takes records in pieces. It appends an entry."""
         await self._records.write_piece(token_bytes(16), 0, b"", True)
 
     async def write(

@@ -7,7 +7,8 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Iterator
-from itertools import chain, islice
+from contextlib import suppress
+from itertools import chain
 from typing import Any, Final, NamedTuple
 
 import msgspec
@@ -53,9 +54,6 @@ from .touches import Calls, Touch, Touches
 MIGRATION: Final = "a migration"
 UNDO: Final = f"{RECORDS}.undo"
 
-ARGUMENTS_MAX: Final = 100
-"""So many values in the arguments of a call are compared with keys."""
-
 _LEADER: Final = "the leader"
 _ITEMS: Final = msgspec.msgpack.Decoder(list[msgspec.Raw]).decode
 _DECODE: Final = msgspec.msgpack.decode
@@ -63,13 +61,13 @@ _NO_CONFLICTS: Final = encode([])
 
 
 class _Touched(NamedTuple):
-    """key: None: all keys. The last two fields are those of `Touch`."""
+    """key: None: all keys. The other fields are those of `Touch`."""
 
     name: Name
     key: bytes | None
     is_deleted: bool
     returns_to: LogIndex = 0
-    is_certain: bool = True
+    is_fetch: bool = False
 
 
 class Tally(dict[str, Calls]):
@@ -97,7 +95,6 @@ class LaterChanges:
     index: the last entry that it has read. gap: why it may have missed changes; None: it has seen all.
     is_incomplete: the reason is that entries are missing.
     undone: the calls of the mistake. lasting: what they have done besides writing records, with how often.
-    idle: the later commands of transactional objects that have succeeded without a change.
     unnoted_until: the last later command whose rules do not note unchanged keys; 0: none.
     undos: the entries that end an undo, by the ID of their pieces.
     """
@@ -121,7 +118,6 @@ class LaterChanges:
         self.is_incomplete = False
         self.undone: Final = Tally()
         self.lasting: Final = Counter[str]()
-        self.idle: Final = Tally()
         self.unnoted_until: LogIndex = 0
         self.undos: Final[dict[bytes, LogIndex]] = {}
 
@@ -135,7 +131,7 @@ class LaterChanges:
         if self.unnoted_until:
             yield (
                 f"up to entry {self.unnoted_until:,}, the log has the rules of an earlier totora: if a command there has "
-                "assigned the value that a record had, or deleted a missing one, that conflict cannot be seen"
+                "assigned the value that a record or a field had, or deleted a missing one, that conflict cannot be seen"
             )
         if version := self.undone_version:
             yield f"this undoes the migration to version {version}, which does not run again"
@@ -191,31 +187,48 @@ class LaterChanges:
         touched = self._of_call(data) if effects is None else self._of_effects(effects)
         if name == UNDO:
             touched = chain(touched, self._of_undo(index, data, effects))
-        has_touched = self._note(index, name, touched, is_undone=is_undone)
+        is_certain = call.object != RECORDS or _has_outcome(effects)
+        has_touched = self._note(index, name, touched, is_undone=is_undone, is_certain=is_certain)
         if is_undone:
             self.undone.add(name, index)
             if effects is not None:
                 self.lasting.update(_lasting(effects.changes))
             elif not has_touched and call.object != RECORDS:
                 self.lasting[f"calls of {name}"] += 1
-        elif self.undone and effects is not None and call.object in self._own_objects and _has_run(effects):
-            self._touches.add_arguments(islice(_possible_keys(call.arguments), ARGUMENTS_MAX), index, name)
-            if not has_touched:
-                self.idle.add(name, index)
-            if rules < Rule.UNCHANGED_KEYS:
-                self.unnoted_until = index
+        elif (
+            self.undone
+            and rules < Rule.UNCHANGED_KEYS
+            and _has_run(effects, is_own_call=call.object in self._own_objects)
+        ):
+            self.unnoted_until = index
 
-    def _note(self, index: LogIndex, command: str, touched: Iterable[_Touched], *, is_undone: bool) -> bool:
+    def _note(
+        self,
+        index: LogIndex,
+        command: str,
+        touched: Iterable[_Touched],
+        *,
+        is_undone: bool,
+        is_certain: bool = True,
+    ) -> bool:
         """Returns whether the entry has touched a record."""
         has_touched = False
 
         def known() -> Iterator[tuple[Source, bytes | None, Touch]]:
             nonlocal has_touched
             for each in touched:
+                if each.is_fetch and is_undone:  # The row has not changed, so there is nothing to take back.
+                    continue
                 if source := self._sources.get(each.name):
                     has_touched = True
                     touch = Touch(
-                        index, command, each.is_deleted, is_undone, each.returns_to, each.is_certain
+                        index,
+                        command,
+                        each.is_deleted,
+                        is_undone,
+                        each.returns_to,
+                        is_certain,
+                        each.is_fetch,
                     )
                     yield source, each.key, touch
                 elif is_undone:
@@ -238,11 +251,22 @@ class LaterChanges:
             return NO_KEY
         return encode(source.decode_key(key))
 
+    def _noted_keys(self, name: Name, keys: Iterable[bytes]) -> Iterator[bytes]:
+        """A command may try to delete a key that the type of the table refuses. No record has that, so it is left out."""
+        for key in keys:
+            with suppress(ValueError, TypeError):
+                yield self._row_key(name, key)
+
     def _of_effects(self, effects: Effects) -> Iterator[_Touched]:
         for note in effects.unchanged if isinstance(effects, NotedEffects) else ():
             name = note.owner, note.attribute
-            yield from (_Touched(name, self._row_key(name, key), True) for key in note.deleted)
-            yield from (_Touched(name, self._row_key(name, key), False) for key in note.assigned)
+            yield from (_Touched(name, key, True) for key in self._noted_keys(name, note.deleted))
+            yield from (_Touched(name, key, False) for key in self._noted_keys(name, note.assigned))
+            if note.fetched is None:
+                yield _Touched(name, None, False, is_fetch=True)
+            else:
+                fetched = self._noted_keys(name, map(bytes, _ITEMS(note.fetched)))
+                yield from (_Touched(name, key, False, is_fetch=True) for key in fetched)
         yield from self._of_changes(effects.changes)
 
     def _of_changes(self, changes: Iterable[Change]) -> Iterator[_Touched]:
@@ -269,12 +293,11 @@ class LaterChanges:
         if not whole or (effects is not None and effects.result != _NO_CONFLICTS):
             return
         self.undos[id] = index
-        is_certain = effects is not None and RecordsReturned not in map(type, effects.changes)
         _, names, records = decode_undo(whole)
         for each in records:
             # The entries up to `at` are not read, so nothing shows what an undo of those has left.
             returns_to = each.before_entry if each.before_entry > self.at else 0
-            yield _Touched(names[each.source], each.key, each.is_deleted, returns_to, is_certain)
+            yield _Touched(names[each.source], each.key, each.is_deleted, returns_to)
 
     def _of_call(self, call: bytes) -> Iterator[_Touched]:
         """A call that every node executes counts even if its condition has failed, because the log lacks its outcome."""
@@ -295,9 +318,20 @@ class LaterChanges:
             self.gap = "the log lacks the changes of commands that every node executes"
 
 
-def _has_run(effects: Effects) -> bool:
+def _has_outcome(effects: Effects | None) -> bool:
+    """For an import or an undo. The records of ready-made objects are checked only when the entry is applied."""
+    return effects is not None and not any(
+        isinstance(each, RecordsImported | RecordsReturned) for each in effects.changes
+    )
+
+
+def _has_run(effects: Effects | None, *, is_own_call: bool) -> bool:
+    """Whether a command of the user has succeeded, for a client or for a timer."""
+    if effects is None:
+        return False
+    is_timer = any(isinstance(each, TimerFired) and each.is_executed for each in effects.changes)
     is_retry = any(isinstance(each, KeyUsed) and not each.is_new for each in effects.changes)
-    return effects.raised is None and not is_retry
+    return (is_own_call or is_timer) and effects.raised is None and not is_retry
 
 
 def _lasting(changes: Iterable[Change]) -> Iterator[str]:
@@ -312,19 +346,3 @@ def _lasting(changes: Iterable[Change]) -> Iterator[str]:
             yield "timers cancelled"
         elif isinstance(change, KeyUsed) and change.is_new:
             yield "idempotency keys used"
-
-
-def _possible_keys(value: Any) -> Iterator[bytes]:
-    """The parts of a value in its JSON form that may be keys, encoded."""
-    if type(value) in (str, int):
-        yield encode(value)
-    elif isinstance(value, dict):
-        for each in value.values():
-            yield from _possible_keys(each)
-    elif isinstance(value, list):
-        # The items of a tuple key are one argument, or the first ones.
-        for length in range(1, min(len(value), 4) + 1):
-            if all(type(each) in (str, int) for each in value[:length]):
-                yield encode(value[:length])
-        for each in value:
-            yield from _possible_keys(each)

@@ -7,15 +7,19 @@ from itertools import islice
 from typing import Any, Final
 
 from ...machines.program.records.sources import SetSource
+from ...types import LogIndex
 from ..support.text import count, escape, to_json
 from .cluster import Cluster
 from .differences import change_lines, shown_value
 from .later_changes import LaterChanges, Tally, calls_text
-from .touches import Touches
+from .touches import Touch, Touches
 from .undoing import Action, Step, Undo
 
 SHOWN_MAX: Final = 50
-"""The text has so many changes, and so many warnings about arguments. It has all conflicts, and JSON has everything."""
+"""The text has so many changes, and so many entries that are partly undone. It has all conflicts, and JSON has everything."""
+
+NAMED_MAX: Final = 5
+"""A warning names so many records."""
 
 _MARKS: Final = {Action.ADD: "+", Action.CHANGE: "~", Action.DELETE: "-"}
 
@@ -26,6 +30,7 @@ class UndoReport:
         self._later = later
         self._as_json = as_json
         self._changes = 0
+        self._has_fetches = False
 
     def entries(self) -> None:
         for calls in self._later.undone.values():
@@ -35,6 +40,7 @@ class UndoReport:
         is_conflict = bool(step.later or step.duplicate)
         if step.action is Action.UNCHANGED and not is_conflict:
             return
+        self._has_fetches |= any(each.is_fetch for each in step.later)
         if self._as_json:
             print(to_json(self._data_of(step)))
             return
@@ -46,10 +52,7 @@ class UndoReport:
         if step.action in _MARKS:
             self._changes += 1
             if self._changes <= SHOWN_MAX:
-                print(
-                    *change_lines(f"{_MARKS[step.action]} {label}", step.source, step.present, step.former),
-                    sep="\n",
-                )
+                print(*_lines_of(f"{_MARKS[step.action]} {label}", step), sep="\n")
 
     def _data_of(self, step: Step) -> dict[str, Any]:
         data = {"kind": "record", "action": step.action.value} | self._undo.formats[step.source].located(
@@ -60,8 +63,13 @@ class UndoReport:
         for name, value in ("before", step.present), ("after", step.former):
             if value is not None:
                 data[name] = shown_value(step.source, value)
+        if step.expiry is not None:
+            data["ttl_s"] = {"before": step.expiry.before_s, "after": step.expiry.after_s}
         if step.later:
-            data["later"] = [{"entry": each.entry, "command": each.command} for each in step.later]
+            data["later"] = [
+                {"entry": each.entry, "command": each.command} | ({"possibly": True} if each.is_fetch else {})
+                for each in step.later
+            ]
         if step.duplicate:
             data["duplicate"] = step.duplicate
         return data
@@ -78,22 +86,36 @@ class UndoReport:
             self._print({"kind": "warning", "text": text}, [f"warning: {text}"])
 
     def _warnings(self, cluster: Cluster, touches: Touches) -> Iterator[str]:
+        yield from self._partial_warnings()
         for source, calls in touches.later_writers():
             yield f"{escape(source.label)} was written later, which may depend on what is undone: {calls_text(calls)}"
-        arguments = touches.later_arguments()
-        for source, key, entry, command in islice(arguments, None if self._as_json else SHOWN_MAX):
+        if self._has_fetches:
             yield (
-                f"{escape(command)} in entry {entry:,} has the key of {self._undo.formats[source].label(key)} as an "
-                "argument: it may have read it, or set a field to the value that it had"
+                "a row was possibly written if a command has fetched it and left it unchanged: the command has only read "
+                "it, or has set a field to the value that it had"
             )
-        if rest := sum(1 for _ in arguments):
-            yield f"the same holds for {count(rest, 'more key')}, which --json shows"
-        for calls in self._later.idle.values():
-            yield f"{calls_text(calls)} changed no record, possibly because of the mistake"
         for source in filter(self._undo.sources.__contains__, cluster.sources):
             if names := cluster.lacked.get(source.name):
                 yield f"this release lacks {escape(', '.join(names))}: existing rows of {escape(source.label)} keep that data"
+        yield from self._undo.unique.warnings()
         yield from self._later.warnings()
+
+    def _partial_warnings(self) -> Iterator[str]:
+        entries = self._undo.partial.entries()
+        for entry in islice(entries, None if self._as_json else SHOWN_MAX):
+            yield (
+                f"if conflicts are kept, entry {entry:,} is only partly undone, so check that its records still fit together, "
+                f"such as a counter of IDs and its rows. Kept: {self._names(entry, are_kept=True)}. "
+                f"Returned: {self._names(entry, are_kept=False)}"
+            )
+        if rest := sum(1 for _ in entries):
+            yield f"further entries that are only partly undone: {rest:,}, which --json shows"
+
+    def _names(self, entry: LogIndex, *, are_kept: bool) -> str:
+        records = self._undo.partial.records_of(entry, are_kept=are_kept)
+        names = ", ".join(self._undo.formats[source].label(key) for source, key in islice(records, NAMED_MAX))
+        rest = sum(1 for _ in records)
+        return f"{names} and {rest:,} more" if rest else names
 
     def summary(self, transactions: int, *, is_written: bool) -> None:
         undo = self._undo
@@ -121,9 +143,22 @@ class UndoReport:
         print(*([to_json(data)] if self._as_json else lines), sep="\n")
 
 
+def _lines_of(label: str, step: Step) -> Iterator[str]:
+    if step.present != step.former:
+        yield from change_lines(label, step.source, step.present, step.former)
+    if step.expiry is not None:
+        before, after = ("never" if each is None else f"in {each:,} s" for each in step.expiry)
+        yield f"{label} expires {after}" if step.present is None else f"{label} expires: {before} -> {after}"
+
+
 def _later_text(step: Step) -> str:
+    writes = [each for each in step.later if not each.is_fetch]
+    fetches = [each for each in step.later if each.is_fetch]
+    return "; ".join(_touches_text(touches) for touches in (writes, fetches) if touches)
+
+
+def _touches_text(touches: list[Touch]) -> str:
     writers = Tally()
-    for each in step.later:
+    for each in touches:
         writers.add(each.command, each.entry)
-    verb = "deleted" if step.later[-1].is_deleted else "written"
-    return f"was {verb} later, by {', '.join(map(calls_text, writers.values()))}"
+    return f"was {touches[-1].verb} later, by {', '.join(map(calls_text, writers.values()))}"

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import time
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Iterator
@@ -21,17 +22,21 @@ from .former_values import Former, FormerValues
 from .history import History
 from .later_changes import LaterChanges
 from .line_format import Formats
+from .partial_entries import PartialEntries
 from .plan import Plan, Write
 from .touches import Touch
 from .uniqueness import Uniqueness
 
-Resolution: TypeAlias = Literal["keep", "overwrite"]
+Resolution: TypeAlias = Literal["keep", "keep-written", "overwrite"]
 
 _PIECE_BYTES: Final = 64
 """The most that the call of a piece adds to an entry."""
 
 _RETURNED_BYTES: Final = 10
 """The most that a `ReturnedRecord` has beyond the record of an import."""
+
+_EXPIRY_ERROR_NS: Final = 1_000_000_000
+"""The clocks of the log and of this process differ, so a smaller difference is no change of an expiry."""
 
 
 class Action(Enum):
@@ -46,10 +51,18 @@ class Action(Enum):
     """It has a conflict, and is not overwritten."""
 
 
+class Expiry(NamedTuple):
+    """The seconds until a record expires, before and after the undo; None: never."""
+
+    before_s: int | None
+    after_s: int | None
+
+
 class Step(NamedTuple):
     """The plan for one record. None: it does not exist.
 
     later: the other entries that have touched it since, in their order. duplicate: why a unique index refuses it.
+    expiry: None: that stays as it is.
     """
 
     source: Source
@@ -59,6 +72,7 @@ class Step(NamedTuple):
     former: bytes | None
     later: list[Touch]
     duplicate: str | None = None
+    expiry: Expiry | None = None
 
 
 class _Record(NamedTuple):
@@ -73,8 +87,10 @@ class _Record(NamedTuple):
 
 class Undo:
     """resolution: what the user wants for conflicts; None: nothing may be written if there is one.
+    seen: the last entry of the plan that the user has read; None: it is unknown.
 
     counts: the records by their action. conflicts: those that were touched later. duplicates: those that an index refuses.
+    unseen: those that it would overwrite because of a conflict after that entry.
     written: the records that are known to be written. is_writing: the outcome of a further transaction is unknown.
     entries: those of its own transactions.
     """
@@ -87,21 +103,26 @@ class Undo:
         former: FormerValues,
         resolution: Resolution | None,
         entry_max_bytes: int,
+        seen: LogIndex | None,
     ) -> None:
         self._cluster = cluster
         self._plan = plan
         self._later = later
         self._former = former
         self._resolution = resolution
+        self._seen = seen
+        self._protects_fetches: Final = resolution in (None, "keep")
         self._piece_bytes = entry_max_bytes - _PIECE_BYTES
         self._room_bytes = room_bytes(cluster.sources, self._piece_bytes)
         self._planned_index: Final = later.index
         self.formats: Final = Formats(cluster.sources, cluster.id, cluster.version)
-        self._unique: Final = Uniqueness(cluster, plan, self.formats)
+        self.unique: Final = Uniqueness(cluster, plan, self.formats, self._room_bytes)
+        self.partial: Final = PartialEntries(plan)
         self.sources: Final[set[Source]] = set()
         self.counts: Final = Counter[Action]()
         self.conflicts = 0
         self.duplicates = 0
+        self.unseen = 0
         self.planned = 0
         self.written = 0
         self.is_writing = False
@@ -115,22 +136,28 @@ class Undo:
             for source in {each.source for each in batch} - self.sources:
                 self._cluster.require_writable(source)
                 self.sources.add(source)
-            values = await self._cluster.read([(each.source, each.key) for each in batch])
+            keys = [(each.source, each.key) for each in batch]
+            values = await self._cluster.read(keys)
+            ttls_ns = await self._cluster.ttls_ns(keys)
             writes: list[tuple[Write, bytes | None]] = []
             for record, present in zip(batch, values, strict=True):
-                step = self._step_for(record, present)
+                step = self._step_for(record, present, ttls_ns.get((record.source, record.key), 0))
                 self.counts[step.action] += 1
                 self.conflicts += bool(step.later)
+                if step.action is not Action.UNCHANGED:
+                    self.partial.decide(step.source, step.key, is_kept=step.action is Action.KEEP)
                 if step.action is not Action.KEEP:
+                    self.unseen += self._is_unseen(step.later)
                     writes.append((self._write_for(record, step), present))
                 yield step
             self._plan.add_writes(write for write, _ in writes)
-            await self._unique.add(writes)
-        for write, why in self._unique.remove_duplicates():
+            await self.unique.add(writes)
+        for write, why in self.unique.remove_duplicates():
             self.planned -= 1
             self.duplicates += 1
             self.counts[Action.ADD if write.is_new else Action.CHANGE] -= 1
             self.counts[Action.KEEP] += 1
+            self.partial.decide(write.source, write.record[0], is_kept=True)
             yield Step(write.source, write.record[0], Action.KEEP, write.expected, write.record[1], [], why)
 
     def _records(self) -> Iterator[_Record]:
@@ -155,14 +182,15 @@ class Undo:
             source, key, *earliest, [each for each in reversed(others) if each.entry > earliest[0]]
         )
 
-    def _step_for(self, record: _Record, present: bytes | None) -> Step:
-        has_expired = 0 < record.former.end_ns <= time.time_ns()
+    def _step_for(self, record: _Record, present: bytes | None, ttl_ns: int) -> Step:
+        now_ns = time.time_ns()
+        has_expired = 0 < record.former.end_ns <= now_ns
         former = None if has_expired else record.former.value
-        is_equal = self._are_equal(record.source, present, former)
+        former_ttl_ns = record.former.end_ns - now_ns if former is not None and record.former.end_ns else 0
+        expiry = _expiry_change(ttl_ns, former_ttl_ns) if former is not None else None
+        is_equal = expiry is None and self._are_equal(record.source, present, former)
         later = record.later
-        if is_equal and later and later[-1].returns_to == record.entry:
-            later = []  # The log does not show the outcome of that undo, but the value does.
-        if later and self._resolution != "overwrite":
+        if any(map(self._is_protected, later)):
             action = Action.KEEP
         elif is_equal:
             action = Action.UNCHANGED
@@ -170,7 +198,19 @@ class Undo:
             action = Action.DELETE
         else:
             action = Action.ADD if present is None else Action.CHANGE
-        return Step(record.source, record.key, action, present, former, later)
+        return Step(record.source, record.key, action, present, former, later, expiry=expiry)
+
+    def _is_unseen(self, later: list[Touch]) -> bool:
+        """A further fetch of a known conflict does not count, or a row that is often read could never return."""
+        if self._seen is None or not later:
+            return False
+        return later[0].entry > self._seen or any(
+            each.entry > self._seen and not each.is_fetch for each in later
+        )
+
+    def _is_protected(self, touch: Touch) -> bool:
+        """Whether this later touch keeps its record from being written."""
+        return self._protects_fetches if touch.is_fetch else self._resolution != "overwrite"
 
     def _are_equal(self, source: Source, one: bytes | None, other: bytes | None) -> bool:
         if one == other or one is None or other is None:
@@ -223,7 +263,7 @@ class Undo:
     # -- writing
 
     def transactions(self) -> Iterator[list[Write]]:
-        for groups in batches(self._unique.groups(), _size_of, self._room_bytes, len):
+        for groups in batches(self.unique.groups(), _size_of, self._room_bytes, len):
             yield list(chain.from_iterable(groups))
 
     async def write(self, progress: Callable[[float], None]) -> None:
@@ -255,12 +295,15 @@ class Undo:
 
     def _since_plan(self, writes: list[Write]) -> Iterator[tuple[Write, Touch]]:
         for write in writes:
-            for touch in self._plan.touches.after(write.source, write.record[0], self._planned_index):
+            with_fetches = self._protects_fetches and not write.is_new  # No command can fetch a missing row.
+            for touch in self._plan.touches.after(
+                write.source, write.record[0], self._planned_index, with_fetches=with_fetches
+            ):
                 yield write, touch
 
     def _require_untouched(self, writes: list[Write]) -> None:
         for write, touch in self._since_plan(writes):
-            raise Failed(f"{self._label(write)} was written since the plan, by {_by(touch)}")
+            raise Failed(f"{self._label(write)} was {touch.verb} since the plan, by {_by(touch)}")
 
     def _require_not_overwritten(self, writes: list[Write], entry: LogIndex) -> None:
         """The cluster compares only values. So it misses a write of an equal one within the round trip."""
@@ -277,6 +320,13 @@ class Undo:
 
     def _label(self, write: Write) -> str:
         return self.formats[write.source].label(write.record[0])
+
+
+def _expiry_change(before_ns: int, after_ns: int) -> Expiry | None:
+    """For the times until a record expires; 0: never."""
+    if bool(before_ns) == bool(after_ns) and abs(before_ns - after_ns) < _EXPIRY_ERROR_NS:
+        return None
+    return Expiry(math.ceil(before_ns / 1e9) or None, math.ceil(after_ns / 1e9) or None)
 
 
 def _size_of(writes: list[Write]) -> int:
