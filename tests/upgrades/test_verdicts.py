@@ -223,12 +223,26 @@ def test_migration_that_has_not_run_and_never_would_is_refused(parts):
 
 def test_migration_of_a_new_object_needs_a_version_that_is_not_in_force():
     log = Log(shop(migrations=[2]), version=2)
-    assert "or Since(3, ...)" in texts(log.conflicts(shop(migrations=[2], more=NEW_OBJECT)))
+    conflicts = log.conflicts(shop(migrations=[2], more=NEW_OBJECT))
+    assert missing(conflicts) == {Missing("objects", "Coupons", "Since")}
+    assert "write Since(3, ...)" in texts(conflicts)
+    assert "@migration(3)" not in texts(conflicts), "it would run again on Shop"
     marked = shop(migrations=[2], more=f"Since(3, {NEW_OBJECT})")
     assert not log.conflicts(marked)
     log.version = 3
     log.lead(marked, is_everywhere=True)
     assert not log.conflicts(shop(migrations=[2], more=f"Baseline(3), {NEW_OBJECT}"))
+
+
+def test_migration_that_has_run_does_not_run_again_under_another_number():
+    first = shop(migrations=[2])
+    log = Log(first, version=2)
+    renumbered = shop(migrations=[("to_2", 3)], more="Baseline(2)")
+    directory = directory_catalog(first).after(directory_catalog(first), 2)
+    without_log = Upgrade(directory, directory_catalog(renumbered), 2).conflicts()
+    for conflicts in log.conflicts(renumbered), without_log:
+        assert "has run as @migration(2)" in texts(conflicts)
+    assert not log.conflicts(shop(migrations=[("again", 3)], more="Baseline(2)"))
 
 
 def test_migration_is_renamed_with_a_declaration():

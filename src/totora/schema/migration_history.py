@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 
 import msgspec
 
@@ -48,3 +48,13 @@ class MigrationHistory(msgspec.Struct, frozen=True):
         unknown = (each for each in migrations if each.version <= in_force and each.identity not in have_run)
         # A program from before the first `Baseline` may return with the migrations that this has deleted.
         return [each for each in unknown if not baseline < each.version <= self.complete_after]
+
+    def repeated(
+        self, migrations: Iterable[Migration], in_force: int
+    ) -> Iterator[tuple[Migration, Migration]]:
+        """Each pending migration of a program that has run under another number, with the one that has run."""
+        have_run = {(each.owner, each.name): each for each in self.migrations if each.version <= in_force}
+        for each in migrations:
+            earlier = have_run.get((each.owner, each.name))
+            if each.version > in_force and earlier is not None and earlier.number != each.number:
+                yield each, earlier

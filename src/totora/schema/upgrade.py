@@ -62,6 +62,7 @@ class Upgrade:
     def object_conflicts(self) -> Iterator[Conflict]:
         """Those of migrations, and of the values of dictionaries, sets and queues."""
         yield from map(self._skipped, self._skipped_migrations())
+        yield from self._repeated_migrations()
         for name, types in self._former.objects_in(self._version).items():
             if name in self._now.objects:
                 yield from self._counted_migrations(name, types, self._now.objects[name])
@@ -246,18 +247,33 @@ class Upgrade:
 
     def _skipped(self, migration: Migration) -> Conflict:
         owner = migration.owner
-        text = (
+        problem = (
             f"{owner} has a new migration, `{migration.name}`, which would never run, because version {self._in_force} is "
-            f"in force: write @migration({self.next_version})"
+            "in force"
         )
         if owner not in self._former.objects:
-            text += f", or Since({self.next_version}, ...) around the new object"
-        elif (first_name := self._gone_name(migration)) is not None:
+            # Another number would run it again on the other objects of its class.
+            return Conflict(
+                f"{problem}: write Since({self.next_version}, ...) around the new object",
+                (Missing("objects", owner, "Since"),),
+            )
+        text = f"{problem}: write @migration({self.next_version})"
+        if (first_name := self._gone_name(migration)) is not None:
             text += (
                 f"; if it is `{first_name}` under another name, write "
                 f"@migration({migration.number}, renamed={first_name!r}) instead"
             )
         return Conflict(text, (Missing("migration", owner, "", migration.name),))
+
+    def _repeated_migrations(self) -> Iterator[Conflict]:
+        history = self._former.history
+        if history is None:
+            return
+        for now, earlier in history.repeated(self._now.migrations, self._in_force):
+            yield Conflict(
+                f"the migration `{now.name}` of {now.owner} has run as @migration({earlier.number}), and would run again as "
+                f"@migration({now.number}): keep its number, or give the method another name if it is meant to run again"
+            )
 
     def _gone_name(self, migration: Migration) -> str | None:
         """That of a migration with the same object and number which has run, and which the new program lacks."""
