@@ -411,3 +411,82 @@ def test_leader_that_lacks_or_removes_a_field_updates_and_deletes_rows(mark):
         ]
 
     cluster.world.run(scenario)
+
+
+PASSING = """
+from msgspec import Struct
+from totora import Context, Events, Table, Transactional, command, evolved, query
+from totora.objects import Queue
+
+# mark
+class Order(Struct):
+    count: int
+    # field
+
+class Shop(Transactional):
+    orders: Table[int, Order]
+    sent = Events(Order)
+
+    @command
+    def save(self, id: int, order: Order) -> None:
+        self.orders[id] = order
+
+    @command
+    def to_timer(self, id: int) -> None:
+        Context(self).after(1, self.save, id, self.orders.pop(id))
+
+    @command
+    def to_event(self, id: int) -> None:
+        self.sent.emit(self.orders.pop(id))
+
+    @command
+    def to_job(self, id: int) -> None:
+        JOBS.put.direct(self.orders.pop(id))
+
+    @query
+    def get(self, id: int) -> Order | None:
+        return self.orders.get(id)
+
+def objects():
+    return [Shop(), Queue(Order, "jobs")]
+
+JOBS = Queue(Order, "jobs")
+Shop.Order = Order
+"""
+
+
+@pytest.mark.ci
+def test_held_removal_loses_no_value_in_a_timer_an_event_or_a_job():
+    with_field = PASSING.replace("# field", "paid: int = 0")
+    removing = PASSING.replace("# mark", "@evolved(removed={'paid': 2})")
+    cluster = Cluster()
+
+    async def deploy(source, *, hold):
+        await cluster.start(source, 1, 2, 3, hold=hold)
+        await cluster.world.elected()
+        await cluster.world.sleep(4)
+        return cluster.objects[1]
+
+    async def scenario(_):
+        shop, _ = await deploy(with_field, hold=False)
+        for id in 1, 2, 3:
+            await shop.save(id, shop.Order(count=id, paid=70))
+        position = shop.sent.position
+
+        shop, _ = await deploy(removing, hold=True)
+        with pytest.raises(VersionTooNew, match=r"Order\.paid.* in a timer"):
+            await shop.to_timer(1)
+        await shop.to_event(2)
+        await shop.to_job(3)
+
+        shop, jobs = await deploy(with_field, hold=False)
+        assert await shop.get(1) == shop.Order(count=1, paid=70)
+        stream = shop.sent.listen(after=position)
+        assert (await anext(stream)).value == shop.Order(count=2, paid=70)
+        await stream.aclose()
+        assert [value async for _, value in jobs.items()] == [shop.Order(count=3, paid=70)]
+
+        shop, _ = await deploy(removing, hold=False)
+        await shop.to_timer(1)
+
+    cluster.world.run(scenario)

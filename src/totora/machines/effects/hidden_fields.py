@@ -127,7 +127,7 @@ class HiddenFields:
         for each in (each for _, call in self.timers for each in call):
             if (source := self.read.get(id(each.value))) is None:
                 self._note_created(each)
-            elif lost := (source.hidden - source.removed) & source.used.keys():
+            elif lost := source.hidden & source.used.keys():
                 raise _refusal(source, min(lost), "a timer")
         for row in self._overwritten:
             self._require_whole_update(row, kept)
