@@ -245,6 +245,22 @@ def test_migration_that_has_run_does_not_run_again_under_another_number():
     assert not log.conflicts(shop(migrations=[("again", 3)], more="Baseline(2)"))
 
 
+def test_object_that_is_added_again_has_not_run_its_migration():
+    first = shop(migrations=[2], more=NEW_OBJECT)
+    removing = shop(migrations=[2], more=f"Removed(3, {NEW_OBJECT})")
+    tidied = shop(migrations=[2], more="Baseline(3)")
+    again = shop(migrations=[2], more=f"Baseline(3), {NEW_OBJECT}")
+    log = Log(first, version=2)
+    log.version = 3
+    log.lead(removing, is_everywhere=True)
+    assert not log.conflicts(removing)
+    assert "would never run" in texts(log.conflicts(again))
+    directory = directory_catalog(first).after(directory_catalog(first), 2)
+    directory = directory_catalog(tidied).after(directory_catalog(removing).after(directory, 2), 3)
+    assert "would never run" in texts(Upgrade(directory, directory_catalog(again), 3).conflicts())
+    assert not list(Upgrade(directory, directory_catalog(removing), 3).conflicts())
+
+
 def test_migration_is_renamed_with_a_declaration():
     log = Log(shop(migrations=[2]), version=2)
     assert "@migration(2, renamed='to_2')" in texts(log.conflicts(shop(migrations=[MERGED])))

@@ -184,7 +184,7 @@ class Catalog(msgspec.Struct, frozen=True, omit_defaults=True):
         """The history to store with this program. Without a former one, its migrations count as those that have run."""
         if former is None:
             return MigrationHistory(self.migrations, complete_after=self.baseline)
-        return former.continued(self.migrations, in_force)
+        return former.continued(self.migrations, in_force).of_objects(self.objects)
 
     def objects_in(self, version: int) -> dict[str, ObjectTypes]:
         """The objects, without those that a later version adds."""

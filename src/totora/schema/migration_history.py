@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Container, Iterable, Iterator
 
 import msgspec
 
@@ -14,17 +14,24 @@ class Migration(msgspec.Struct, frozen=True, array_like=True):
     name: the first name of its method.
     number: the one in `@migration`.
     version: the one with which it runs. That is later than `number` if a later version adds the object.
+    removed: the version that removes the object; 0: none.
     """
 
     owner: str
     name: str
     number: int
     version: int
+    removed: int = 0
 
     @property
     def identity(self) -> tuple[str, str, int]:
         """It lacks `version`, which changes when a `Baseline` allows deleting the `Since` of the object."""
         return self.owner, self.name, self.number
+
+    def must_have_run(self, in_force: int) -> bool:
+        """False: it is pending, or the data of its object was discarded."""
+        is_discarded = 0 < self.removed <= in_force
+        return self.version <= in_force and not is_discarded
 
 
 class MigrationHistory(msgspec.Struct, frozen=True):
@@ -42,10 +49,17 @@ class MigrationHistory(msgspec.Struct, frozen=True):
         future = (each for each in migrations if each.version > in_force)
         return MigrationHistory((*past, *future), self.complete_after)
 
+    def of_objects(self, names: Container[str]) -> MigrationHistory:
+        """Without the migrations of other objects. One that is added again begins with new data, on which none has run."""
+        kept = (each for each in self.migrations if each.owner in names)
+        return MigrationHistory(tuple(kept), self.complete_after)
+
     def skipped(self, migrations: Iterable[Migration], baseline: int, in_force: int) -> list[Migration]:
         """The migrations of a program that have not run, and never would. baseline: that of the program."""
         have_run = {each.identity for each in self.migrations if each.version <= in_force}
-        unknown = (each for each in migrations if each.version <= in_force and each.identity not in have_run)
+        unknown = (
+            each for each in migrations if each.must_have_run(in_force) and each.identity not in have_run
+        )
         # A program from before the first `Baseline` may return with the migrations that this has deleted.
         return [each for each in unknown if not baseline < each.version <= self.complete_after]
 

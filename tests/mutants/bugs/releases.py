@@ -21,7 +21,7 @@ from totora.machines.program.usability import Usability
 from totora.schema import additions
 from totora.schema.catalog import Catalog
 from totora.schema.compatibility import SchemaComparison
-from totora.schema.migration_history import MigrationHistory
+from totora.schema.migration_history import Migration, MigrationHistory
 from totora.schema.upgrade import Upgrade
 from totora.storage.identity import DataDirectory
 
@@ -96,7 +96,7 @@ BUGS: Final = (
     _bug(
         "migration_of_the_version_in_force",
         "A new migration has a version that is not in force yet, because it would never run otherwise.",
-        (MigrationHistory.skipped, "each.version <= in_force and each", "each.version < in_force and each"),
+        (Migration.must_have_run, "self.version <= in_force", "self.version < in_force"),
         "test_new_migration_needs_a_version_that_is_not_in_force",
     ),
     _bug(

@@ -127,12 +127,12 @@ def migrations_of(kind: type, since: int = 1) -> dict[str, int]:
     return {name: max(declared[name], since) for name in sorted(declared, key=declared.__getitem__)}
 
 
-def named_migrations(owner: str, kind: type, since: int) -> tuple[Migration, ...]:
+def named_migrations(owner: str, kind: type, since: int, removed: int) -> tuple[Migration, ...]:
     """`migrations_of` for the catalog of an object. Raises ConfigurationError if two could not be told apart there."""
     numbers = migrations_of(kind)
     found: list[Migration] = []
     for method, version in migrations_of(kind, since).items():
-        new = Migration(owner, first_name_of(kind, method), numbers[method], version)
+        new = Migration(owner, first_name_of(kind, method), numbers[method], version, removed)
         if new in found:
             raise ConfigurationError(
                 f"two migrations of {kind.__name__} have the number {new.number} and the first name {new.name!r}: "

@@ -251,7 +251,7 @@ class CatalogChanges:
 
     def _history(self) -> MigrationHistory:
         former = self._database.catalog or Catalog()
-        return self._program.release.catalog.history_after(former.history, former.version)
+        return self._release.history_after(former.history, former.version)
 
     def _leaders(self) -> tuple[int, ...]:
         catalog = self._database.catalog

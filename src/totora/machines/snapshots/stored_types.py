@@ -49,7 +49,8 @@ def types_of(replica: Replicated, version: int, *, gets_jobs: bool = False) -> O
     kind, values = type(replica), value_types_of(replica).stored
     attributes = () if is_ready_made(kind) else state_of(kind).attributes.values()
     initial = {attribute.stored: attribute.encoded_initial for attribute in attributes}
-    migrations = named_migrations(object_name(replica), kind, program_of(lifetime_of(replica).since))
+    lifetime = lifetime_of(replica)
+    migrations = named_migrations(object_name(replica), kind, program_of(lifetime.since), lifetime.removed)
     return ObjectTypes(
         {attribute.stored: attribute.schema for attribute in attributes},
         ()
