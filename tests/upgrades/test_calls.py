@@ -8,6 +8,7 @@ import pytest
 
 from tests.upgrades.callers import SHOP, Cluster
 from totora import InvalidRequest, OutcomeUnknown, RaftError
+from totora.machines.program.possible_copies import PossibleCopies
 
 
 def edited(*changes, source=SHOP):
@@ -143,7 +144,7 @@ def test_old_caller_resets_no_field(base):
     Cluster(base).run(scenario, NOTE)
 
 
-# What a command does with the order of an old caller, and whether that is an update which could not keep a note.
+# What a command does with the order of an old caller, and whether that is reported as a possible copy.
 WRITES = [
     ("self.feed.insert(0, order)", False),
     ("self.feed.reverse()", False),
@@ -153,11 +154,11 @@ WRITES = [
     ("self.feed.append(self.rows.pop(1)); self.rows[2] = order", False),
     ("self.rows.clear()", False),
     ("self.feed = [order]", True),
-    ("self.feed[0] = order; self.feed[1].note = 'other'", False),
+    ("self.feed[0] = order; self.feed[1].note = 'other'", True),
     ("self.feed.append(self.rows[1]); self.rows[1] = order", False),
     ("del self.rows[1]; self.rows[2] = order", False),
     ("del self.rows[1]; self.feed.append(order)", False),
-    ("del self.feed[0]; self.rows[2] = order", False),
+    ("del self.feed[0]; self.rows[2] = order", True),
     ("self.rows.clear(); self.rows[2] = order", False),
 ]
 WRITING = """feed: list[Order]
@@ -173,16 +174,19 @@ WRITING = """feed: list[Order]
 """ + "".join(f"        if how == {how!r}: {how}\n" for how, _ in WRITES)
 
 
-def test_old_caller_may_move_or_delete_a_value_but_not_overwrite_it_unread():
+def test_old_caller_may_move_delete_or_overwrite_a_value(monkeypatch):
+    reported = set()
+    monkeypatch.setattr(PossibleCopies, "report", lambda self, command, fields: reported.update(fields))
+
     async def scenario(cluster):
-        (old, *_), refused = await cluster.client(edited("# methods", WRITING)), []
+        old, *_ = await cluster.client(edited("# methods", WRITING))
+        outcomes = []
         for how, _ in WRITES:
             await old.fill()
-            try:
-                await old.write(how, old.Order(1))
-            except InvalidRequest as error:
-                refused.append((how, "Order.note" in str(error)))
-        assert refused == [each for each in WRITES if each[1]]
+            reported.clear()
+            await old.write(how, old.Order(1))
+            outcomes.append((how, "Order.note" in reported))
+        assert outcomes == WRITES
 
     Cluster().run(scenario, edited("# methods", WRITING, source=NOTE))
 

@@ -280,15 +280,27 @@ def test_deleted_row_passes_nothing_on(lacking):
 
 @pytest.mark.ci
 @both_sides
+def test_dictionary_is_replaced_by_one_with_other_keys(lacking):
+    async def scenario(shop, _, old):
+        for key in 1, 2:
+            await old.do(0, f"self.latest = {{{key}: Card(n=7)}}")
+            assert (await shop.state(key))[2] == {"n": 7, "note": ""}
+        assert (await shop.state(0))[2] is None
+
+    run_lacking("dataclass", lacking, 1, scenario)
+
+
+@pytest.mark.ci
+@both_sides
 def test_member_of_a_union_takes_values_only_from_its_own_class(lacking):
     async def scenario(shop, _, old):
         leaf, tree = old.names()["Leaf"], old.names()["Tree"]
         await old.plant(0, tree(leaf(1)))
         await old.plant(1, tree(None))
-        with pytest.raises((InvalidRequest, VersionTooNew), match="could reset"):
-            await old.plant(0, leaf(2))
-        leaf, tree = shop.names()["Leaf"], shop.names()["Tree"]
-        assert await shop.all_trees() == [tree(leaf(1, "c"), "a"), tree(None)]
+        new_leaf, new_tree = shop.names()["Leaf"], shop.names()["Tree"]
+        assert await shop.all_trees() == [new_tree(new_leaf(1, "c"), "a"), new_tree(None)]
+        await old.plant(0, leaf(2))
+        assert await shop.all_trees() == [new_leaf(2), new_tree(None)]
 
     run_lacking("dataclass", lacking, 1, scenario)
 

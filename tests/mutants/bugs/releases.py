@@ -209,10 +209,10 @@ BUGS: Final = (
         "design/calls.md",
     ),
     _bug(
-        "update_loses_a_lacked_field",
-        "A command is refused if it overwrites an unread list whose records have values that its caller lacks.",
-        (HiddenFields.complete, "in self._overwritten:", "in ():"),
-        "test_old_caller_may_move_or_delete_a_value_but_not_overwrite_it_unread",
+        "overwritten_list_is_not_reported",
+        "A command is reported if it overwrites an unread list whose records have values that its caller lacks.",
+        (HiddenFields._former, "self._rows[store, key] = ", "return "),
+        "test_old_caller_may_move_delete_or_overwrite_a_value",
         "design/calls.md",
     ),
 )

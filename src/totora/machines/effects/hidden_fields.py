@@ -1,15 +1,15 @@
 """`HiddenFields`: keeps the values of fields that the leader or the caller of a command lacks (docs/design/calls.md).
 
 They stay with the record that was read, wherever it is stored. A new record under an existing key or attribute takes those
-of the one that it replaces. A deletion removes them. If the command has read them, and creates a record of that class, it
-may have made a copy without them, which is reported.
+of the one that it replaces. A deletion removes them. If the command has read or overwritten their row, and creates a record of
+that class, it may have made a copy without them, which is reported.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Container, Iterator
 from itertools import takewhile
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
 
 from msgspec.structs import replace
 
@@ -25,14 +25,6 @@ from ..values.parts import Part, Parts
 from ..values.written.check import Checks, failure_of
 from .agreement import is_only_read
 from .callers import CallerRefused, LeaderRefused, reset_text
-
-
-class _Overwritten(NamedTuple):
-    """A row that a command has assigned without reading or deleting it."""
-
-    place: str
-    former: Part
-    now: Part
 
 
 class TracedDraft(Draft):
@@ -79,8 +71,7 @@ class HiddenFields:
         self.possible_copies: Final[set[str]] = set()
         """The fields whose values a copy may have lost, such as "Ping.body". `complete` finds them."""
         self._rows: Final[dict[tuple[RowStore, Any], Part]] = {}
-        """Those that the command has read."""
-        self._overwritten: Final[list[_Overwritten]] = []
+        """Those that the command has read or overwritten. Its caller may have read the latter with a query."""
         self.read: Final[dict[int, Part]] = {}
         """By the `id` of the object, which the part keeps alive."""
         self._given: Final[set[tuple[str, str, bytes]]] = set()
@@ -129,22 +120,9 @@ class HiddenFields:
                 self._note_created(each)
             elif lost := source.hidden & source.used.keys():
                 raise _refusal(source, min(lost), "a timer")
-        for row in self._overwritten:
-            self._require_whole_update(row, kept)
         for part in self._read_and_changed(encoded):
             if part not in kept:
                 self.possible_copies.update(map(part.name_of, self._missing_in_new_records(part)))
-
-    def _require_whole_update(self, row: _Overwritten, kept: set[Part]) -> None:
-        """An update keeps what it does not name. That is impossible for the records of a list, because they have no keys."""
-        new_classes = {each.label for each in row.now if id(each.value) not in self.read}
-        for part in row.former:
-            if (
-                part not in kept
-                and part.label in new_classes
-                and (lost := self._missing_in_new_records(part))
-            ):
-                raise _refusal(part, min(lost), row.place)
 
     def _missing_in_new_records(self, part: Part) -> set[str]:
         """The lacked fields that have a value in this record, and none in a new record of its class."""
@@ -153,7 +131,7 @@ class HiddenFields:
         return part.used.keys() - self._created[part.label]
 
     def _read_and_changed(self, encoded: list[tuple[Draft, Encoded]]) -> Iterator[Part]:
-        """The parts of the rows that the command has read, and then written or deleted."""
+        """The parts of the rows that the command has overwritten, or has read and deleted."""
         for draft, rows in encoded:
             changed = {*draft.removed, *(key for key, _ in rows)}
             for (store, key), row in self._rows.items():
@@ -195,16 +173,14 @@ class HiddenFields:
                 yield from ((part, name) for name in sorted(unset))
 
     def _former(self, store: RowStore, key: Any) -> Part | None:
-        if (part := self._rows.get((store, key))) is None and (row := self._before[store.table].get(key)):
-            return self._parts_of(store).of(store.codec.prepared(row))
-        return part
+        if (store, key) not in self._rows and (row := self._before[store.table].get(key)):
+            self._rows[store, key] = self._parts_of(store).of(store.codec.prepared(row))
+        return self._rows.get((store, key))
 
     def _row(self, draft: Draft, key: Any, row: bytes, is_deleted: bool) -> bytes:
         store = draft.store
         former = None if is_deleted else self._former(store, key)
         part = self._parts_of(store).of(row, draft.written.get(key))
-        if former is not None and (store, key) not in self._rows:
-            self._overwritten.append(_Overwritten(store.name_of(key), former, part))
         self._written.update(id(each.value) for each in part if each.value is not None)
         replaced = draft.replaced.get(key, former) if isinstance(draft, TracedDraft) else former
         completed, old = (
