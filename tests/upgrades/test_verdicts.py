@@ -261,6 +261,14 @@ def test_object_that_is_added_again_has_not_run_its_migration():
     assert not list(Upgrade(directory, directory_catalog(removing), 3).conflicts())
 
 
+@pytest.mark.parametrize("has_names", [True, False])
+def test_release_with_an_earlier_baseline_returns_with_all_its_migrations(has_names):
+    first = directory_catalog(shop(more="Baseline(3)"))
+    directory = first.after(first, 1) if has_names else first
+    previous = directory_catalog(shop(migrations=[2, 3], more="Baseline(2)"))
+    assert not list(Upgrade(directory, previous, 3).conflicts())
+
+
 def test_migration_is_renamed_with_a_declaration():
     log = Log(shop(migrations=[2]), version=2)
     assert "@migration(2, renamed='to_2')" in texts(log.conflicts(shop(migrations=[MERGED])))

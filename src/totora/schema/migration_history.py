@@ -61,7 +61,8 @@ class MigrationHistory(msgspec.Struct, frozen=True):
             each for each in migrations if each.must_have_run(in_force) and each.identity not in have_run
         )
         # A program from before the first `Baseline` may return with the migrations that this has deleted.
-        return [each for each in unknown if not baseline < each.version <= self.complete_after]
+        unchecked_until = self.complete_after if baseline < self.complete_after else 0
+        return [each for each in unknown if each.version > unchecked_until]
 
     def repeated(
         self, migrations: Iterable[Migration], in_force: int

@@ -104,8 +104,8 @@ BUGS: Final = (
         "A migration that has not run is refused even if a baseline covers its version.",
         (
             MigrationHistory.skipped,
-            "not baseline < each.version <= self.complete_after",
-            "baseline < each.version",
+            "each.version > unchecked_until",
+            "each.version > baseline",
         ),
         "test_migration_that_has_not_run_and_never_would_is_refused",
         "design/rules.md",
