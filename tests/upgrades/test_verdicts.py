@@ -285,14 +285,41 @@ def test_history_keeps_the_migrations_that_a_baseline_has_deleted():
     assert log.conflicts(shop(migrations=[MERGED, 3]))
 
 
+def log_without_names(first, version):
+    """As release 0.6.0 writes it."""
+    log = Log(first, version=version)
+    objects = {name: replace(each, named_migrations=()) for name, each in log.catalog.objects.items()}
+    log.catalog = replace(log.catalog, objects=objects, history=None)
+    return log
+
+
+def test_catalog_without_names_refuses_what_its_counts_show():
+    log = log_without_names(shop(more="Baseline(2)"), version=2)
+    assert "write @migration(3)" in texts(log.conflicts(shop(migrations=[MERGED], more="Baseline(2)")))
+    assert not log.conflicts(shop(migrations=[2]))
+
+    log = log_without_names(shop(migrations=[2]), version=2)
+    assert "write Since(3, ...)" in texts(log.conflicts(shop(migrations=[2], more=NEW_OBJECT)))
+    assert not log.conflicts(shop(migrations=[2], more="Baseline(2)"))
+
+
+def test_catalog_without_names_allows_deleting_the_mark_of_an_object():
+    log = log_without_names(shop(migrations=[2], more=f"Since(3, {NEW_OBJECT})"), version=3)
+    assert not log.conflicts(shop(migrations=[2], more=f"Baseline(3), {NEW_OBJECT}"))
+
+
+def test_names_that_only_a_directory_has_assumed_refuse_no_release():
+    right = shop(migrations=[2])
+    wrong = directory_catalog(shop(migrations=[MERGED]))
+    log_without_names(right, version=2).show_to(right)
+    assert not right.usability.conflicts_at_start(wrong.after(wrong, 2), directory_catalog(right), 2)
+
+
 def test_first_leader_completes_a_catalog_without_names():
     tidied = shop(more="Baseline(2)")
-    log = Log(tidied, version=2)
-    log.catalog = replace(log.catalog, history=None)
-    merged = shop(migrations=[MERGED], more="Baseline(2)")
-    assert not log.conflicts(merged)
+    log = log_without_names(tidied, version=2)
     log.lead(tidied, is_everywhere=False)
-    assert log.conflicts(merged)
+    assert "`merged`" in texts(log.conflicts(shop(migrations=[MERGED], more="Baseline(2)")))
     assert not log.conflicts(shop(migrations=[2])), "the release before the baseline can return"
 
 

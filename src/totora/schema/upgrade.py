@@ -66,6 +66,7 @@ class Upgrade:
         for name, types in self._former.objects_in(self._version).items():
             if name in self._now.objects:
                 yield from self._counted_migrations(name, types, self._now.objects[name])
+                yield from self._counted_under_baseline(name, types, self._now.objects[name])
                 yield from self._values(name, types.values, self._now.objects[name].values)
 
     def removal_conflicts(self, names: Container[str]) -> Iterator[Conflict]:
@@ -235,15 +236,24 @@ class Upgrade:
     def _skipped_migrations(self) -> list[Migration]:
         """Without those of an object that may be renamed. It is refused as missing, and must not be advised to run them again."""
         history = self._former.history
-        if history is None:
-            return []
         missing = self._former.objects.keys() - self._now.objects.keys() - self._now.withdrawn.keys()
+        if history is None:
+            may_be_renamed = any(self._former.objects[name].migrations for name in missing)
+            return [] if may_be_renamed else self._migrations_of_new_objects()
         of_missing = {each.name for each in self._former.migrations if each.owner in missing}
         return [
             each
             for each in history.skipped(self._now.migrations, self._now.baseline, self._in_force)
             if each.owner in self._former.objects or each.name not in of_missing
         ]
+
+    def _migrations_of_new_objects(self) -> list[Migration]:
+        """Those whose version is in force. No history is needed to know that they have not run."""
+        known = self._former.objects
+        if not known:
+            return []  # Release 0.2.0 has stored no objects.
+        due = (each for each in self._now.migrations if each.must_have_run(self._in_force))
+        return [each for each in due if each.owner not in known]
 
     def _skipped(self, migration: Migration) -> Conflict:
         owner = migration.owner
@@ -292,6 +302,22 @@ class Upgrade:
                 yield self._deleted(f"a migration of {name}", version)
             elif more > 0 and self._former.history is None:
                 yield self._unnamed_migration(name, version, is_only_one=version not in former.migrations)
+
+    def _counted_under_baseline(self, name: str, former: ObjectTypes, now: ObjectTypes) -> Iterator[Conflict]:
+        """A `Baseline` allows deleting migrations, but not adding any."""
+        if self._former.history is not None:
+            return
+        # A program from before a `Baseline` may return with the migrations that this has deleted.
+        unchecked_until = self._former.baseline if self._now.baseline < self._former.baseline else 0
+        # The `Baseline` may also have deleted the `Since` under whose version the migrations were counted.
+        marks = (program_of(each.since) for each in _commands_of(self._former, name).values())
+        since = min(marks, default=min(former.migrations, default=1))
+        versions = [max(each, since) for each in now.migrations]
+        for version in sorted(set(versions)):
+            is_checked = unchecked_until < version <= min(self._baseline, self._in_force)
+            if is_checked and versions.count(version) > former.migrations.count(version):
+                found = self._unnamed_migration(name, version, is_only_one=version not in former.migrations)
+                yield Conflict(f"{found.text}; if it has run before, delete it instead", found.missing)
 
     def _unnamed_migration(self, owner: str, version: int, *, is_only_one: bool) -> Conflict:
         """For data of release 0.6.0. It has no names that would tell a new migration from others of its version."""

@@ -45,7 +45,11 @@ def corrected(stored: Catalog, logged: Catalog) -> Catalog:
 
 def _with_logged_history(stored: Catalog, logged: Catalog) -> Catalog:
     """Only the directory knows the migrations of a version whose catalog the log does not have yet."""
-    if logged.history is None or (stored.history is None and stored.version > logged.version):
+    if logged.history is None:
+        return replace(
+            stored, history=None
+        )  # The directory may only have assumed that its migrations have run.
+    if stored.history is None and stored.version > logged.version:
         return stored
     return replace(stored, history=logged.history.continued(stored.migrations, logged.version))
 
