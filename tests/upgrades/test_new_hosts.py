@@ -4,7 +4,7 @@ import pytest
 
 from tests.upgrades.deployment import SETTINGS
 from tests.upgrades.edits import objects_of
-from totora import ConfigurationError
+from totora import ConfigurationError, RaftError
 from totora.machines import Objects
 from totora.sim import Host, World
 
@@ -62,5 +62,40 @@ def test_host_that_was_started_with_a_wrong_release_joins_with_the_right_one(mis
         await host.stop()
         with pytest.raises(ConfigurationError, match="another type"):
             await start(host, PROGRAM.replace(*MISTAKES["another parameter"]))
+
+    World(1, size=1, settings=SETTINGS).run(scenario)
+
+
+def plain_release(migration=None, more=""):
+    """migration: the name of its method."""
+    source = PROGRAM.replace("(Transactional)", "(Replicated)").replace("[Site(), ", f"[Site(), {more}")
+    if migration is None:
+        return source
+    method = f"    @migration(2)\n    def {migration}(self) -> None:\n        self.count *= 100\n\n"
+    return source.replace("    @command", method + "    @command")
+
+
+@pytest.mark.parametrize("baseline", ["", "Baseline(2), "])
+def test_host_with_a_migration_that_has_not_run_does_not_join_plain_classes(baseline):
+    right = plain_release(more=baseline) if baseline else plain_release("first")
+
+    async def scenario(world):
+        member = world.hosts[1]
+        for source in plain_release("first"), right:
+            await member.stop()
+            site = await start(member, source)
+            await world.elected()
+            await site.add(1)
+        world.addresses[2] = "host-2", world.addresses[1][1]
+        host = world.hosts[2] = Host(world, 2)
+        await start(host, plain_release("merged", baseline))
+        with pytest.raises(RaftError):
+            await member.running.members.add(2, host.address)
+        assert "has a migration that has not run" in str(world.log)
+        await host.stop()
+
+        site = await start(host, right)
+        await member.running.members.add(2, host.address)
+        assert await site.add(1) == 3
 
     World(1, size=1, settings=SETTINGS).run(scenario)

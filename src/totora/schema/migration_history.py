@@ -2,9 +2,19 @@
 
 from __future__ import annotations
 
+import zlib
 from collections.abc import Container, Iterable, Iterator
 
 import msgspec
+
+from ..types import Number
+
+
+class MigrationDigest(msgspec.Struct, frozen=True, array_like=True):
+    """A `Migration` in a handshake. identity: the checksum of `Migration.identity`."""
+
+    version: Number
+    identity: Number
 
 
 class Migration(msgspec.Struct, frozen=True, array_like=True):
@@ -27,6 +37,10 @@ class Migration(msgspec.Struct, frozen=True, array_like=True):
     def identity(self) -> tuple[str, str, int]:
         """It lacks `version`, which changes when a `Baseline` allows deleting the `Since` of the object."""
         return self.owner, self.name, self.number
+
+    @property
+    def digest(self) -> MigrationDigest:
+        return MigrationDigest(self.version, zlib.crc32(ascii(self.identity).encode()))
 
     def must_have_run(self, in_force: int) -> bool:
         """False: it is pending, or the data of its object was discarded."""
@@ -63,6 +77,14 @@ class MigrationHistory(msgspec.Struct, frozen=True):
         # A program from before the first `Baseline` may return with the migrations that this has deleted.
         unchecked_until = self.complete_after if baseline < self.complete_after else 0
         return [each for each in unknown if each.version > unchecked_until]
+
+    def would_skip(self, digests: Iterable[MigrationDigest], in_force: int) -> bool:
+        """Whether the program of a peer has a migration that certainly has not run, and never would."""
+        have_run = {each.digest.identity for each in self.migrations if each.version <= in_force}
+        return any(
+            self.complete_after < each.version <= in_force and each.identity not in have_run
+            for each in digests
+        )
 
     def repeated(
         self, migrations: Iterable[Migration], in_force: int

@@ -126,7 +126,9 @@ OBJECTS_MAX: Final = 32
 
 _ENTRY_BYTES: Final = 6
 
-Forms: TypeAlias = Annotated[bytes, msgspec.Meta(max_length=OBJECTS_MAX * _ENTRY_BYTES)]
+FORMS_BYTES_MAX: Final = OBJECTS_MAX * _ENTRY_BYTES
+
+Forms: TypeAlias = Annotated[bytes, msgspec.Meta(max_length=FORMS_BYTES_MAX)]
 """For each object, the checksum of its name (4 bytes) and the form of its values (2 bytes)."""
 
 
