@@ -280,15 +280,27 @@ def test_deleted_row_passes_nothing_on(lacking):
 
 @pytest.mark.ci
 @both_sides
+def test_dictionary_is_replaced_by_one_with_other_keys(lacking):
+    async def scenario(shop, _, old):
+        for key in 1, 2:
+            await old.do(0, f"self.latest = {{{key}: Card(n=7)}}")
+            assert (await shop.state(key))[2] == {"n": 7, "note": ""}
+        assert (await shop.state(0))[2] is None
+
+    run_lacking("dataclass", lacking, 1, scenario)
+
+
+@pytest.mark.ci
+@both_sides
 def test_member_of_a_union_takes_values_only_from_its_own_class(lacking):
     async def scenario(shop, _, old):
         leaf, tree = old.names()["Leaf"], old.names()["Tree"]
         await old.plant(0, tree(leaf(1)))
         await old.plant(1, tree(None))
-        with pytest.raises((InvalidRequest, VersionTooNew), match="could reset"):
-            await old.plant(0, leaf(2))
-        leaf, tree = shop.names()["Leaf"], shop.names()["Tree"]
-        assert await shop.all_trees() == [tree(leaf(1, "c"), "a"), tree(None)]
+        new_leaf, new_tree = shop.names()["Leaf"], shop.names()["Tree"]
+        assert await shop.all_trees() == [new_tree(new_leaf(1, "c"), "a"), new_tree(None)]
+        await old.plant(0, leaf(2))
+        assert await shop.all_trees() == [new_leaf(2), new_tree(None)]
 
     run_lacking("dataclass", lacking, 1, scenario)
 
@@ -409,5 +421,84 @@ def test_leader_that_lacks_or_removes_a_field_updates_and_deletes_rows(mark):
             shop.Order(count=3),
             shop.Order(count=1),
         ]
+
+    cluster.world.run(scenario)
+
+
+PASSING = """
+from msgspec import Struct
+from totora import Context, Events, Table, Transactional, command, evolved, query
+from totora.objects import Queue
+
+# mark
+class Order(Struct):
+    count: int
+    # field
+
+class Shop(Transactional):
+    orders: Table[int, Order]
+    sent = Events(Order)
+
+    @command
+    def save(self, id: int, order: Order) -> None:
+        self.orders[id] = order
+
+    @command
+    def to_timer(self, id: int) -> None:
+        Context(self).after(1, self.save, id, self.orders.pop(id))
+
+    @command
+    def to_event(self, id: int) -> None:
+        self.sent.emit(self.orders.pop(id))
+
+    @command
+    def to_job(self, id: int) -> None:
+        JOBS.put.direct(self.orders.pop(id))
+
+    @query
+    def get(self, id: int) -> Order | None:
+        return self.orders.get(id)
+
+def objects():
+    return [Shop(), Queue(Order, "jobs")]
+
+JOBS = Queue(Order, "jobs")
+Shop.Order = Order
+"""
+
+
+@pytest.mark.ci
+def test_held_removal_loses_no_value_in_a_timer_an_event_or_a_job():
+    with_field = PASSING.replace("# field", "paid: int = 0")
+    removing = PASSING.replace("# mark", "@evolved(removed={'paid': 2})")
+    cluster = Cluster()
+
+    async def deploy(source, *, hold):
+        await cluster.start(source, 1, 2, 3, hold=hold)
+        await cluster.world.elected()
+        await cluster.world.sleep(4)
+        return cluster.objects[1]
+
+    async def scenario(_):
+        shop, _ = await deploy(with_field, hold=False)
+        for id in 1, 2, 3:
+            await shop.save(id, shop.Order(count=id, paid=70))
+        position = shop.sent.position
+
+        shop, _ = await deploy(removing, hold=True)
+        with pytest.raises(VersionTooNew, match=r"Order\.paid.* in a timer"):
+            await shop.to_timer(1)
+        await shop.to_event(2)
+        await shop.to_job(3)
+
+        shop, jobs = await deploy(with_field, hold=False)
+        assert await shop.get(1) == shop.Order(count=1, paid=70)
+        stream = shop.sent.listen(after=position)
+        assert (await anext(stream)).value == shop.Order(count=2, paid=70)
+        await stream.aclose()
+        assert [value async for _, value in jobs.items()] == [shop.Order(count=3, paid=70)]
+
+        shop, _ = await deploy(removing, hold=False)
+        await shop.to_timer(1)
 
     cluster.world.run(scenario)

@@ -223,12 +223,50 @@ def test_migration_that_has_not_run_and_never_would_is_refused(parts):
 
 def test_migration_of_a_new_object_needs_a_version_that_is_not_in_force():
     log = Log(shop(migrations=[2]), version=2)
-    assert "or Since(3, ...)" in texts(log.conflicts(shop(migrations=[2], more=NEW_OBJECT)))
+    conflicts = log.conflicts(shop(migrations=[2], more=NEW_OBJECT))
+    assert missing(conflicts) == {Missing("objects", "Coupons", "Since")}
+    assert "write Since(3, ...)" in texts(conflicts)
+    assert "@migration(3)" not in texts(conflicts), "it would run again on Shop"
     marked = shop(migrations=[2], more=f"Since(3, {NEW_OBJECT})")
     assert not log.conflicts(marked)
     log.version = 3
     log.lead(marked, is_everywhere=True)
     assert not log.conflicts(shop(migrations=[2], more=f"Baseline(3), {NEW_OBJECT}"))
+
+
+def test_migration_that_has_run_does_not_run_again_under_another_number():
+    first = shop(migrations=[2])
+    log = Log(first, version=2)
+    renumbered = shop(migrations=[("to_2", 3)], more="Baseline(2)")
+    directory = directory_catalog(first).after(directory_catalog(first), 2)
+    without_log = Upgrade(directory, directory_catalog(renumbered), 2).conflicts()
+    for conflicts in log.conflicts(renumbered), without_log:
+        assert "has run as @migration(2)" in texts(conflicts)
+    assert not log.conflicts(shop(migrations=[("again", 3)], more="Baseline(2)"))
+
+
+def test_object_that_is_added_again_has_not_run_its_migration():
+    first = shop(migrations=[2], more=NEW_OBJECT)
+    removing = shop(migrations=[2], more=f"Removed(3, {NEW_OBJECT})")
+    tidied = shop(migrations=[2], more="Baseline(3)")
+    again = shop(migrations=[2], more=f"Baseline(3), {NEW_OBJECT}")
+    log = Log(first, version=2)
+    log.version = 3
+    log.lead(removing, is_everywhere=True)
+    assert not log.conflicts(removing)
+    assert "would never run" in texts(log.conflicts(again))
+    directory = directory_catalog(first).after(directory_catalog(first), 2)
+    directory = directory_catalog(tidied).after(directory_catalog(removing).after(directory, 2), 3)
+    assert "would never run" in texts(Upgrade(directory, directory_catalog(again), 3).conflicts())
+    assert not list(Upgrade(directory, directory_catalog(removing), 3).conflicts())
+
+
+@pytest.mark.parametrize("has_names", [True, False])
+def test_release_with_an_earlier_baseline_returns_with_all_its_migrations(has_names):
+    first = directory_catalog(shop(more="Baseline(3)"))
+    directory = first.after(first, 1) if has_names else first
+    previous = directory_catalog(shop(migrations=[2, 3], more="Baseline(2)"))
+    assert not list(Upgrade(directory, previous, 3).conflicts())
 
 
 def test_migration_is_renamed_with_a_declaration():
@@ -247,14 +285,41 @@ def test_history_keeps_the_migrations_that_a_baseline_has_deleted():
     assert log.conflicts(shop(migrations=[MERGED, 3]))
 
 
+def log_without_names(first, version):
+    """As release 0.6.0 writes it."""
+    log = Log(first, version=version)
+    objects = {name: replace(each, named_migrations=()) for name, each in log.catalog.objects.items()}
+    log.catalog = replace(log.catalog, objects=objects, history=None)
+    return log
+
+
+def test_catalog_without_names_refuses_what_its_counts_show():
+    log = log_without_names(shop(more="Baseline(2)"), version=2)
+    assert "write @migration(3)" in texts(log.conflicts(shop(migrations=[MERGED], more="Baseline(2)")))
+    assert not log.conflicts(shop(migrations=[2]))
+
+    log = log_without_names(shop(migrations=[2]), version=2)
+    assert "write Since(3, ...)" in texts(log.conflicts(shop(migrations=[2], more=NEW_OBJECT)))
+    assert not log.conflicts(shop(migrations=[2], more="Baseline(2)"))
+
+
+def test_catalog_without_names_allows_deleting_the_mark_of_an_object():
+    log = log_without_names(shop(migrations=[2], more=f"Since(3, {NEW_OBJECT})"), version=3)
+    assert not log.conflicts(shop(migrations=[2], more=f"Baseline(3), {NEW_OBJECT}"))
+
+
+def test_names_that_only_a_directory_has_assumed_refuse_no_release():
+    right = shop(migrations=[2])
+    wrong = directory_catalog(shop(migrations=[MERGED]))
+    log_without_names(right, version=2).show_to(right)
+    assert not right.usability.conflicts_at_start(wrong.after(wrong, 2), directory_catalog(right), 2)
+
+
 def test_first_leader_completes_a_catalog_without_names():
     tidied = shop(more="Baseline(2)")
-    log = Log(tidied, version=2)
-    log.catalog = replace(log.catalog, history=None)
-    merged = shop(migrations=[MERGED], more="Baseline(2)")
-    assert not log.conflicts(merged)
+    log = log_without_names(tidied, version=2)
     log.lead(tidied, is_everywhere=False)
-    assert log.conflicts(merged)
+    assert "`merged`" in texts(log.conflicts(shop(migrations=[MERGED], more="Baseline(2)")))
     assert not log.conflicts(shop(migrations=[2])), "the release before the baseline can return"
 
 

@@ -62,9 +62,11 @@ class Upgrade:
     def object_conflicts(self) -> Iterator[Conflict]:
         """Those of migrations, and of the values of dictionaries, sets and queues."""
         yield from map(self._skipped, self._skipped_migrations())
+        yield from self._repeated_migrations()
         for name, types in self._former.objects_in(self._version).items():
             if name in self._now.objects:
                 yield from self._counted_migrations(name, types, self._now.objects[name])
+                yield from self._counted_under_baseline(name, types, self._now.objects[name])
                 yield from self._values(name, types.values, self._now.objects[name].values)
 
     def removal_conflicts(self, names: Container[str]) -> Iterator[Conflict]:
@@ -234,9 +236,10 @@ class Upgrade:
     def _skipped_migrations(self) -> list[Migration]:
         """Without those of an object that may be renamed. It is refused as missing, and must not be advised to run them again."""
         history = self._former.history
-        if history is None:
-            return []
         missing = self._former.objects.keys() - self._now.objects.keys() - self._now.withdrawn.keys()
+        if history is None:
+            may_be_renamed = any(self._former.objects[name].migrations for name in missing)
+            return [] if may_be_renamed else self._migrations_of_new_objects()
         of_missing = {each.name for each in self._former.migrations if each.owner in missing}
         return [
             each
@@ -244,20 +247,43 @@ class Upgrade:
             if each.owner in self._former.objects or each.name not in of_missing
         ]
 
+    def _migrations_of_new_objects(self) -> list[Migration]:
+        """Those whose version is in force. No history is needed to know that they have not run."""
+        known = self._former.objects
+        if not known:
+            return []  # Release 0.2.0 has stored no objects.
+        due = (each for each in self._now.migrations if each.must_have_run(self._in_force))
+        return [each for each in due if each.owner not in known]
+
     def _skipped(self, migration: Migration) -> Conflict:
         owner = migration.owner
-        text = (
+        problem = (
             f"{owner} has a new migration, `{migration.name}`, which would never run, because version {self._in_force} is "
-            f"in force: write @migration({self.next_version})"
+            "in force"
         )
         if owner not in self._former.objects:
-            text += f", or Since({self.next_version}, ...) around the new object"
-        elif (first_name := self._gone_name(migration)) is not None:
+            # Another number would run it again on the other objects of its class.
+            return Conflict(
+                f"{problem}: write Since({self.next_version}, ...) around the new object",
+                (Missing("objects", owner, "Since"),),
+            )
+        text = f"{problem}: write @migration({self.next_version})"
+        if (first_name := self._gone_name(migration)) is not None:
             text += (
                 f"; if it is `{first_name}` under another name, write "
                 f"@migration({migration.number}, renamed={first_name!r}) instead"
             )
         return Conflict(text, (Missing("migration", owner, "", migration.name),))
+
+    def _repeated_migrations(self) -> Iterator[Conflict]:
+        history = self._former.history
+        if history is None:
+            return
+        for now, earlier in history.repeated(self._now.migrations, self._in_force):
+            yield Conflict(
+                f"the migration `{now.name}` of {now.owner} has run as @migration({earlier.number}), and would run again as "
+                f"@migration({now.number}): keep its number, or give the method another name if it is meant to run again"
+            )
 
     def _gone_name(self, migration: Migration) -> str | None:
         """That of a migration with the same object and number which has run, and which the new program lacks."""
@@ -276,6 +302,22 @@ class Upgrade:
                 yield self._deleted(f"a migration of {name}", version)
             elif more > 0 and self._former.history is None:
                 yield self._unnamed_migration(name, version, is_only_one=version not in former.migrations)
+
+    def _counted_under_baseline(self, name: str, former: ObjectTypes, now: ObjectTypes) -> Iterator[Conflict]:
+        """A `Baseline` allows deleting migrations, but not adding any."""
+        if self._former.history is not None:
+            return
+        # A program from before a `Baseline` may return with the migrations that this has deleted.
+        unchecked_until = self._former.baseline if self._now.baseline < self._former.baseline else 0
+        # The `Baseline` may also have deleted the `Since` under whose version the migrations were counted.
+        marks = (program_of(each.since) for each in _commands_of(self._former, name).values())
+        since = min(marks, default=min(former.migrations, default=1))
+        versions = [max(each, since) for each in now.migrations]
+        for version in sorted(set(versions)):
+            is_checked = unchecked_until < version <= min(self._baseline, self._in_force)
+            if is_checked and versions.count(version) > former.migrations.count(version):
+                found = self._unnamed_migration(name, version, is_only_one=version not in former.migrations)
+                yield Conflict(f"{found.text}; if it has run before, delete it instead", found.missing)
 
     def _unnamed_migration(self, owner: str, version: int, *, is_only_one: bool) -> Conflict:
         """For data of release 0.6.0. It has no names that would tell a new migration from others of its version."""

@@ -21,7 +21,7 @@ from totora.machines.program.usability import Usability
 from totora.schema import additions
 from totora.schema.catalog import Catalog
 from totora.schema.compatibility import SchemaComparison
-from totora.schema.migration_history import MigrationHistory
+from totora.schema.migration_history import Migration, MigrationHistory
 from totora.schema.upgrade import Upgrade
 from totora.storage.identity import DataDirectory
 
@@ -96,7 +96,7 @@ BUGS: Final = (
     _bug(
         "migration_of_the_version_in_force",
         "A new migration has a version that is not in force yet, because it would never run otherwise.",
-        (MigrationHistory.skipped, "each.version <= in_force and each", "each.version < in_force and each"),
+        (Migration.must_have_run, "self.version <= in_force", "self.version < in_force"),
         "test_new_migration_needs_a_version_that_is_not_in_force",
     ),
     _bug(
@@ -104,8 +104,8 @@ BUGS: Final = (
         "A migration that has not run is refused even if a baseline covers its version.",
         (
             MigrationHistory.skipped,
-            "not baseline < each.version <= self.complete_after",
-            "baseline < each.version",
+            "each.version > unchecked_until",
+            "each.version > baseline",
         ),
         "test_migration_that_has_not_run_and_never_would_is_refused",
         "design/rules.md",
@@ -209,10 +209,10 @@ BUGS: Final = (
         "design/calls.md",
     ),
     _bug(
-        "update_loses_a_lacked_field",
-        "A command is refused if it overwrites an unread list whose records have values that its caller lacks.",
-        (HiddenFields.complete, "in self._overwritten:", "in ():"),
-        "test_old_caller_may_move_or_delete_a_value_but_not_overwrite_it_unread",
+        "overwritten_list_is_not_reported",
+        "A command is reported if it overwrites an unread list whose records have values that its caller lacks.",
+        (HiddenFields._former, "self._rows[store, key] = ", "return "),
+        "test_old_caller_may_move_delete_or_overwrite_a_value",
         "design/calls.md",
     ),
 )
