@@ -208,22 +208,28 @@ def check_history(site, seed):
     for number in range(14):
         if number == backup_at:
             site.backup("--force")
+        first = site.index() + 1
         written, cleared = random_entry(site, rng, state)
-        entries.append((site.index(), state, written, cleared))
+        # The leader may append entries of its own before or after the call, so only this range is known.
+        entries.append((range(first, site.index() + 1), state, written, cleared))
         state = state_of(site)
-    mistakes = sorted(rng.sample([each[0] for each in entries[4:]], rng.randint(1, 4)))
+    chosen = rng.sample([each[0] for each in entries[4:]], rng.randint(1, 4))
+    mistakes = [f"{each[0]}-{each[-1]}" for each in chosen]
+    range_of = {index: each[0] for each in entries for index in each[0]}
     former, later = {}, {}
-    for index, before, written, cleared in entries:
-        if index in mistakes:
+    for indexes, before, written, cleared in entries:
+        if indexes in chosen:
             former = {key: before.get(key) for key in written} | former
         else:
             for key in (written | cleared) & former.keys():
-                later.setdefault(key, []).append(index)
+                later.setdefault(key, []).append(indexes)
 
     plan = undo(site, *mistakes, *["--write"] * bool(later), code=int(bool(later)))
     assert state_of(site) == state
     assert {
-        key_of(each): [one["entry"] for one in each["later"]] for each in plan["record"] if "later" in each
+        key_of(each): [range_of[one["entry"]] for one in each["later"]]
+        for each in plan["record"]
+        if "later" in each
     } == later
 
     resolution = rng.choice(["keep", "overwrite"])
