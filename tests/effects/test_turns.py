@@ -7,7 +7,7 @@ import pytest
 from tests.effects.mill import PLACES, client_at, run, work
 from totora import CommandInterrupted
 from totora.aio.server.execution import usage, waiting
-from totora.aio.server.execution.order import CallOrder
+from totora.aio.server.execution.order import CONFIRMATION_NS, CallOrder
 
 SHAPES = {"one proposal": 1_000, "several": 7, "single calls": 1}
 """How many calls of a flood are started together."""
@@ -55,6 +55,33 @@ def test_modest_client_waits_for_about_one_command(place, shape):
         assert began_s[-1] - began_s[0] < 1.05 * 2.9, "the leader is hardly ever idle"
 
     run(scenario, place)
+
+
+@pytest.mark.parametrize(
+    ("delay_ms", "interval_s", "together"), [(25, 0.1, 80), (10, 0.03, 80), (5, 0.02, 80), (10, 0.03, 7)]
+)
+def test_leader_is_hardly_ever_idle_despite_a_network_delay(delay_ms, interval_s, together):
+    async def scenario(world, app):
+        async def serve_modest():
+            before = len(began_s)
+            await work(modest, 0, 0)
+            return len(began_s) - before
+
+        async with client_at(world, world.leader().id, modest := world.machine()):
+            await work(modest, 0, 0)
+            world.network.delay_ns = lambda link, reliable=False: delay_ms * 10**6
+            began_s = record_executions(world)
+            flood = await start_flood(world, app, 80, 20, together)
+            modest_calls = []
+            while len(began_s) < 40:
+                modest_calls.append(asyncio.ensure_future(serve_modest()))
+                await world.sleep(interval_s)
+            # It needs two round trips itself, and may wait for two of the flood, and for two commands.
+            assert max(await asyncio.gather(*modest_calls)) <= 8 * delay_ms / 20 + 2
+        assert await asyncio.gather(*flood) == list(range(80))
+        assert began_s[40] - began_s[0] < 1.05 * 40 * 0.02
+
+    run(scenario)
 
 
 @pytest.mark.parametrize("shape", SHAPES)
@@ -106,7 +133,7 @@ def test_others_are_served_between_the_hanging_calls_of_a_client():
     run(scenario, size=1, limit_s=2)
 
 
-def test_client_that_asks_for_no_rest_holds_up_nobody():
+def test_client_that_asks_for_no_rest_holds_up_others_only_once():
     """It gets no further batch, which could push one out of the session table before it has learned of it."""
 
     async def scenario(world, app):
@@ -115,9 +142,13 @@ def test_client_that_asks_for_no_rest_holds_up_nobody():
             flood = await start_flood(world, dead, 50, 20, 50)
             await world.sleep(0.01)
         await asyncio.gather(*flood, return_exceptions=True)
+        waits = []
         for _ in range(20):
-            await work(app, 0, 0, 0.1)
-        assert len(began_s) <= 6
+            before = len(began_s)
+            await work(app, 0, 0, 0.5)
+            waits.append(len(began_s) - before)
+        assert sum(commands > 2 for commands in waits) <= 1
+        assert len(began_s) <= 3 + CONFIRMATION_NS / 20e6
 
     run(scenario, size=1)
 

@@ -38,7 +38,7 @@ from ..replica.confirmation import Confirmation
 from ..replica.context import Context
 from .appender import Appender
 from .bypass import Bypass
-from .order import CallOrder
+from .order import CONFIRMATION_NS, CallOrder
 from .range_writer import RangeWriter
 from .runner import Runner
 from .stages import RENEW_BYTES, CatchingUp, Executing, NoState, Origin, Ready, Stage
@@ -329,6 +329,12 @@ class Executor(Observer):
         """The time of a job counts only when it has ended."""
         return self._runner.running is None and self._order.is_turn_over(stage.group, is_short=stage.is_short)
 
+    def _ends_turn_soon(self, stage: Executing) -> bool:
+        """Whether the running job is the last of a turn. A part that left now would extend that turn, perhaps again and again."""
+        if self._runner.running is None or self.running_ns >= CONFIRMATION_NS:
+            return False
+        return self._order.is_turn_over(stage.group, is_short=stage.is_short)
+
     def _end_turn(self, stage: Executing) -> None:
         """Let the next client of the group go on. The state is kept, so it must have no effects that are not appended."""
         first = stage.group[0]
@@ -385,8 +391,9 @@ class Executor(Observer):
             self._end_group(stage.finish())
         elif self._raft.log.summary.rules >= Rule.DIVIDED_PROPOSALS:
             is_turn_over = self._is_turn_over(stage)
-            if is_turn_over or not stage.is_short:  # Otherwise it is not worth another message of the sender.
-                self._waiting.divide(stage.group[0], at_once=is_turn_over)
+            # A part of short commands is not worth another message of the sender.
+            if is_turn_over or not (stage.is_short or self._ends_turn_soon(stage)):
+                self._waiting.divide(stage.group[0], self.running_ns, at_once=is_turn_over)
         if not self._waiting.parts:
             return False
         basis, _ = stage.origin

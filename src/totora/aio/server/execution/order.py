@@ -36,6 +36,9 @@ SILENT_NS: Final = 1_000_000_000
 UNCONFIRMED_PARTS_MAX: Final = 2
 """A client leaves room in the session table for so many batches of one proposal."""
 
+CONFIRMATION_NS: Final = 250_000_000
+"""A live client confirms a part within this time, which covers the commit and a round trip to it."""
+
 PAUSE_NS: Final = 1_000_000_000
 """A client that stays paused for this time may be gone."""
 
@@ -70,6 +73,14 @@ class _Client:
         if self.silent_ns >= SILENT_NS:
             return first.unconfirmed_parts > 0  # The response to the last part makes a live client do so.
         return first.unconfirmed_parts >= UNCONFIRMED_PARTS_MAX
+
+    def awaits_confirmation(self, work: Work) -> bool:
+        """Whether the end of its turn would pause it, although the confirmation of its last part may be on its way.
+
+        The leader would then be idle for two round trips as soon as it has served the others.
+        """
+        would_pause = work.can_divide(len(work.items)) and work.unconfirmed_parts + 1 == UNCONFIRMED_PARTS_MAX
+        return would_pause and self.served_ns - work.divided_ns < CONFIRMATION_NS
 
 
 class CallOrder:
@@ -221,7 +232,7 @@ class CallOrder:
         client = self._clients[work.client]
         if client.silent_ns >= SILENT_NS:
             return not work.awaits_failure
-        if client.turn_ns < TURN_NS or work.awaits_failure:
+        if client.turn_ns < TURN_NS or work.awaits_failure or client.awaits_confirmation(work):
             return False
         turn_ns = SHORT_TURN_NS if is_short else TURN_NS
         if work.proposal.is_divisible:

@@ -121,14 +121,17 @@ class Waiting:
             work = group.popleft()
             self.parts.append(Part(work.rest, work.items[work.appended :]))
 
-    def divide(self, work: Work, *, at_once: bool) -> None:
-        """Move the finished calls of a proposal to `parts`, if they have waited long enough. A job may finish more meanwhile."""
+    def divide(self, work: Work, running_ns: int, *, at_once: bool) -> None:
+        """Move the finished calls of a proposal to `parts`, if they have waited long enough. A job may finish more meanwhile.
+
+        running_ns: the age of that job; 0: none runs.
+        """
         executed = len(work.items)
-        if not work.proposal.is_divisible or not work.appended < executed < len(work.calls):
+        if not work.can_divide(executed):
             return
         if at_once or self._has_waited(work):
             self._unasked.pop((work.rest.session, work.rest.sequence), None)
-            self.parts.append(work.divide(executed))
+            self.parts.append(work.divide(executed, self._clock.now_ns() - running_ns))
             key = work.rest.session, work.rest.sequence
             self._retries.setdefault(key, ())
             self._unasked[key] = work

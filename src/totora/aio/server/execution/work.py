@@ -46,6 +46,7 @@ class Work:
     appended: the number of calls that have left in a `Part`.
     rest: a proposal of the other calls. It is `proposal` itself unless that was divided.
     unconfirmed_parts: the number of parts that have left since its sender last proposed `rest`.
+    divided_ns: when the last part has left. If a job was running, when that began, so a long job extends no turn.
     turn_start: the position at which its present or next turn begins. began_ns: when the execution of that call began.
     must_end: its turn is over, but it cannot be divided. It then fires no further timer.
     divide_ns: when the finished calls stop waiting for the others; 0: none waits.
@@ -58,6 +59,7 @@ class Work:
         "calls",
         "client",
         "divide_ns",
+        "divided_ns",
         "failures",
         "items",
         "must_end",
@@ -85,6 +87,7 @@ class Work:
         self.appended = 0
         self.rest = proposal
         self.unconfirmed_parts = 0
+        self.divided_ns = 0
         self.turn_start = 0
         self.began_ns = 0
         self.must_end = False
@@ -99,13 +102,17 @@ class Work:
         """Whether a call has hit the time limit, and does not have that error as its outcome yet."""
         return bool(self.failures) and max(self.failures) >= len(self.items)
 
+    def can_divide(self, stop: int) -> bool:
+        """Whether the calls before this position could leave in a `Part`, while others remain."""
+        return self.proposal.is_divisible and self.appended < stop < len(self.calls)
+
     def end_turn(self) -> None:
         """The calls that are not appended will be executed in another turn, even if they have effects now."""
         self.items = self.items[: self.appended]  # A new list, which an abandoned job cannot add to.
         self.turn_start = self.appended
         self.must_end = False
 
-    def divide(self, stop: int) -> Part:
+    def divide(self, stop: int, divided_ns: int) -> Part:
         """Take the calls before this position. They get the response, so the rest has no sender until it is proposed again."""
         start = self.appended
         first = replace(self.rest, count=stop - start, body=join_payloads(self.calls[start:stop]))
@@ -120,5 +127,6 @@ class Work:
         )
         self.appended = stop
         self.unconfirmed_parts += 1
+        self.divided_ns = divided_ns
         self.divide_ns = 0
         return Part(first, self.items[start:stop])
