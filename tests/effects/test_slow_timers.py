@@ -1,7 +1,7 @@
 """Timers take turns like a client, and back off if they hit the time limit."""
 
 import asyncio
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from itertools import pairwise
 
 import pytest
@@ -17,6 +17,19 @@ from totora.sim import World
 from totora.sim.env.sleepers import Sleepers
 
 HANGS_MS = 10**9
+
+
+@dataclass
+class Source:
+    """Decoding it takes this time, while `is_slow`."""
+
+    duration_ms: int
+    is_slow = False
+    spend = None
+
+    def __post_init__(self):
+        if Source.is_slow:
+            Source.spend(self.duration_ms)
 
 
 class Reports(Transactional):
@@ -38,6 +51,15 @@ class Reports(Transactional):
         self._spend(duration_ms)
 
     @command
+    def plan_imports(self, durations_ms: list[int]) -> None:
+        for duration_ms in durations_ms:
+            Context(self).after(1, self.load, Source(duration_ms))
+
+    @command
+    def load(self, source: Source) -> None:
+        self._spend(0)
+
+    @command
     def sell(self) -> None:
         pass
 
@@ -54,6 +76,7 @@ def run(scenario):
         if duration_ms:
             world.sleepers.sleep(min(duration_ms, 1_500) * 10**6)
 
+    Source.spend = spend
     world.machine = lambda: Objects([Reports(spend)])
 
     async def whole(_):
@@ -63,7 +86,11 @@ def run(scenario):
         async with client_at(world, 1, objects):
             await scenario(node, reports, objects.program.schedules, runs)
 
-    world.run(whole)
+    try:
+        world.run(whole)
+    finally:
+        Source.is_slow = False
+        Source.spend = None
 
 
 def gaps_s(runs):
@@ -117,6 +144,40 @@ def test_slow_timers_take_turns_with_an_operator_who_cancels_them():
         cancelled = await operator.cancel.using(timeout_s=0.5)(0, "Reports.report")
         await asyncio.sleep(1)
         assert (len(runs) > 20, cancelled + len(runs)) == (True, 600)
+
+    run(scenario)
+
+
+def test_hanging_checks_of_arguments_back_off_and_stop_no_other_timer():
+    async def scenario(node, reports, operator, runs):
+        await reports.repeat(0.1, 0)
+        await reports.plan_imports([HANGS_MS] * 4)
+        Source.is_slow = True
+        await asyncio.sleep(4)
+        assert node.status().paused_timers[0].startswith("the timers for Reports.load are paused")
+        await asyncio.sleep(15)
+        assert gaps_s(runs) == [1, 5, 9], "each hangs once"
+        healthy_s = [time_s for time_s, duration_ms in runs if duration_ms == 0]
+        assert max(later - earlier for earlier, later in pairwise(healthy_s)) < 0.6
+        failures = [failure for _, _, failure in await operator.page(0)]
+        assert ["decoding its arguments" in failure.error for failure in failures] == [True] * 4
+
+    run(scenario)
+
+
+def test_slow_checks_that_reach_the_limit_together_fail_no_timer():
+    """The rounds end both where a check ends, and where the turn of the timers does."""
+
+    async def scenario(node, reports, operator, runs):
+        await reports.plan_imports([90] * 30)
+        Source.is_slow = True
+        first_index = node.status().last_index
+        while (await operator.pending(None, "")).timers:
+            await reports.sell()
+            await asyncio.sleep(0.3)
+        assert sum(duration_ms == 0 for _, duration_ms in runs) == 30
+        assert (await operator.page(0), node.status().paused_timers) == ([], ())
+        assert node.status().last_index - first_index < 300, "few entries fire no timer"
 
     run(scenario)
 

@@ -9,6 +9,7 @@ from inspect import Parameter
 from typing import Any
 
 from ...errors import ConfigurationError
+from ...machines.effects.timer_pauses import TimerPauses
 from ...machines.program.signature import Signature, index_parameter
 from ...machines.transactions.lost_changes import LostChange
 from ...ports import Ports
@@ -178,7 +179,8 @@ class ObjectsRuntime(MachineRuntime):
         return self.timers.query_time_ns()
 
     def new_observers(self, requests: Requests) -> Iterable[Observer]:
-        self.timers = TimerRunner(self.context, requests, self._program, self._releases)
+        pauses = TimerPauses(0) if self.executor is None else self.executor.timer_pauses
+        self.timers = TimerRunner(self.context, requests, self._program, self._releases, pauses)
         self.context.engine.clocks.start()
         # Before the others, because each of them appends nothing until the entry of another is committed.
         yield Requirements(self.context.engine, self._objects, self.context.guard)

@@ -23,7 +23,7 @@ from .observers import Observer
 from .replica.context import Context
 from .requests.releases import Releases
 from .requests.requests import Requests
-from .timer_arguments import TimerArguments
+from .timer_arguments import Due, TimerArguments
 
 ENTRIES_MAX: Final = 512
 """So many entries are appended at once. The next ones follow when these are executed, so other commands go in between."""
@@ -45,6 +45,9 @@ REFUSED_PAUSE_NS: Final = 60_000_000_000
 
 PAUSES_SHOWN_MAX: Final = 20
 
+PASSED_MAX: Final = 4_096
+"""A timer can pass so many that wait for a stuck check. The event loop looks at them for each round."""
+
 
 class _Round(NamedTuple):
     """Entries that were appended together, while further timers were due.
@@ -60,7 +63,12 @@ class TimerRunner(Observer):
     """The timers of one node."""
 
     def __init__(
-        self, context: Context, requests: Requests, program: Program, releases: Releases | None
+        self,
+        context: Context,
+        requests: Requests,
+        program: Program,
+        releases: Releases | None,
+        pauses: TimerPauses,
     ) -> None:
         self._program, self._releases = program, releases
         self.context, self._requests = context, requests
@@ -74,7 +82,7 @@ class TimerRunner(Observer):
         self._pause_ends_ns = 0
         self._rejected: Final[set[int]] = set()
         """Those whose arguments a validator has rejected. Interfaces do not show whether another release accepts them."""
-        self._arguments: Final = TimerArguments(context, program, self.check)
+        self._arguments: Final = TimerArguments(context, program, pauses, self.check)
         self._is_stopped = False
         self._wake_up: Timer | None = None
         self._awaited_ns: int | None = None
@@ -152,7 +160,10 @@ class TimerRunner(Observer):
         """Append the entries that are due, or wait for the next timer."""
         self._stop_waiting()
         local, progress, raft = self.context.local, self.context.progress, self.context.raft
-        if self._is_sending or self._arguments.is_busy or raft.role_name != "leader" or local.is_dry_run:
+        if self._is_sending or raft.role_name != "leader" or local.is_dry_run:
+            return
+        if self._arguments.is_busy:
+            self._wait_for_check()
             return
         # The entries that were sent last are one batch.
         is_executed = max(progress.command_index, progress.restored_index) >= self._sent_index
@@ -174,6 +185,19 @@ class TimerRunner(Observer):
     def _wait(self, duration_ns: int) -> None:
         clock = self.context.clock
         self._wake_up = clock.call_at(clock.now_ns() + duration_ns, partial(self.context.guard, self.check))
+
+    def _wait_for_check(self) -> None:
+        """Its end leads to `check` at once. But it may get stuck, and other timers may become due."""
+        self._wait(RETRY_NS)
+        self._awaited_ns = self.timers.earliest()
+
+    def _due(self, now_ns: int, count_max: int) -> Due:
+        """The first timers that are due, without those that wait for a stuck check."""
+        stuck = self._arguments.stuck_commands()
+        if not stuck:
+            return self.timers.due(now_ns, count_max)
+        due = self.timers.due(now_ns, count_max + PASSED_MAX)
+        return [(id, command) for id, command in due if command not in stuck][:count_max]
 
     def _count_max(self) -> int:
         """The size of the next round. Rounds wait behind all other commands, so they must grow with the number of those."""
@@ -199,8 +223,10 @@ class TimerRunner(Observer):
     def _send_due(self, now_ns: int) -> None:
         self._review_last_round()
         count = min(self._count_max(), self._turn_entries)
-        due = self._arguments.checked(self.timers.due(now_ns, count + 1))
-        if not due:  # Their arguments are being checked, and `check` follows.
+        all_due = self._due(now_ns, count + 1)
+        due = self._arguments.checked(all_due, now_ns)
+        if not due:
+            self._wait_for_check()
             return
         if self._sets_aside(due):
             self._wait(WAIT_MIN_NS)
@@ -208,9 +234,9 @@ class TimerRunner(Observer):
         payloads = [msgspec.msgpack.encode((f"{TIMERS}.fire", id, name)) for id, name in due]
         # Half of a batch leaves room for its header.
         room = self.context.settings.batch_limit_bytes // 2 // (max(map(len, payloads)) + LENGTH_BYTES)
-        count = max(1, min(count, room))
+        count = max(1, min(count, room, len(due)))
         full_round = _Round(self.context.raft.log.last_index + count, len(self.timers.dues) - count)
-        self._full_round = full_round if len(due) > count else None
+        self._full_round = full_round if len(all_due) > count else None
         self._last_round = {id: self.timers.dues[id] for id, _ in due[:count]}
         self._is_sending = True
         try:

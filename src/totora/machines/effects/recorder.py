@@ -415,6 +415,9 @@ class Recorder:
         earliest = timers.earliest(id, due_ns)
         if earliest != id:
             due_ns, call = timers.pending(earliest) or pending
+        pauses = self._pauses
+        if earliest in pauses.unchecked and not pauses.is_paused(earliest, name_of_call(call), self._now_ns):
+            return None  # Its pause has ended since this entry was made. It stays due, and is checked first.
         try:
             converted, self.state.caller = timers.read(earliest, call)
         except Mismatch:  # A former leader has sent this entry. `TimerRunner` sets the timer aside.
@@ -471,6 +474,11 @@ class Recorder:
         try:
             # Crashes during one run of a repeating timer must not count against all later ones.
             self._begin(self._name, id + due_ns if id >= REPEATING_IDS else id)
+            if self._pauses.timed_out.get(id) == due_ns:  # It would hang again, and then block all commands.
+                raise CommandInterrupted(
+                    f"{self._name} was not executed, because decoding its arguments did not end within the time "
+                    "limit: correct their validators, or raise Settings.command_timeout_s"
+                )
             stored.start(stored.decoded_timer(converted))
         except CallInterrupted:
             raise

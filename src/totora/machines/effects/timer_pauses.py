@@ -33,11 +33,18 @@ class TimerPauses:
     The first interruption causes no pause, because it may be due to the arguments of one timer, or to a slow moment.
 
     records: a job changes them in its thread, so other threads read a copy.
+    timed_out: the times of the timers whose arguments could not be checked within the time limit, by ID. These runs fail.
+    unchecked: the timers of the latest round whose arguments were not checked, because they were paused.
     """
 
     def __init__(self, limit_ns: int) -> None:
         self._limit_ns: Final = limit_ns
         self.records: Final[dict[Key, Record]] = {}
+        self.timed_out: dict[int, int] = {}
+        self.unchecked: set[int] = set()
+
+    def is_paused(self, id: int, command: str, now_ns: int) -> bool:
+        return self.postponed_to_ns(id, command, now_ns) is not None
 
     def postponed_to_ns(self, id: int, command: str, now_ns: int) -> int | None:
         """The new time of a timer that is due; None: it may run."""
