@@ -130,6 +130,19 @@ def test_timers_of_one_command_back_off_together_and_none_is_lost():
     run(scenario)
 
 
+def test_pause_delays_one_run_of_a_healthy_repeating_timer_and_shifts_no_other():
+    async def scenario(node, reports, _, runs):
+        await reports.repeat(10, 0)
+        await asyncio.sleep(17.5)
+        await reports.plan(2, HANGS_MS)
+        await asyncio.sleep(24)
+        healthy_s = [time_s for time_s, duration_ms in runs if duration_ms == 0]
+        offsets_s = [time_s - healthy_s[0] for time_s in healthy_s]
+        assert offsets_s == pytest.approx([0, 13.5, 20, 30], abs=0.2)
+
+    run(scenario)
+
+
 def test_slow_timers_take_turns_with_an_operator_who_cancels_them():
     async def scenario(node, reports, operator, runs):
         await reports.plan(600, 50)

@@ -434,7 +434,8 @@ class Recorder:
         self._count_job(role)
         state.timers.remove(timer.id)
         state.changes.append(TimerFired(timer.id, is_executed=is_executed_here))
-        next_run = state.timers.next_run(timer.id, timer.due_ns, timer.call, timer.now_ns)
+        planned_ns = self._pauses.planned_ns(timer.id, timer.due_ns)
+        next_run = state.timers.next_run(timer.id, planned_ns, timer.call, timer.now_ns)
         if next_run is not None:
             state.keep([next_run], [], {})
         if not is_executed_here or (self._pauses.records and self._postpone_if_paused(timer)):
@@ -453,9 +454,16 @@ class Recorder:
     def _postpone_if_paused(self, timer: _DueTimer) -> bool:
         """Like `_postpone`. Returns whether the timer is paused."""
         due_ns = self._pauses.postponed_to_ns(timer.id, self._name, timer.now_ns)
-        if due_ns is not None:
-            self.state.commit([TimerSet(timer.id, due_ns, timer.call, 0)], [], {})
-        return due_ns is not None
+        if due_ns is None:
+            return False
+        next_run = self.state.timers.pending(timer.id)
+        if next_run is not None:  # It repeats.
+            next_ns, _ = next_run
+            if next_ns <= due_ns:
+                return True  # This run is skipped, like any missed period.
+            self._pauses.note_postponed(timer.id, timer.due_ns, due_ns)
+        self.state.commit([TimerSet(timer.id, due_ns, timer.call, 0)], [], {})
+        return True
 
     def _read_time(self) -> int:
         """The time of commands. Reading it is a transaction, because no later command may get an earlier one."""

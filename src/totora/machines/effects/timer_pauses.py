@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import OrderedDict
 from typing import Final, NamedTuple, TypeAlias
 
 from ..classes.timers import REPEATING_IDS
@@ -14,6 +15,9 @@ STEP_LIMITS: Final = 4
 
 RECORDS_MAX: Final = 1_024
 """Beyond this, the oldest record is forgotten."""
+
+POSTPONED_MAX: Final = 16_384
+"""The planned times of so many postponed runs of repeating timers are kept."""
 
 Key: TypeAlias = int | str
 """The ID of a repeating timer, or the name of a command for all its timers."""
@@ -42,6 +46,8 @@ class TimerPauses:
         self.records: Final[dict[Key, Record]] = {}
         self.timed_out: dict[int, int] = {}
         self.unchecked: set[int] = set()
+        self._planned_ns: Final[OrderedDict[tuple[int, int], int]] = OrderedDict()
+        """By the ID and the new time. They stay after the run, because the leader may execute its entry again."""
 
     def is_paused(self, id: int, command: str, now_ns: int) -> bool:
         return self.postponed_to_ns(id, command, now_ns) is not None
@@ -53,6 +59,16 @@ class TimerPauses:
         if until_ns <= now_ns:
             return None
         return min(until_ns, now_ns + STEP_LIMITS * self._limit_ns)
+
+    def planned_ns(self, id: int, due_ns: int) -> int:
+        """The time that this run had before any pause. The next run of a repeating timer follows from it."""
+        return self._planned_ns.get((id, due_ns), due_ns)
+
+    def note_postponed(self, id: int, due_ns: int, new_ns: int) -> None:
+        """A run of a repeating timer has got a new time."""
+        self._planned_ns[id, new_ns] = self.planned_ns(id, due_ns)
+        if len(self._planned_ns) > POSTPONED_MAX:
+            self._planned_ns.popitem(last=False)
 
     def interrupted(self, id: int, command: str, now_ns: int) -> None:
         # A repeating timer counts for its command only once. So it does not pause the others, unless they hang too.
