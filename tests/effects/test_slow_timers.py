@@ -143,6 +143,23 @@ def test_pause_delays_one_run_of_a_healthy_repeating_timer_and_shifts_no_other()
     run(scenario)
 
 
+def test_cancelling_a_timer_by_id_ends_the_pause_of_its_command():
+    async def scenario(node, reports, operator, runs):
+        await reports.plan(3, HANGS_MS)
+        await reports.plan(1, 0)
+        await asyncio.sleep(3)
+        (sentence,) = node.status().paused_timers
+        assert "`totora timers --command Reports.report`" in sentence
+        assert "--cancel" not in sentence
+        last_hanging = min(timer.id for timer in (await operator.pending(None, "")).timers)
+        assert await operator.cancel(last_hanging, "") == 1
+        assert node.status().paused_timers == ()
+        await asyncio.sleep(4)
+        assert [duration_ms for _, duration_ms in runs] == [HANGS_MS, HANGS_MS, 0]
+
+    run(scenario)
+
+
 def test_slow_timers_take_turns_with_an_operator_who_cancels_them():
     async def scenario(node, reports, operator, runs):
         await reports.plan(600, 50)

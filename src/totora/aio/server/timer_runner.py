@@ -148,12 +148,14 @@ class TimerRunner(Observer):
             left_s = max(0, record.until_ns - now_ns) / 1e9
             rest = (
                 f"paused for {left_s:,.0f} s, because {record.interruptions:,} runs have hit the time limit: "
-                f"correct the command, or run `totora timers --cancel {key}`"
+                f"correct the command, or"
             )
-            if isinstance(key, str):
-                of_commands.append(f"the timers for {key} are {rest}")
+            if isinstance(key, str):  # Cancelling by command would delete its healthy timers too.
+                remedy = f"list them with `totora timers --command {key}` and cancel those that hang by ID"
+                of_commands.append(f"the timers for {key} are {rest} {remedy}")
             elif key in self.timers.dues:  # A command may have cancelled it.
-                of_timers.append(f"the repeating timer {key} for {record.command} is {rest}")
+                remedy = f"run `totora timers --cancel {key}`"
+                of_timers.append(f"the repeating timer {key} for {record.command} is {rest} {remedy}")
         return (*of_commands, *of_timers)[:PAUSES_SHOWN_MAX]
 
     def check(self) -> None:

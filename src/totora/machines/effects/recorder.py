@@ -294,10 +294,18 @@ class Recorder:
             raise _Late
         if role is Role.CANCEL:
             cancel = self._decoded(call)
-            self._pauses.forget(cancel.id, cancel.command)
+            self._end_pauses(cancel.id, cancel.command)
             self.state.is_uncertain = True
         self._count_job(role)
         return None
+
+    def _end_pauses(self, id: int, command: str) -> None:
+        """The arguments are those of `Schedules.cancel`."""
+        if command:
+            self._pauses.forget_command(command)
+        elif (pending := self.state.timers.pending(id)) is not None:
+            _, call = pending
+            self._pauses.forget_timer(id, name_of_call(call))
 
     def _role(self, call: bytes) -> Role:
         """A call that this leader cannot read fails: a member with a later release must not execute it."""

@@ -101,10 +101,15 @@ class TimerPauses:
             if record is not None and now_ns >= record.until_ns + self._pause_ns(record.interruptions + 1):
                 del self.records[key]
 
-    def forget(self, id: int, command: str) -> None:
-        """An operator has cancelled this timer, or all timers of this command."""
+    def forget_timer(self, id: int, command: str) -> None:
+        """An operator has cancelled this timer. It may have been the last one of its command that hangs."""
+        self.records.pop(id, None)
+        self.records.pop(command, None)
+
+    def forget_command(self, command: str) -> None:
+        """An operator has cancelled all its timers."""
         for key, record in list(self.records.items()):
-            if key == id or record.command == command:
+            if record.command == command:
                 del self.records[key]
 
     def paused(self, now_ns: int) -> dict[Key, Record]:
