@@ -294,10 +294,18 @@ class Recorder:
             raise _Late
         if role is Role.CANCEL:
             cancel = self._decoded(call)
-            self._pauses.forget(cancel.id, cancel.command)
+            self._end_pauses(cancel.id, cancel.command)
             self.state.is_uncertain = True
         self._count_job(role)
         return None
+
+    def _end_pauses(self, id: int, command: str) -> None:
+        """The arguments are those of `Schedules.cancel`."""
+        if command:
+            self._pauses.forget_command(command)
+        elif (pending := self.state.timers.pending(id)) is not None:
+            _, call = pending
+            self._pauses.forget_timer(id, name_of_call(call))
 
     def _role(self, call: bytes) -> Role:
         """A call that this leader cannot read fails: a member with a later release must not execute it."""
@@ -415,6 +423,9 @@ class Recorder:
         earliest = timers.earliest(id, due_ns)
         if earliest != id:
             due_ns, call = timers.pending(earliest) or pending
+        pauses = self._pauses
+        if earliest in pauses.unchecked and not pauses.is_paused(earliest, name_of_call(call), self._now_ns):
+            return None  # Its pause has ended since this entry was made. It stays due, and is checked first.
         try:
             converted, self.state.caller = timers.read(earliest, call)
         except Mismatch:  # A former leader has sent this entry. `TimerRunner` sets the timer aside.
@@ -431,7 +442,8 @@ class Recorder:
         self._count_job(role)
         state.timers.remove(timer.id)
         state.changes.append(TimerFired(timer.id, is_executed=is_executed_here))
-        next_run = state.timers.next_run(timer.id, timer.due_ns, timer.call, timer.now_ns)
+        planned_ns = self._pauses.planned_ns(timer.id, timer.due_ns)
+        next_run = state.timers.next_run(timer.id, planned_ns, timer.call, timer.now_ns)
         if next_run is not None:
             state.keep([next_run], [], {})
         if not is_executed_here or (self._pauses.records and self._postpone_if_paused(timer)):
@@ -450,9 +462,16 @@ class Recorder:
     def _postpone_if_paused(self, timer: _DueTimer) -> bool:
         """Like `_postpone`. Returns whether the timer is paused."""
         due_ns = self._pauses.postponed_to_ns(timer.id, self._name, timer.now_ns)
-        if due_ns is not None:
-            self.state.commit([TimerSet(timer.id, due_ns, timer.call, 0)], [], {})
-        return due_ns is not None
+        if due_ns is None:
+            return False
+        next_run = self.state.timers.pending(timer.id)
+        if next_run is not None:  # It repeats.
+            next_ns, _ = next_run
+            if next_ns <= due_ns:
+                return True  # This run is skipped, like any missed period.
+            self._pauses.note_postponed(timer.id, timer.due_ns, due_ns)
+        self.state.commit([TimerSet(timer.id, due_ns, timer.call, 0)], [], {})
+        return True
 
     def _read_time(self) -> int:
         """The time of commands. Reading it is a transaction, because no later command may get an earlier one."""
@@ -471,6 +490,11 @@ class Recorder:
         try:
             # Crashes during one run of a repeating timer must not count against all later ones.
             self._begin(self._name, id + due_ns if id >= REPEATING_IDS else id)
+            if self._pauses.timed_out.get(id) == due_ns:  # It would hang again, and then block all commands.
+                raise CommandInterrupted(
+                    f"{self._name} was not executed, because decoding its arguments did not end within the time "
+                    "limit: correct their validators, or raise Settings.command_timeout_s"
+                )
             stored.start(stored.decoded_timer(converted))
         except CallInterrupted:
             raise
