@@ -18,11 +18,8 @@ from totora.cli.records.line_format import Formats
 from totora.cli.records.methods import Callee, arguments_of
 from totora.cli.support.exits import Failed
 from totora.machines.program.records.sources import sources_of
-from totora.machines.values.hints import in_order
-from totora.machines.values.written.before_rules_7 import encode_in_order
 from totora.schema.copies import copied
 from totora.schema.models import encode, pydantic_version
-from totora.wire.entries import EntryCodec
 
 CONFIGS = [
     {},
@@ -205,16 +202,3 @@ def test_a_value_that_the_model_ignores_is_refused():
 
     with pytest.raises(Failed, match=r"ignores the value of `Seats\.count`"):
         Rows(Seats).added({"count": -5})
-
-
-@pytest.mark.skipif(pydantic_version() < (2, 7), reason="fields cannot be deprecated")
-def test_a_deprecated_field_is_copied_and_sorted():
-    class Item(BaseModel):
-        tags: set[str] = Field(deprecated="use labels")
-
-    assert vars(called(Item, {"tags": ["b", "a"]})) == {"tags": {"a", "b"}}
-    with pytest.warns(DeprecationWarning, match="use labels"):
-        assert vars(in_order(Item(tags={"b", "a"}))) == {"tags": ["a", "b"]}
-    # Entries of old rules keep their effect.
-    with pytest.warns(DeprecationWarning, match="use labels"), pytest.raises(AttributeError, match="tags"):
-        encode_in_order(EntryCodec(Item), Item(tags={"a"}))

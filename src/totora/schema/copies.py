@@ -16,7 +16,7 @@ from typing import Any, Final, NoReturn, TypeVar
 from ..errors import InvalidRequest
 from .depth import TOO_DEEP
 from .models import is_model
-from .type_info import fields_of, set_field
+from .type_info import SetField, fields_of, set_field
 
 R = TypeVar("R")
 T = TypeVar("T")
@@ -73,7 +73,16 @@ def _copy(value: Any) -> Any:
             return value
     if issubclass(kind, bytearray | memoryview):
         return bytes(value) if kind is memoryview else bytearray(value)
-    return with_fields(value, _copy)
+    return _copy_of_model(value) if is_model(kind) else with_fields(value, _copy)
+
+
+def _copy_of_model(value: Any) -> Any:
+    """Uses no attributes, because those of deprecated fields warn when they are read, and cannot be assigned."""
+    if (duplicate := copy(value)) is not value:
+        fields = vars(duplicate)
+        for name in fields.keys() & fields_of(type(value)):
+            fields[name] = _copy(fields[name])
+    return duplicate
 
 
 def _copy_of_subclass(value: Any) -> Any:
@@ -94,15 +103,13 @@ def _copy_of_subclass(value: Any) -> Any:
     return duplicate
 
 
-def with_fields(value: Any, convert: Callable[[Any], Any]) -> Any:
+def with_fields(value: Any, convert: Callable[[Any], Any], assign: SetField = set_field) -> Any:
     """A copy of a record with converted fields. Any other value is returned as it is."""
     names = fields_of(type(value))
     if not names or (duplicate := copy(value)) is value:
         return value
-    # Reading a deprecated field of a model as an attribute would give a warning.
-    get: Any = vars(value).get if is_model(type(value)) else partial(getattr, value)
     for name in names:
-        field = get(name, None)
+        field = getattr(value, name, None)
         if (converted := convert(field)) is not field:
-            set_field(duplicate, name, converted)
+            assign(duplicate, name, converted)
     return duplicate

@@ -210,18 +210,22 @@ def fields_of(kind: Any) -> tuple[str, ...]:
     return tuple(field.name for field in getattr(kind, "__attrs_attrs__", ()))
 
 
-def set_attribute(record: Any, name: str, value: Any) -> None:
-    """Assign an attribute of a record that may be frozen. Raises AttributeError for a deprecated field of a model."""
+SetField: TypeAlias = Callable[[Any, str, Any], None]
+"""`set_field` or `set_any_field`."""
+
+
+def set_field(record: Any, name: str, value: Any) -> None:
+    """Assign a field of a record that may be frozen.
+
+    Raises AttributeError for a deprecated field of a model. The effect of entries that every node executes depends on that.
+    """
     assign = msgspec.structs.force_setattr if isinstance(record, msgspec.Struct) else object.__setattr__
     assign(record, name, value)
 
 
-def set_field(record: Any, name: str, value: Any) -> None:
-    """Assign a field of a record that may be frozen."""
-    try:
-        set_attribute(record, name, value)
-    except AttributeError:
-        kind: Any = type(record)
-        if not is_model(kind) or name not in kind.model_fields:
-            raise
+def set_any_field(record: Any, name: str, value: Any) -> None:
+    """Like `set_field`, but also for a deprecated field. An entry that every node executes would need a rule to use it."""
+    if is_model(type(record)):
         vars(record)[name] = value  # A deprecated field has a descriptor that refuses assignments.
+    else:
+        set_field(record, name, value)

@@ -14,6 +14,7 @@ from ...core.version_numbers import includes, joined, library_of, library_versio
 from ...deferred import DEFERRED
 from ...errors import CommandFailed, ConfigurationError, InvalidRequest, VersionTooNew
 from ...schema.depth import CALL_DEPTH_MAX
+from ...schema.type_info import SetField, set_any_field, set_field
 from ...wire.entries import EntryCodec, EntryReader
 from ..store.steps import Steps, Unfinished
 from ..transactions.group import Group
@@ -180,16 +181,18 @@ class StoredCalls:
 
     def identity(self, call: bytes) -> bytes:
         """Equal for the calls that an idempotency key takes as the same, also in later releases."""
-        return name_of_call(call).encode() + self.fingerprints(self.decoded_timer(call), "")[-1]
+        is_at_leader = HERE.call.new_command is not None
+        assign = set_any_field if is_at_leader else set_field
+        return name_of_call(call).encode() + self.fingerprints(self.decoded_timer(call), "", assign)[-1]
 
-    def fingerprints(self, message: Any, key: str) -> list[bytes]:
+    def fingerprints(self, message: Any, key: str, assign: SetField = set_any_field) -> list[bytes]:
         """See `Fingerprints.of_call`."""
         kind = type(message)
         if kind not in self._fingerprints:
             command = self.commands.get(kind.__name__)
             may_grow = command is not None and command.replica.__totora_transactional__
             self._fingerprints[kind] = Fingerprints(self._codec_of(kind)[0].schema, may_grow=may_grow)
-        return self._fingerprints[kind].of_call(message, key)
+        return self._fingerprints[kind].of_call(message, key, assign)
 
 
 @lru_cache(maxsize=256)

@@ -20,6 +20,7 @@ from ...schema.interface import ANY
 from ...schema.models import encode
 from ...schema.reading import LEFT_OUT, Reading, with_first_defaults
 from ...schema.schema import Schema
+from ...schema.type_info import set_any_field
 from ..classes.events import event_schema
 from ..program.program import Program
 from ..program.release import narrowed
@@ -379,7 +380,8 @@ def is_only_read(draft: Draft, old: bytes | None, new: bytes) -> bool:
         return old is not None
     codec = draft.store.codec
     try:
-        return codec.content_of(codec.decode(old)) == codec.content_of(codec.decode(new))
+        before = codec.content_of(codec.decode(old), set_any_field)
+        return before == codec.content_of(codec.decode(new), set_any_field)
     except Exception:  # The command has replaced a row that this program cannot read.
         return False
 

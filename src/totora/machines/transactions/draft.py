@@ -7,6 +7,7 @@ from itertools import chain, starmap
 from typing import Any, Final, Protocol, TypeAlias
 
 from ...errors import ConfigurationError, InvalidRequest
+from ...schema.type_info import SetField
 from ..store.containers.rows import Rows
 from ..store.database import StoredTable
 from ..values.unknown_attributes import UnknownAttributes
@@ -58,7 +59,7 @@ class Codec(Protocol):
 
     def mutable_objects(self, value: Any) -> Iterator[object]: ...
 
-    def content_of(self, value: Any) -> bytes | None: ...
+    def content_of(self, value: Any, assign: SetField = ...) -> bytes | None: ...
 
     def prepared(self, row: bytes) -> bytes: ...
 

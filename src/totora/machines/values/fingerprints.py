@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from enum import Enum
+from functools import partial
 from hashlib import blake2b
 from itertools import groupby
 from typing import Any, Final, Self
@@ -24,6 +25,7 @@ from ...schema.field_types import as_text
 from ...schema.models import UNSET_KEY, encode, encode_member
 from ...schema.schema import Schema
 from ...schema.translation import ToStored
+from ...schema.type_info import SetField, set_any_field
 from ...wire.results import canonical_number
 from .hints import in_order
 
@@ -55,20 +57,22 @@ class Fingerprints:
         )
         self._forms: Final = [ToStored(schema, each, is_strict=True) for each in sorted(schema.versions)]
 
-    def of_call(self, message: Any, key: str) -> list[bytes]:
+    def of_call(self, message: Any, key: str, assign: SetField) -> list[bytes]:
         """The digests of a call in that order, without those that equal the one before."""
         if isinstance(key, KeyWithValues):
             forms = [
-                self._encoded(_with_values(message, each))
+                self._encoded(_with_values(message, each, assign))
                 for each in dict.fromkeys(zip(*key.values, strict=True))
             ]
         else:
-            forms = list(self.canonical(message))
-        return [_hashed(each) for each, _ in groupby((self._encoded(in_order(message)), *forms))]
+            forms = list(self.canonical(message, assign))
+        return [
+            _hashed(each) for each, _ in groupby((self._encoded(in_order(message, assign=assign)), *forms))
+        ]
 
-    def canonical(self, value: Any) -> tuple[bytes, bytes]:
+    def canonical(self, value: Any, assign: SetField = set_any_field) -> tuple[bytes, bytes]:
         """An encoding that does not depend on the order of any set or dictionary, and the same without defaults."""
-        whole, shorten = self._encoded(ordered := _sorted(value)), self._without_defaults
+        whole, shorten = self._encoded(ordered := _sorted(value, assign)), self._without_defaults
         return whole, _normalized(shorten(encode(ordered))) if shorten.is_needed else whole
 
     def _encoded(self, value: Any) -> bytes:
@@ -80,9 +84,9 @@ class Fingerprints:
         return _normalized(encoded)
 
 
-def _with_values(message: Any, values: Sequence[bytes]) -> Any:
+def _with_values(message: Any, values: Sequence[bytes], assign: SetField) -> Any:
     rest = iter(values)
-    return _sorted(with_fields(message, lambda field: next(rest) if type(field) is bytes else field))
+    return _sorted(with_fields(message, lambda field: next(rest) if type(field) is bytes else field), assign)
 
 
 def _normalized(encoded: bytes) -> bytes:
@@ -108,20 +112,21 @@ def _rank(value: Any) -> bytes:
     return encode_member(as_text(value))
 
 
-def _sorted(value: Any) -> Any:
+def _sorted(value: Any, assign: SetField) -> Any:
     """A copy with sorted dictionaries, and sorted sequences in place of sets. What was hashable still is."""
     if isinstance(value, Enum):
         return value
+    sort = partial(_sorted, assign=assign)
     if isinstance(value, set | frozenset):
-        members = sorted(map(_sorted, value), key=_rank)
+        members = sorted(map(sort, value), key=_rank)
         return tuple(members) if isinstance(value, frozenset) else members
     if isinstance(value, dict):
-        items = zip(map(_sorted, value), map(_sorted, dict.values(value)), strict=True)
+        items = zip(map(sort, value), map(sort, dict.values(value)), strict=True)
         return dict(sorted(items, key=lambda item: _rank(item[0])))
     if isinstance(value, list | tuple):
         kind: Callable[[Any], Any] = list if isinstance(value, list) else tuple
-        return kind(map(_sorted, value))
-    return with_fields(value, _sorted)
+        return kind(map(sort, value))
+    return with_fields(value, sort, assign)
 
 
 def _canonical(value: Any) -> Any:

@@ -17,7 +17,7 @@ from ...errors import ConfigurationError
 from ...schema.analyses import once_per_type
 from ...schema.field_types import as_text
 from ...schema.models import encode
-from ...schema.type_info import fields_of, model_problem, set_field, type_info, types_in
+from ...schema.type_info import SetField, fields_of, model_problem, set_field, type_info, types_in
 
 SHOWN_MAX: Final = 6
 """`shortened` shows only the number of items of a larger collection. `reprlib` would sort all of them."""
@@ -170,9 +170,7 @@ def _is_frozen(kind: Any) -> bool:
     return issubclass(kind, enum.Enum) or (dataclass is not None and dataclass.frozen)
 
 
-def in_order(
-    value: Any, encoder: Callable[[Any], bytes] = encode, assign: Callable[[Any, str, Any], None] = set_field
-) -> Any:
+def in_order(value: Any, encoder: Callable[[Any], bytes] = encode, assign: SetField = set_field) -> Any:
     """A copy of the value in which sets are sorted lists, so that equal values have equal encodings."""
     if isinstance(value, set | frozenset):
         return sorted(

@@ -16,7 +16,7 @@ from ...schema.models import encode
 from ...schema.reading import LEFT_OUT, Reading
 from ...schema.schema_reader import schema_of
 from ...schema.translation import FromStored, ToStored
-from ...schema.type_info import HOOKS, ModelType, classes_in, fields_of
+from ...schema.type_info import HOOKS, ModelType, SetField, classes_in, fields_of, set_field
 from .hints import in_order
 from .layout import Layout
 from .stored_fields import is_changed
@@ -173,10 +173,12 @@ class RowCodec:
             elif isinstance(each, Sequence | AbstractSet) and not isinstance(each, str | bytes | bytearray):
                 stack += each
 
-    def content_of(self, value: Any) -> bytes | None:
+    def content_of(self, value: Any, assign: SetField = set_field) -> bytes | None:
         """Bytes that differ after a change of the value, but not for another order of a set. None: it has no encoding."""
         found: list[bytes] = []  # A command may hold any value until it returns.
-        failure_of(lambda: found.append(encode_written(in_order(value) if self._has_sets else value)))
+        failure_of(
+            lambda: found.append(encode_written(in_order(value, assign=assign) if self._has_sets else value))
+        )
         return found[0] if found else None
 
     def with_sorted_sets(self, row: bytes) -> bytes:

@@ -20,6 +20,7 @@ from ....schema.models import encode
 from ....schema.schema import Schema
 from ....schema.schema_reader import schema_of
 from ....schema.translation import FromStored, ToStored
+from ....schema.type_info import set_any_field
 from ....wire.entries import EntryCodec
 from ...builtin.dictionary import Dictionary
 from ...builtin.plain import Counter, Members
@@ -354,7 +355,7 @@ class SetSource(_ValueSource):
         if isinstance(self.schema.kind, str):
             return encoded
         # Equal members need equal bytes, whichever fields are unset, and whether a float is 1 or 1.0.
-        return self._codec.encode(in_order(completed(self._codec.decode(encoded))))
+        return self._codec.encode(in_order(completed(self._codec.decode(encoded)), assign=set_any_field))
 
     def count(self) -> int:
         return len(self._machine.members)

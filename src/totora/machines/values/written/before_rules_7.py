@@ -19,7 +19,6 @@ from ....errors import InvalidRequest
 from ....schema.depth import DEPTH_MAX, is_too_deep
 from ....schema.lossless import check_zone
 from ....schema.models import encode
-from ....schema.type_info import set_attribute
 from ....wire.entries import EntryCodec
 from ..hints import in_order
 from ..layout import Access, Branch, Layout, Variant
@@ -45,8 +44,7 @@ def encode_in_order(codec: EntryCodec[Any], value: Any, depth_max: int = DEPTH_M
         raise InvalidRequest(
             f"the value has more than {DEPTH_MAX} levels: refer to other records by their keys"
         )
-    # A model with a deprecated field has failed the command under these rules, so it still does.
-    return codec.encode(in_order(value, assign=set_attribute))
+    return codec.encode(in_order(value))
 
 
 def job_encoder(hint: Any) -> Callable[[Any], bytes]:
