@@ -15,6 +15,7 @@ from totora.cli.support.server_start import addresses_for_clients
         pytest.param({1: "a", 2: "b"}, {1: "c"}, {1: "c", 2: "b"}, id="moved"),
         pytest.param({1: "a", 2: "b"}, {1: "b", 2: "a"}, {1: "b", 2: "a"}, id="swapped"),
         pytest.param({1: "a", 3: "b"}, {1: "a", 2: "b"}, {1: "a", 3: "b"}, id="replaced on its host"),
+        pytest.param({1: "127.1", 2: "127.0.0.010"}, {}, {1: "127.1", 2: "127.0.0.8"}, id="unusual numbers"),
     ],
 )
 def test_clients_get_all_members_and_no_address_twice(members, listed, expected):

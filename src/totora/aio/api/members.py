@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
-from ...config import SECONDS_MAX, check_member
+from ...config import SECONDS_MAX, check_member, refuse_octal_host
 from ...core.configuration import Change, Configuration, Wanted
 from ...errors import AlreadyInEffect, ChangeFailed, ConfigurationError, InvalidRequest
 from ...types import NUMBER_MAX, Address, MemberRole, Membership, MemberStatus, NodeId
@@ -91,6 +91,7 @@ class Members:
         """
         requested = _at_addresses(addresses)
         known = await self.list(timeout_s=timeout_s)
+        _refuse_new_octal_hosts(requested, known)
         return await self._send(Change(_moves(requested, known), basis=known.version), if_needed, timeout_s)
 
     async def lease(
@@ -126,6 +127,7 @@ class Members:
         for wanted in added:
             _check_wanted(wanted)
         known = await self.list(timeout_s=timeout_s)
+        _refuse_new_octal_hosts(added, known)
         added = tuple(_with_role(wanted, known) for wanted in added)
         basis = known.version if version is None else version
         return await self._send(Change(added, removed, basis), if_needed, timeout_s)
@@ -193,6 +195,17 @@ def _check_wanted(wanted: Any) -> None:
             check_member(wanted.id, wanted.host, wanted.port)
         except ConfigurationError as error:
             raise InvalidRequest(str(error)) from error
+
+
+def _refuse_new_octal_hosts(requested: Iterable[Wanted], known: Membership) -> None:
+    """Raises InvalidRequest. A member may keep the host that an earlier release has stored."""
+    stored = {member.id: member.host for member in known.members}
+    for wanted in requested:
+        if wanted.host is not None and wanted.host != stored.get(wanted.id):
+            try:
+                refuse_octal_host(wanted.host)
+            except ConfigurationError as error:
+                raise InvalidRequest(str(error)) from error
 
 
 def _lease_ns(seconds: float | None) -> int:

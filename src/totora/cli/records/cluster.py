@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from ...aio.api.backend import Backend
 from ...aio.client import Client, only_this_node, stay_at_node
-from ...config import SECONDS_MAX
+from ...config import SECONDS_MAX, decimal_host
 from ...core.rules import Rule
 from ...errors import ConfigurationError, InvalidRequest, RaftError
 from ...machines.objects import Objects
@@ -24,7 +24,7 @@ from ...machines.store.changes import RecordChange, ReturnedRecord
 from ...schema.fitting import Fitting, Unfit
 from ...schema.schema import Schema
 from ...session.requests import Stale
-from ...types import NodeId, NodeStatus, parse_address
+from ...types import Address, NodeId, NodeStatus, parse_address
 from ..support.cluster_options import ClusterOptions
 from ..support.exits import Failed
 from ..support.running import new_client, why_failed
@@ -200,7 +200,7 @@ class Cluster:
         known = {id: each for id, each in self._statuses.items() if each.cluster_id == self.id}
         newest = max(known.values(), key=lambda each: each.commit_index)
         missing = {
-            peer.id: self.options.nodes.get(peer.id) or parse_address(peer.address)
+            peer.id: self.options.nodes.get(peer.id) or _stored_address(peer.address)
             for peer in newest.peers
             if peer.id not in known
         }
@@ -337,3 +337,8 @@ async def _in_pieces(
 
 def _positions(sources: Sequence[Source]) -> dict[tuple[str, str], int]:
     return {source.name: position for position, source in enumerate(dict.fromkeys(sources))}
+
+
+def _stored_address(text: str) -> Address:
+    host, port = parse_address(text)
+    return decimal_host(host), port

@@ -13,7 +13,7 @@ from typing import Any, Final
 
 from ...aio.node import Node
 from ...aio.system.log_messages import log_event
-from ...config import checked_nodes
+from ...config import checked_nodes, decimal_host
 from ...errors import ConfigurationError
 from ...monitoring.health import Readiness
 from ...types import Address, Membership, NodeId
@@ -59,7 +59,7 @@ def addresses_for_clients(membership: Membership, listed: Mapping[NodeId, Addres
     A listed address has priority, because it is the one at which this host reaches the member. A node whose address
     another one has taken is left out.
     """
-    members = {each.id: (each.host, each.port) for each in membership.members}
+    members = {each.id: (decimal_host(each.host), each.port) for each in membership.members}
     listed_members = {id: address for id, address in listed.items() if id in members}
     nodes: dict[NodeId, Address] = {}
     for id, address in (*listed_members.items(), *members.items(), *listed.items()):
