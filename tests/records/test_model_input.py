@@ -202,3 +202,68 @@ def test_a_value_that_the_model_ignores_is_refused():
 
     with pytest.raises(Failed, match=r"ignores the value of `Seats\.count`"):
         Rows(Seats).added({"count": -5})
+
+
+class Price(BaseModel, populate_by_name=True):
+    net: int = Field(0, alias="price")
+    price: int = Field(0, alias="gross")
+
+
+class Login(BaseModel):
+    login: str = Field("guest", validation_alias=AliasChoices("login", "email"))
+    email: str = ""
+
+
+@pytest.mark.skipif(pydantic_version() < (2, 11), reason="aliases cannot be ignored")
+def test_a_value_reaches_no_field_that_was_left_out():
+    assert vars(called(Price, {"net": 5})) == {"net": 5, "price": 0}
+    assert vars(called(Login, {"email": "a@b"})) == {"login": "guest", "email": "a@b"}
+    outer = pydantic.create_model("Outer", inner=(Price, Field(alias="other")))
+    assert vars(called(outer, {"inner": {"net": 5}}).inner) == {"net": 5, "price": 0}
+
+
+class Seat(BaseModel, alias_generator=to_camel):
+    seat_count: int = 1
+
+
+class CheckedSeat(Seat, revalidate_instances="always"):
+    pass
+
+
+@pytest.mark.parametrize(
+    ("model", "count_of"),
+    [
+        (Seat, lambda seat: seat["seatCount"]),
+        (Seat, lambda seat: seat.seat_count),
+        (CheckedSeat, lambda _: 5),
+    ],
+)
+def test_a_validator_may_expect_a_nested_model_as_a_dictionary_or_as_an_instance(model, count_of):
+    class Order(BaseModel):
+        seats: list[model]
+
+        @pydantic.model_validator(mode="before")
+        @classmethod
+        def check(cls, data):
+            assert count_of(data["seats"][0]) == 5
+            return data
+
+    data = {"seats": [{"seat_count": 5}]}
+    assert called(Order, data).seats[0].seat_count == 5
+    rows = Rows(Order)
+    assert rows.exported(rows.added(data))["value"] == data
+
+
+@pytest.mark.parametrize(
+    ("hint", "cause"),
+    [
+        (Annotated[list[str], BeforeValidator(lambda text: text.split(","))], "raised AttributeError"),
+        (pydantic.Json[list[str]], "has the type `Json`"),
+    ],
+)
+def test_the_error_names_a_validator_that_takes_only_text(hint, cause):
+    model = pydantic.create_model("Item", field=(hint, ...))
+    with pytest.raises(ValueError, match=f"{cause}.*as it is stored"):
+        called(model, {"field": ["a"]})
+    with pytest.raises(Failed, match=f"{cause}.*as it is stored"):
+        Rows(model).added({"field": ["a"]})

@@ -6,17 +6,24 @@ The data is the stored form of the model, with the names of its fields. A valida
 from __future__ import annotations
 
 import sys
-from collections.abc import Collection
-from functools import lru_cache
-from itertools import permutations
-from typing import Any, TypeAlias
+from collections.abc import Callable, Collection
+from contextlib import suppress
+from functools import lru_cache, partial
+from itertools import product
+from typing import Any, Final, NamedTuple, TypeAlias
 
 from .copies import copied
 from .field_types import as_text
-from .models import encode, pydantic_version, restored
+from .models import encode, is_model, pydantic_version, restored
 
 _Path: TypeAlias = tuple[str | int, ...]
 """The keys that lead to the value of a field in the input of a model."""
+
+_STORED_FORM: Final = "but validators get each value as it is stored: let the field accept that too, or make the call from Python"
+
+
+class _Overlap(Exception):
+    """Under their aliases, the values of a model would reach other fields too."""
 
 
 def check_model(value: Any, given: Collection[str]) -> None:
@@ -24,7 +31,7 @@ def check_model(value: Any, given: Collection[str]) -> None:
 
     They may change values, because an edited record has passed them before, and a validator may change a value each time.
     """
-    _validated(type(value), _inputs(value, given))
+    _in_either_form(partial(_validated, type(value), _inputs(value, given)))
 
 
 def completed_model(value: Any, given: Collection[str]) -> Any:
@@ -32,9 +39,22 @@ def completed_model(value: Any, given: Collection[str]) -> Any:
 
     Raises ValueError if they refuse or change a given value. Keeping it would bypass a validator that hashes a password.
     """
+    return _in_either_form(partial(_completed, value, given))
+
+
+def _in_either_form(validate: Callable[[bool], Any]) -> Any:
+    """Validate with nested models as dictionaries, or else as instances. A validator may expect either."""
+    try:
+        return validate(True)
+    except ValueError:
+        with suppress(ValueError):
+            return validate(False)
+        raise
+
+
+def _completed(value: Any, given: Collection[str], as_dictionaries: bool) -> Any:
     model: Any = type(value)
-    # A validator may change its input in place, which would hide the difference.
-    result = _validated(model, copied(_inputs(value, given)))
+    result = _validated(model, _inputs(value, given), as_dictionaries)
     fields = {name: vars(value if name in given else result)[name] for name in model.model_fields}
     for name, field in fields.items():
         if not _are_equal(field, changed := vars(result)[name]):
@@ -64,14 +84,24 @@ def _has_unset_default(value: Any, name: str) -> bool:
     return bool(vars(value)[name] == field.default)
 
 
-def _validated(model: Any, inputs: dict[str, Any]) -> Any:
+def _validated(model: Any, inputs: dict[str, Any], as_dictionaries: bool) -> Any:
     """The model that pydantic makes of these values of its fields. Raises ValueError, also if it has ignored one."""
+    # A validator may change its input in place, which would hide the difference.
+    data, options = _arguments(model, copied(inputs), as_dictionaries)
     try:
-        result = _created(model, inputs)
+        result = (
+            model() if _is_root(model) and not inputs else model.model_validate(data, strict=False, **options)
+        )
     except sys.modules["pydantic"].ValidationError as error:
         first = error.errors()[0]
         place = ".".join(map(str, (model.__name__, *first["loc"])))
+        if first["type"] == "json_type":
+            raise ValueError(
+                f"`{place}` has the type `Json`, which takes only text, {_STORED_FORM}"
+            ) from None
         raise ValueError(f"{first['msg']} in `{place}`") from None
+    except Exception as error:
+        raise ValueError(f"a validator of {model.__name__} raised {error!r:.100}, {_STORED_FORM}") from error
     if model not in type(result).__mro__:
         raise ValueError(f"the validators of {model.__name__} return a {type(result).__name__}")
     for name, field in inputs.items():
@@ -80,36 +110,79 @@ def _validated(model: Any, inputs: dict[str, Any]) -> Any:
     return result
 
 
-def _created(model: Any, inputs: dict[str, Any]) -> Any:
-    if sys.modules["pydantic"].RootModel in model.__mro__:
-        return model.model_validate(inputs["root"], strict=False) if inputs else model()
+def _arguments(model: Any, inputs: dict[str, Any], as_dictionaries: bool) -> tuple[Any, dict[str, bool]]:
+    """The data and the options for `model_validate`. Raises ValueError if none give each field only its own value."""
     # Aliases come first, because a `before` validator or an `__init__` of the user expects them.
-    if (paths := _input_paths(model)) is not None:
-        return model.model_validate(_nested(inputs, paths), strict=False)
+    with suppress(_Overlap):
+        return _Form(as_dictionaries, has_aliases=True).of_model(model, inputs), {}
     if not _can_ignore_aliases():
         raise ValueError(f"fields of {model.__name__} share an alias, which needs pydantic 2.11 or newer")
-    return model.model_validate(dict(inputs), strict=False, by_alias=False, by_name=True)
+    # pydantic does not pass its options through an `__init__`.
+    if model.__pydantic_custom_init__ and len(inputs) < len(model.model_fields):
+        raise ValueError(
+            f"fields of {model.__name__} share an alias, and it has an `__init__`: give all fields"
+        )
+    data = _Form(as_dictionaries, has_aliases=False).of_model(model, inputs)
+    return data, {"by_alias": False, "by_name": True}
+
+
+class _Form(NamedTuple):
+    """A way to write the input of a model. as_dictionaries: that of nested models too."""
+
+    as_dictionaries: bool
+    has_aliases: bool
+
+    def of_model(self, model: Any, inputs: dict[str, Any]) -> Any:
+        if self.as_dictionaries:
+            inputs = {name: self._of_value(field) for name, field in inputs.items()}
+        if _is_root(model):
+            return inputs.get("root")
+        return _nested(inputs, _input_paths(model, inputs)) if self.has_aliases else inputs
+
+    def _of_value(self, value: Any) -> Any:
+        """Keys and the members of sets stay as they are, because they must be hashable."""
+        kind: Any = type(value)
+        if kind is dict:
+            return {key: self._of_value(inner) for key, inner in value.items()}
+        if kind in (list, tuple):
+            return kind(map(self._of_value, value))
+        if not is_model(kind):
+            return value
+        inputs = _inputs(value, kind.model_fields)
+        return value if _is_root(kind) and not inputs else self.of_model(kind, inputs)
+
+
+def _is_root(model: Any) -> bool:
+    return sys.modules["pydantic"].RootModel in model.__mro__
 
 
 def _can_ignore_aliases() -> bool:
     return pydantic_version() >= (2, 11)
 
 
-@lru_cache(maxsize=1_024)
-def _input_paths(model: Any) -> dict[str, _Path] | None:
-    """Where a model looks first for each field; None: two places overlap, so they cannot hold independent values."""
-    if _can_ignore_aliases() and not model.model_config.get("validate_by_alias", True):
-        return {name: (name,) for name in model.model_fields}
-    paths = {name: _first_path(field.validation_alias or name) for name, field in model.model_fields.items()}
-    if any(one == other[: len(one)] for one, other in permutations(paths.values(), 2)):
-        return None
+def _input_paths(model: Any, given: Collection[str]) -> dict[str, _Path]:
+    """Where to put the value of each given field. Raises _Overlap if the model would read one for another field too."""
+    paths = {name: _lookups(model, name)[0] for name in given}
+    for name in model.model_fields:
+        # A field that has a value at its first place looks no further.
+        lookups = [paths[name]] if name in paths else _lookups(model, name)
+        others = [path for other, path in paths.items() if other != name]
+        if any(one[: len(other)] == other[: len(one)] for one, other in product(lookups, others)):
+            raise _Overlap
     return paths
 
 
-def _first_path(alias: Any) -> _Path:
-    """alias: text, an `AliasPath`, or `AliasChoices` of these."""
-    first: Any = getattr(alias, "choices", [alias])[0]
-    return tuple(getattr(first, "path", [first]))
+@lru_cache(maxsize=4_096)
+def _lookups(model: Any, name: str) -> list[_Path]:
+    """The places where a model looks for a field, in order. An alias is text, an `AliasPath`, or `AliasChoices` of these."""
+    config = model.model_config
+    if _can_ignore_aliases() and not config.get("validate_by_alias", True):
+        return [(name,)]
+    alias: Any = model.model_fields[name].validation_alias or name
+    paths: list[_Path] = [tuple(getattr(each, "path", [each])) for each in getattr(alias, "choices", [alias])]
+    if config.get("populate_by_name") or config.get("validate_by_name"):
+        paths.append((name,))
+    return paths
 
 
 def _nested(inputs: dict[str, Any], paths: dict[str, _Path]) -> dict[Any, Any]:
