@@ -53,6 +53,11 @@ _TYPES_WITHOUT_CLASS: Final = (
     *(mi.TupleType, mi.VarTupleType, mi.ListType, mi.SetType, mi.FrozenSetType, mi.DictType),
 )
 
+_BUILT_IN_NAMES: Final = frozenset(
+    name for kind in (*_SCALARS, *_CONTAINERS, datetime, time, Exception) for name in dir(kind)
+)
+"""The attributes of values whose classes the proof does not need to check."""
+
 _KNOWN_MODULES: Final = (
     *(
         "builtins",
@@ -130,7 +135,7 @@ class Proof:
 
     hints: annotations. values: constants and classes. members: attributes of classes that Python calls implicitly.
     names: the attributes that the code looks up in values. Members with other names do not matter, unless they are
-        called implicitly.
+        called implicitly. Each must exist already, because a class may get any value for it later.
     """
 
     def __init__(self) -> None:
@@ -138,6 +143,7 @@ class Proof:
         self.values: Final[list[Any]] = []
         self.members: Final[list[Any]] = []
         self.names: Final[set[str]] = set()
+        self._existing_names: Final[set[str]] = set()
 
     def holds(self) -> bool:
         try:
@@ -154,6 +160,7 @@ class Proof:
         for count, value in enumerate(each_once(self.values)):
             require(count < VALUES_MAX)
             self._check_value(value)
+        require(self.names - self._existing_names <= _BUILT_IN_NAMES)
 
     def _check_type(self, hint: Any) -> None:
         for info in walk(type_info(hint)):
@@ -195,6 +202,8 @@ class Proof:
         known_bases = [base for base in bases if _is_known_class(base)]
         other_bases = [base for base in bases if not _is_known_class(base)]
         self._check_members(known_bases, other_bases)
+        self._check_class_variables(kind, other_bases)
+        self._existing_names.update(fields_of(kind), *map(vars, bases))
         if (schema := inspect.getattr_static(kind, "__pydantic_core_schema__", None)) is not None:
             # A plugin of pydantic wraps the validator.
             require(type(kind.__pydantic_validator__) is sys.modules["pydantic_core"].SchemaValidator)
@@ -219,6 +228,17 @@ class Proof:
                 if name in self.names or (is_implicit and _is_code(member)):
                     self._check_member(member)
 
+    def _check_class_variables(self, kind: type, other_bases: list[type]) -> None:
+        """The result of a proof is kept, so a variable of a class must not be waiting for its value.
+
+        Fields do not count, because each record has its own value for them.
+        """
+        for name in self.names.difference(fields_of(kind)):
+            values = [vars(base)[name] for base in other_bases if name in vars(base)]
+            is_declared = any(name in inspect.get_annotations(base) for base in other_bases)
+            require(values or not is_declared)
+            require(all(_is_code(value) or _is_settled(value) for value in values))
+
     def _check_member(self, member: Any) -> None:
         kind: type = type(member)
         if kind is FunctionType:
@@ -235,6 +255,12 @@ class Proof:
 def _is_among(kind: object, kinds: tuple[type, ...]) -> bool:
     """`in` would call the `__eq__` of a metaclass."""
     return any(kind is each for each in kinds)
+
+
+def _is_settled(value: object) -> bool:
+    """Whether a variable with this value is taken for a constant. None or a container may get a client or a function later."""
+    kind = type(value)
+    return value is not None and (_is_among(kind, CONSTANTS) or issubclass(kind, enum.Enum))
 
 
 def _is_code(member: object) -> bool:

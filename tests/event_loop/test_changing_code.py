@@ -1,0 +1,66 @@
+"""The result of a proof is kept, so it must hold for the loaded code, and for values that classes get later."""
+
+import sys
+
+import pytest
+
+from tests.event_loop.test_trace import MODULE, load
+from totora.aio.host.user_code.short_code import is_short
+from totora.machines import Objects
+
+PROGRAM = """
+from dataclasses import dataclass
+from typing import ClassVar
+from totora import Table, Transactional, command, query
+
+@dataclass
+class Row:
+    city: str | None = None
+    {member}
+
+def create(limit):
+    class Shop(Transactional):
+        rows: Table[str, Row]
+
+        @command
+        def clear(self) -> None: pass
+
+        @query
+        def run(self, number: int) -> int:
+            '''A text of
+            two lines.'''
+            {body}
+            return number + limit
+
+    return Shop()
+"""
+
+
+@pytest.fixture
+def file(tmp_path, monkeypatch):
+    monkeypatch.setitem(sys.modules, MODULE, None)  # The program is removed at the end.
+    return tmp_path / "shop.py"
+
+
+def query_in(file, member="", body=""):
+    file.write_text(PROGRAM.format(member=member, body=body))
+    queries = Objects([load(file).create(1)]).program.queries
+    return next(kind for message, kind in queries.items() if message.__name__ == "Shop.run")
+
+
+@pytest.mark.parametrize(
+    ("member", "expected"),
+    [
+        ("geo: ClassVar = 'north'", True),
+        ("geo: str | None = None", True),
+        ("geo: ClassVar = None", False),
+        ("geo = None", False),
+        ("geo: ClassVar = {}", False),
+        ("geo: ClassVar = ()", False),
+        ("geo: ClassVar = [None]", False),
+        ("geo: ClassVar", False),
+        ("", False),
+    ],
+)
+def test_variable_of_a_class_that_may_be_set_later_is_not_short(file, member, expected):
+    assert is_short(query_in(file, member, "if self.rows['a'].geo: return 0")) == expected
