@@ -64,3 +64,20 @@ def query_in(file, member="", body=""):
 )
 def test_variable_of_a_class_that_may_be_set_later_is_not_short(file, member, expected):
     assert is_short(query_in(file, member, "if self.rows['a'].geo: return 0")) == expected
+
+
+@pytest.mark.parametrize(
+    ("loaded", "replaced", "expected"),
+    [
+        ("number -= 1", "number -= 1", True),
+        ("number -= 1", "number -= 1  # A comment.", True),
+        ("while number: number -= 1", "number -= 1", False),
+        ("number **= number", "number *= number", False),
+        ("number = len(self.rows)", "number = len('self.rows')", False),
+        ("number -= 1", "number -= (", False),
+    ],
+)
+def test_replaced_file_counts_only_if_it_has_the_loaded_code(file, loaded, replaced, expected):
+    kind = query_in(file, body=loaded)
+    file.write_text(PROGRAM.format(member="", body=replaced))
+    assert is_short(kind) == expected

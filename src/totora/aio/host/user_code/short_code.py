@@ -5,8 +5,6 @@ from __future__ import annotations
 import ast
 import builtins
 import inspect
-import linecache
-import textwrap
 from collections.abc import Iterable
 from decimal import Decimal
 from enum import Enum
@@ -26,8 +24,9 @@ from ....machines.transactions.indexes.declaration import declarations_in, table
 from ....machines.values.attributes import declarations_of, state_of
 from ....schema.type_info import RecordInfo, children, fields_of, type_info
 from .core_schemas import Unproven
+from .loaded_source import definition_of
 from .passive import CONSTANTS, SCALAR_TYPES, Proof, require
-from .references import names_in, variables_of
+from .references import variables_of
 
 METHODS_MAX: Final = 8
 """A short call uses at most this many methods of its object."""
@@ -120,14 +119,7 @@ class _ShortCode:
         self._functions += 1
         if type(function) is not FunctionType or self._functions > METHODS_MAX:
             raise Unproven
-        # `inspect.getsource` would look at all modules. The file may have changed since it was imported.
-        code = function.__code__
-        lines = linecache.getlines(code.co_filename, function.__globals__)[code.co_firstlineno - 1 :]
-        source = textwrap.dedent("".join(inspect.getblock(lines)))
-        definition = ast.parse(source).body[0]
-        if not isinstance(definition, ast.FunctionDef) or definition.name != code.co_name:
-            raise Unproven
-        require(all(name in source for name in names_in(code)))
+        definition = definition_of(function)
         defaults = (*(function.__defaults__ or ()), *(function.__kwdefaults__ or {}).values())
         require(function.__code__.co_argcount and all(map(self._is_data, defaults)))
         for statement in definition.body:
