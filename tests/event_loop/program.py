@@ -331,6 +331,10 @@ class Desk(Transactional):
         wake(self, "a")
 
     @command
+    def create(self):
+        return PostInit(1)
+
+    @command
     def send(self) -> None:
         jobs.put.direct(PostInit())
 
@@ -371,6 +375,10 @@ def shelf_of(Record):  # noqa: N803
             self.latest = value
             self.kept.emit(value)
             return value
+
+        @command
+        def first(self) -> Record:
+            return self.rows["a"]
 
         @command
         def plan(self, value: Record) -> None:

@@ -104,6 +104,7 @@ class Cluster(ExitStack):
         self._trace = trace
         self._running = {}
         self._nodes = {}
+        self.programs = {}
         self.addresses = free_addresses(2)
 
     def start(self, id, file):
@@ -111,7 +112,8 @@ class Cluster(ExitStack):
         if id in self._running:
             self._running[id].close()
         folder = self._folder / f"node-{id}"
-        node = Node(id, self.addresses, objects=load(file).objects, data_dir=folder, settings=QUICK)
+        self.programs[id] = load(file)
+        node = Node(id, self.addresses, objects=self.programs[id].objects, data_dir=folder, settings=QUICK)
         self._running[id] = self.enter_context(ExitStack())
         self._nodes[id] = node, self._running[id].enter_context(traced(node, self._trace.of_node(id)))
 
@@ -180,6 +182,22 @@ def fail_and_wait(program):
         wait_until_refused(desk.wait_for, 1_000, key)
 
 
+def call_on_node(cluster, id):
+    """A caller in the process of a node gets results and errors that this node has decoded."""
+    program = cluster.programs[id]
+    sys.modules[MODULE] = program  # A node finds classes by their names.
+    for record, shelf in program.full_shelves.items():
+        if record is not program.Guarded:  # `isinstance` asks each result for its `__class__`.
+            assert shelf.first.wait().number == 1
+            assert shelf.first.using(key=f"{id} {record.__name__}").wait().number == 1
+    assert program.desk.create.wait().number == 1
+    for name in program.ERRORS:
+        for fail in program.desk.fail, program.desk.fail.using(key=f"{id} {name}"):
+            with pytest.raises(Exception) as raised:  # noqa: PT011
+                fail.wait(name)
+            assert raised.type.__name__ == type(program.error_of(name)).__name__
+
+
 def use_ready_made_objects(program):
     program.desk.send.wait()
     program.jobs.put.wait(program.PostInit())
@@ -222,6 +240,8 @@ def test_event_loops_run_only_code_that_is_proven_short(tmp_path, monkeypatch):
         fail_and_wait(writer)
         use_ready_made_objects(writer)
         read(cluster.client(2, first))
+        call_on_node(cluster, 1)
+        call_on_node(cluster, 2)
         for id, address in cluster.addresses.items():
             load(first)  # The command line takes the objects of the latest program.
             export_and_import(id, address, tmp_path / f"records-{id}.jsonl")

@@ -278,6 +278,11 @@ def decode_exception(raised: Raised, packages: frozenset[str]) -> Exception:
     return error
 
 
+def class_on_node(raised: Raised) -> type | None:
+    """The class with which a node recreates this exception. None: it has no such class."""
+    return _class_of(raised.kind, frozenset((OWN_PROGRAM,)), Exception)
+
+
 def _package_of(kind: type) -> str:
     return kind.__module__.partition(".")[0]
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Sequence, Sized
 from typing import Any, Final, Protocol, TypeAlias
 
 from ...core.batch import Batch
@@ -18,8 +18,37 @@ from .ranges import RangeGroup, ResolveRanges
 Deliver: TypeAlias = Callable[[Sequence[object] | RaftError], None]
 """Gets the results of commands in their order (`msgspec.Raw`: encoded) or RaftErrors; or one error for all."""
 
+Decode: TypeAlias = Callable[[Any, object, LogIndex], object]
+"""Gets a command, its outcome and its index. Returns the result for the caller, or the error to raise."""
+
 RENEWAL_RESULT_NS: Final = 50_000_000
 """A committed renewal waits this long for its result. The node may be applying large effects, which can outlast a lease."""
+
+
+class ResultQueue(Protocol):
+    """Decodes the results of commands in their order, and keeps code of the user from the event loop of a node."""
+
+    @property
+    def waiting(self) -> Sized:
+        """The results that are not delivered yet. Later ones must not overtake them."""
+        ...
+
+    @property
+    def passive_commands(self) -> set[type]:
+        """The commands whose result types are known so far to have no code of the user."""
+        ...
+
+    def add(
+        self,
+        commands: Sequence[object],
+        outcomes: Sequence[object],
+        first_index: LogIndex,
+        deadline_ns: int,
+        decode: Decode,
+        deliver: Deliver,
+    ) -> None:
+        """`decode` may be called in any thread. `deliver` is called once, on the event loop, possibly at once."""
+        ...
 
 
 class Backend(Protocol):

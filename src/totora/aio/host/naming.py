@@ -25,6 +25,7 @@ Kind = Literal[
     "migration at the leader",
     "hook",
     "check",
+    "result",
 ]
 
 _REMEDIES: Final[dict[Kind, str]] = {
@@ -49,6 +50,8 @@ _REMEDIES: Final[dict[Kind, str]] = {
     "Settings.migration_timeout_s, is over",
     "check": "It decodes stored values with the code of this release. Timers or later entries wait at this node meanwhile. If "
     "that never ends, correct the code that runs when such a value is created, and restart the node",
+    "result": "The command was executed, and its result or error is being decoded for a caller in this process. Later "
+    "results for such callers wait meanwhile, at most until their timeouts. Correct the code that runs when it is created",
     "hook": "This node answers nothing meanwhile. If that never ends, stop the node with two signals, and start it with "
     "corrected code",
 }

@@ -54,7 +54,10 @@ class _Watch:
 
 
 class Supervisor:
-    """The threads of one node. calls: those that run beside the event loop, also abandoned ones."""
+    """The threads of one node. calls: those that run beside the event loop, also abandoned ones.
+
+    on_stop: functions that answer those who still wait for such a call when the node stops.
+    """
 
     def __init__(
         self, ports: Ports, settings: Settings, guard: Callable[..., None], log: Callable[..., None]
@@ -65,6 +68,7 @@ class Supervisor:
         self.tick_ns: Final = min(TICK_NS_MAX, settings.election_min_ns // 4)
         self.block_ns: Final = settings.election_min_ns * 3 // 4
         self.calls: Final[dict[SupervisedCall, None]] = {}
+        self.on_stop: Final[list[Callable[[], None]]] = []
         self._idle: Final[list[CallThread]] = []
 
     @cached_property
@@ -107,6 +111,8 @@ class Supervisor:
         """The node stops, and closes the threads."""
         for call in list(self.calls):
             call.close()
+        for answer in self.on_stop:
+            answer()
 
 
 class SupervisedCall:

@@ -105,7 +105,10 @@ class CallGate:
             self._expedite(index)
 
     def _remembered(self, index: LogIndex, count: int) -> Sequence[object] | RaftError:
-        found = self._local.state.kept.find(index, count, self._local.signature.packages)
+        signature = self._local.signature
+        # The errors of objects must not be created on the event loop.
+        packages = None if signature.has_objects else signature.packages
+        found = self._local.state.kept.find(index, count, packages)
         return OutcomeUnknown(f"applied at {index}; its result is not kept") if found is None else found
 
     def query(

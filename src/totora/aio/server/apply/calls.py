@@ -18,7 +18,7 @@ from ....machines.classes.waiters import topic_of
 from ....machines.store.steps import Unfinished
 from ....session.expiry import next_scan_ns
 from ....types import FAR_NS, LogIndex
-from ....wire.results import Results, decode_results
+from ....wire.results import Results, decode_results, split_results
 from ...api.backend import Deliver
 from .parked import Caller, Parked, Query
 
@@ -85,16 +85,21 @@ class KeptResults:
         newest_index, _ = self._batches[-1]
         return max(0, newest_index - RESULTS_MAX)
 
-    def find(self, index: LogIndex, count: int, packages: frozenset[str]) -> Sequence[object] | None:
-        """The results of `count` commands from `index` on; 0: of the batch that begins there. None: they are no longer kept."""
+    def find(self, index: LogIndex, count: int, packages: frozenset[str] | None) -> Sequence[object] | None:
+        """The results of `count` commands from `index` on; 0: of the batch that begins there. None: they are no longer kept.
+
+        packages: see `decode_exception`; None: errors stay encoded.
+        """
         for first_index, results in reversed(self._batches):
             if first_index <= index:
                 if index + max(1, count) > first_index + results.count:
                     return None
                 start = index - first_index
-                return decode_results(results, first_index, packages)[
-                    start : start + (count or results.count)
-                ]
+                if packages is None:
+                    outcomes = split_results(results)
+                else:
+                    outcomes = decode_results(results, first_index, packages)
+                return outcomes[start : start + (count or results.count)]
         return None
 
     def parts(self, after: LogIndex = 0) -> Iterator[bytes]:
