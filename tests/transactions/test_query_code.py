@@ -269,8 +269,9 @@ class Shop(Transactional):
         return row.member, row.tier.GOLD, row.parts[2].left
 objects = [Shop()]
 """
-PASSIVE = ["1", "None", "('a', 2)", "Tier.GOLD", "Slots"]
+PASSIVE = ["1", "('a', 2)", "Tier.GOLD", "Slots"]
 ACTIVE = [
+    "None",  # It may be set later.
     *("Lazy()", "Helper()", "Helper", "(Helper(),)", "[Helper()]", "{1: slow}", "time", "time.sleep"),
     *("partial(slow)", "partialmethod(slow)", "cache(slow)", "cached_property(slow)", "contextmanager(slow)"),
     *("property(Helper())", "staticmethod(time.sleep)", "classmethod(slow)", "Helper().__call__"),
@@ -282,7 +283,7 @@ ACTIVE = [
     [
         *((f"member = {each}", each in PASSIVE) for each in (*PASSIVE, *ACTIVE)),
         *((f"__len__ = {each}", False) for each in ("Lazy()", "Helper()", "partialmethod(slow)")),
-        ("unused = Lazy()", True),
+        ("member = 1; unused = Lazy()", True),
     ],
 )
 def test_short_query_names_only_members_that_are_known_to_be_passive(member, expected, tmp_path, monkeypatch):

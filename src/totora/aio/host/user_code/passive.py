@@ -259,7 +259,9 @@ def _is_among(kind: object, kinds: tuple[type, ...]) -> bool:
 
 def _is_settled(value: object) -> bool:
     """Whether a variable with this value is taken for a constant. None or a container may get a client or a function later."""
-    kind = type(value)
+    kind: type = type(value)
+    if kind is tuple:  # It cannot change, but an empty one stands for a later value, like None.
+        return bool(value)
     return value is not None and (_is_among(kind, CONSTANTS) or issubclass(kind, enum.Enum))
 
 
