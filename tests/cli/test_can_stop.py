@@ -53,6 +53,7 @@ def test_node_can_stop(id, found):
         (1, cluster({3: DOWN}), "node 3: connection refused"),
         (1, cluster({3: DOWN}, roles={4: "learner"}), "1 of the 2 voters"),
         (1, cluster({3: DOWN, 4: DOWN}, size=5), "2 of the 3 voters"),
+        pytest.param(1, cluster({1: DOWN, 3: DOWN}), "1 of the 2 voters", id="a silent node may still vote"),
         (1, cluster({}, size=2), "1 of the 2 voters"),
         (1, cluster({2: DOWN}), "no leader"),
         (1, cluster({3: None}), "node 3 is not in --nodes"),

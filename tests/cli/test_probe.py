@@ -9,7 +9,7 @@ import pytest
 from support.ports import free_addresses
 from support.waiting import eventually, run
 from totora.cli.support import server_probe, server_watch
-from totora.cli.support.server_probe import ServerProbe
+from totora.cli.support.server_probe import Failure, ServerProbe
 from totora.cli.support.server_watch import ServerWatch
 
 
@@ -34,7 +34,12 @@ def test_wrong_url_is_refused(url):
     ("response", "problem"),
     [
         (b"HTTP/1.1 200 OK\r\n\r\nok", None),
-        (b"HTTP/1.0 301 Moved\r\n\r\n", None),
+        (b"HTTP/1.1 204 No Content\r\n\r\n", None),
+        (b"HTTP/1.0 301 Moved\r\n\r\n", "HTTP status 301"),
+        (
+            b"HTTP/1.1 301 Moved\r\nlocation: https://shop/up\r\n\r\n",
+            "HTTP status 301, a redirect to https://shop/up: exempt this page from redirects",
+        ),
         (b"HTTP/1.1 404 Not Found\r\n\r\n", "HTTP status 404"),
         (b"HTTP/1.1 500 Error\r\n\r\n", "HTTP status 500"),
         (b"", "no HTTP response"),
@@ -54,26 +59,41 @@ def test_only_a_successful_response_passes(response, problem, monkeypatch):
     async def scenario():
         host, port = free_addresses(1)[1]
         async with await asyncio.start_server(answer, host, port):
-            assert await ServerProbe.parse(f"http://{host}:{port}/up?full=1").problem() == problem
+            failure = await ServerProbe.parse(f"http://{host}:{port}/up?full=1").failure()
+            assert failure == (problem and Failure(problem, is_timeout=response is None))
 
     run(scenario())
     assert all(request.startswith(b"GET /up?full=1 HTTP/1.1\r\nHost: ") for request in requests)
 
 
-def test_host_is_ready_from_the_first_success_until_three_failures_in_a_row(monkeypatch):
+RESULTS = {"ok": None, "error": Failure("HTTP status 500"), "timeout": Failure("no answer", is_timeout=True)}
+
+
+@pytest.mark.parametrize(
+    ("results", "expected"),
+    [
+        ("error ok error error ok error error error ok", "down up up up up up up down up"),
+        ("timeout ok timeout timeout timeout timeout ok", "down up late late late late up"),
+        ("ok error error error timeout ok timeout", "up up up down down up late"),
+    ],
+)
+def test_state_after_each_probe_is_the_same_in_each_run_of_the_command(results, expected, monkeypatch):
     monkeypatch.setattr(server_watch, "PROBE_EVERY_S", 0)
-    results = ["down", None, "down", "down", None, "down", "down", "down", None]
-    was_ready = []
+    left = []
+    states = []
 
     class Probe:
-        async def problem(self):
-            was_ready.append(watch.state.problem is None)
-            return results.pop(0) if results else await asyncio.Future()
+        async def failure(self):
+            states.append("down" if watch.state.problem else "late" if watch.state.delay else "up")
+            return RESULTS[left.pop(0)] if left else await asyncio.Future()
 
     async def command(_):
-        await eventually("all results are used", lambda: len(was_ready) == 10)
+        await eventually("all results are used", lambda: len(states) > len(results.split()))
         return 0
 
     watch = ServerWatch(command, 0, Probe(), restarts=False)
-    run(watch._run_once(None))
-    assert was_ready == [False, False, True, True, True, True, True, True, False, True]
+    for _ in range(2):
+        left[:] = results.split()
+        states.clear()
+        run(watch._run_once(None))
+        assert states == ["down", *expected.split()]

@@ -142,6 +142,16 @@ def test_signals_reach_the_server_once_and_it_ends_first(node):
     assert "the same state" in totora("check-upgrade", *data).out
 
 
+def test_host_whose_server_survives_ctrl_c_is_not_stopping(node):
+    with running(*node, "--", sys.executable, "-c", SERVER) as process:
+        ready()
+        os.killpg(process.pid, signal.SIGINT)
+        printed("SIGINT")
+        assert json.loads(totora("status", "--json", "--nodes", node[-1]).out)["stopping"] is None
+        process.terminate()
+        assert process.wait(HANG_S) == 7
+
+
 @pytest.mark.parametrize(("number", "code"), [(signal.SIGTERM, 1), (signal.SIGKILL, -9)])
 def test_server_that_ignores_sigterm_is_killed(node, number, code):
     script = "trap '' TERM; echo ready $$; exec sleep 600"

@@ -35,9 +35,8 @@ def node(address, tmp_path, monkeypatch):
     monkeypatch.setenv("PYTHONPATH", str(tmp_path))
     (tmp_path / "state.py").write_text(STATE)
     (tmp_path / "waiting.py").write_text("raise RuntimeError('the database is starting')")
-    (tmp_path / "typo.py").write_text("Servce()")
-    (tmp_path / "secret.py").write_text("import os; os.environ['A_MISSING_SECRET']")
-    (tmp_path / "answer.py").write_text("{'error': 'starting'}['secret']")
+    (tmp_path / "unbound.py").write_text("print(connection_that_has_failed)")
+    (tmp_path / "secret.py").write_text("import os; os.environ['A_SECRET_THAT_WAS_NOT_FETCHED']")
     return "--id", "1", "--nodes", f"1={format_address(address)}", "--data", tmp_path / "data"
 
 
@@ -49,8 +48,6 @@ def node(address, tmp_path, monkeypatch):
         ("serve --tls-cert missing --tls-key missing --tls-ca missing", 1),
         ("run misspelt:service", 1),
         ("run state:misspelt", 1),
-        ("run typo:service", 1),
-        ("run secret:service", 1),
         ("run state:service --probe http://127.0.0.1:1/", 2),
     ],
 )
@@ -67,7 +64,7 @@ def test_directory_of_another_program_is_a_wrong_configuration(node, tmp_path):
     assert totora("serve", *node, "--supervised").code == MISCONFIGURED
 
 
-@pytest.mark.parametrize("module", ["waiting", "answer"])
+@pytest.mark.parametrize("module", ["waiting", "unbound", "secret"])
 def test_error_of_the_users_module_may_pass(node, module):
     assert totora("run", f"{module}:service", *node, "--supervised").code == 1
 

@@ -7,6 +7,7 @@ import json
 import os
 import re
 import shutil
+import sys
 import threading
 import time
 import urllib.request
@@ -206,6 +207,8 @@ async def next_log_file_has_no_room(site, monkeypatch):
     while not site.nodes[1].status().faults:
         await site.objects[1][0].put(1, "x" * 2_000)
     assert "lacks disk space" in site.nodes[1].status().stopping, "the others must not count on it"
+    yield
+    monkeypatch.setattr(RealFile, "pwrite", pwrite)  # No write follows.
 
 
 @causes("SlowDisk", says="has a slow disk")
@@ -502,6 +505,38 @@ def test_command_that_keeps_failing_raises_its_alerts_and_keeps_the_node(tmp_pat
         assert process.wait(HANG_S) == 0
     present = [has_fired(f"Totora{alert}") for alert in PROGRAM_ALERTS]
     evaluate(tmp_path, stretched(scrape, scrape), 60, present=present)
+
+
+ANSWERS_ONCE = """
+import socket, sys, time
+server = socket.create_server((sys.argv[1], int(sys.argv[2])))
+with server.accept()[0] as connection:
+    connection.recv(1_000)
+    connection.sendall(b"HTTP/1.1 200 OK\\r\\n\\r\\n")
+time.sleep(600)
+"""
+
+
+def test_overloaded_command_raises_its_alert_but_stays_ready(tmp_path):
+    node, http, web = map(format_address, free_addresses(3).values())
+    (tmp_path / "state.py").write_text(f"{SHOP}\nfrom totora import Service\nservice = Service(*objects())")
+    options = "--id", "1", "--nodes", f"1={node}", "--data", tmp_path / "data", "--http", http
+    probing = "--settle", "0.5", "--probe", f"http://{web}/"
+    command = sys.executable, "-c", ANSWERS_ONCE, *web.split(":")
+
+    def scrape_after_timeout():
+        with urllib.request.urlopen(f"http://{http}/metrics", timeout=HANG_S) as response:
+            text = response.read().decode()
+            return "totora_program_up 0" in text and samples_of({1: text})
+
+    with started("run", "state:service", *options, *probing, "--", *command, PYTHONPATH=str(tmp_path)):
+        assert totora("health", http, "--wait", "60").code == 0
+        scrape = eventually_in_thread("a probe gets no answer", scrape_after_timeout, every_s=0.3)
+        assert totora("health", http).code == 0
+        checked = totora("status", "--check", "--nodes", f"1={node}")
+        assert checked.code == 1
+        assert "its command is overloaded or hangs" in checked.out
+    evaluate(tmp_path, stretched(scrape, scrape), 60, present=[has_fired("TotoraProgramDown")])
 
 
 def test_each_alert_has_a_test():

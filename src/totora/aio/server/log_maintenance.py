@@ -37,7 +37,16 @@ class LogMaintenance:
 
     def reserve(self) -> None:
         """Prepare the next file if necessary, in slices, so that writes can run in between."""
-        if self._stopped or self._reserving or not self._store.reserve_due:
+        if self._store.reserve_due:
+            self._attempt()
+
+    def tick(self) -> None:
+        """Try again during a shortage. Otherwise an idle node would report it until the next write."""
+        if self._is_short:
+            self._attempt()
+
+    def _attempt(self) -> None:
+        if self._stopped or self._reserving:
             return
         if self._is_short and self._clock.now_ns() < self._again_ns:
             return

@@ -18,7 +18,6 @@ from ...machines.classes.listing import Handle, Since
 from ...machines.classes.replicated import Replicated
 from ...machines.objects import Objects
 from ...ports import Ports
-from ..support import ctrl_c
 from ..support.children import first_of
 from ..support.exits import Failed
 from ..support.listeners import ListenerOptions, require_separate_ports
@@ -126,14 +125,17 @@ def run_node(
         )
         # Liveness probes need an answer while the node looks for the others or opens its log.
         async with monitor(node), node:
+            faults = node._faults
             # Before the next `await`, so that no check finds the host ready without its command.
-            node._faults.program = program
-            node._faults.is_asked_to_stop = ctrl_c.was_asked_to_stop
+            faults.program = program
             async with etcd_server:
                 note_start()
-                if companion is None:
-                    return await until_stopped(node)
-                return await first_of(until_stopped(node), companion(node))
+                try:
+                    if companion is None:
+                        return await until_stopped(node)
+                    return await first_of(until_stopped(node), companion(node))
+                finally:
+                    faults.note_stop()
 
     with reporting(LogPrinter(id, options.as_json)), exiting_on_signal():
         raise SystemExit(run(running, "in order"))

@@ -108,7 +108,7 @@ def _load(context: click.Context, parameter: click.Parameter, name: str) -> Serv
     "--probe",
     metavar="URL",
     callback=lambda context, option, url: None if url is None else ServerProbe.parse(url),
-    help="The host is ready only while COMMAND answers this http:// URL with a status from 200 to 399.",
+    help="The host is ready once COMMAND answers this http:// URL with a status from 200 to 299, and not after repeated errors.",
 )
 @node_options
 @etcd_options
@@ -151,9 +151,8 @@ async def _run_command(
     if options.security.files is not None:
         cert, key, ca = (str(file.absolute()) for file in options.security.files)
         config = msgspec.structs.replace(config, tls_cert=cert, tls_key=key, tls_ca=ca)
-    return await run_server(
-        command, {**_variables(config), REPLACED_ARGUMENTS: repr(service.config)}, grace_s
-    )
+    variables = {**_variables(config), REPLACED_ARGUMENTS: repr(service.config)}
+    return await run_server(command, variables, grace_s, on_stop=node._faults.note_stop)
 
 
 def _variables(config: ClusterConfig) -> dict[str, str]:

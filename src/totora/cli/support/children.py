@@ -46,10 +46,13 @@ class Outcome:
 class Child:
     """A running command. It is over when its supervisor says so, or else when none of its processes is left."""
 
-    def __init__(self, name: str, control: socket.socket, grace_s: float) -> None:
+    def __init__(
+        self, name: str, control: socket.socket, grace_s: float, on_stop: Callable[[], None]
+    ) -> None:
         self._name = name
         self._control = control
         self._grace_s = grace_s
+        self._on_stop = on_stop
         self._deadline = math.inf
         self._got_sigterm = False
         self._first: int | None = None
@@ -107,6 +110,8 @@ class Child:
             self._first = int(value)
         elif kind == "failed":
             self._failure = value
+        elif kind == "stopping":
+            self._on_stop()
         elif kind == "refused":
             self._warn_of_refusal(int(value))
         else:
@@ -158,6 +163,7 @@ async def supervised(
     *,
     last_grace_s: float | None = None,
     gets_signals: bool = True,
+    on_stop: Callable[[], None] = lambda: None,
 ) -> AsyncGenerator[Child]:
     """Start a command. It is stopped at the end of the block, which waits for that even if it is cancelled.
 
@@ -166,11 +172,12 @@ async def supervised(
     grace_s: the time between SIGTERM and SIGKILL.
     last_grace_s: that time if this process dies. Default: `grace_s`.
     gets_signals: False: it gets neither the signals of this process nor those of the terminal.
+    on_stop: is called when a signal begins the stop of a server. Ctrl-C does not, because the server may continue.
     """
     ours, theirs = socket.socketpair()
     with ours, theirs, ExitStack() as stack:
         ours.setblocking(False)
-        child = Child(command[0], ours, grace_s)
+        child = Child(command[0], ours, grace_s, on_stop)
         if gets_signals:
             stack.enter_context(handling_signals(supervisor.FORWARDED, child.report_signal))
         others = set(supervisor.descendants()) if supervisor.adopt_orphans() else None
@@ -272,12 +279,20 @@ async def run_job(
     return outcome.code
 
 
-async def run_server(command: Sequence[str], variables: Mapping[str, str], grace_s: float) -> int:
+async def run_server(
+    command: Sequence[str],
+    variables: Mapping[str, str],
+    grace_s: float,
+    *,
+    on_stop: Callable[[], None] = lambda: None,
+) -> int:
     """Run a command whose first process gets the signals of this process, and return its exit code.
+
+    on_stop: see `supervised`.
 
     Cancelling sends SIGTERM. Raises Failed if it cannot be started, or does not end within `grace_s` after a signal.
     """
-    async with supervised(command, variables, "server", grace_s) as child:
+    async with supervised(command, variables, "server", grace_s, on_stop=on_stop) as child:
         outcome = await child.wait()
     if outcome.stop_signal and outcome.was_killed:
         raise Failed(f"{command[0]!r} did not end within {grace_s:g} s (--grace), and was killed")

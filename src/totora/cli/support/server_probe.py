@@ -10,7 +10,7 @@ import re
 import socket
 from contextlib import closing, suppress
 from dataclasses import dataclass
-from typing import Final
+from typing import Final, NamedTuple
 from urllib.parse import urlsplit
 
 import click
@@ -23,8 +23,17 @@ TIMEOUT_S: Final = 5.0
 RESPONSE_BYTES_MAX: Final = 1 << 16
 
 _STATUS_LINE: Final = re.compile(rb"HTTP/1\.[01] (\d{3})\b")
-_SUCCESS: Final = range(200, 400)
-"""As in the probes of Kubernetes. A redirection is not followed."""
+_LOCATION: Final = re.compile(rb"\r\nLocation: *([!-~]{1,200})", re.IGNORECASE)
+_SUCCESS: Final = range(200, 300)
+"""A redirect proves nothing: Django sends that of SECURE_SSL_REDIRECT before it imports the URLs of the project."""
+_REDIRECT: Final = range(300, 400)
+
+
+class Failure(NamedTuple):
+    """Why a request has failed."""
+
+    words: str
+    is_timeout: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,20 +58,16 @@ class ServerProbe:
         query = f"?{parts.query}" if parts.query else ""
         return cls((parts.hostname, port), (parts.path or "/") + query)
 
-    async def problem(self) -> str | None:
-        """Send one request. Returns why it has failed; None: it has not."""
+    async def failure(self) -> Failure | None:
+        """Send one request. None: it has succeeded."""
         try:
             async with asyncio.timeout(TIMEOUT_S):
                 response = await self._response()
         except TimeoutError:
-            return f"no answer within {TIMEOUT_S:g} s"
+            return Failure(f"no answer within {TIMEOUT_S:g} s", is_timeout=True)
         except OSError as error:
-            return error.strerror or str(error)
-        found = _STATUS_LINE.match(response)
-        if found is None:
-            return "no HTTP response"
-        status = int(found[1])
-        return None if status in _SUCCESS else f"HTTP status {status}"
+            return Failure(error.strerror or str(error))
+        return _failure_of(response)
 
     async def _response(self) -> bytes:
         reader, writer = await self._connect()
@@ -82,3 +87,17 @@ class ServerProbe:
             with suppress(OSError):
                 return await asyncio.open_connection(*address)
         return await asyncio.open_connection(*last)
+
+
+def _failure_of(response: bytes) -> Failure | None:
+    found = _STATUS_LINE.match(response)
+    if found is None:
+        return Failure("no HTTP response")
+    status = int(found[1])
+    if status in _SUCCESS:
+        return None
+    location = _LOCATION.search(response.partition(b"\r\n\r\n")[0])
+    if status in _REDIRECT and location is not None:
+        target = location[1].decode()
+        return Failure(f"HTTP status {status}, a redirect to {target}: exempt this page from redirects")
+    return Failure(f"HTTP status {status}")

@@ -22,7 +22,7 @@ PAUSE_S_MAX: Final = 30.0
 
 PROBE_EVERY_S: Final = 2.0
 PROBE_FAILURES_MAX: Final = 2
-"""A server that has worked may fail so many probes in a row, or a short peak of load would make all hosts unready."""
+"""A server that has worked may fail so many probes in a row, so that a single error does not make the host unready."""
 
 
 class ServerWatch:
@@ -75,6 +75,7 @@ class ServerWatch:
         finally:
             watching.cancel()
             self.state.problem = "its command has ended"
+            self.state.delay = None
 
     async def _watch(self) -> None:
         await asyncio.sleep(self._settle_s)
@@ -85,16 +86,21 @@ class ServerWatch:
             await self._keep_probing(self._probe)
 
     async def _keep_probing(self, probe: ServerProbe) -> None:
+        has_succeeded = False
         failures_left = 0
         while True:
-            problem = await probe.problem()
-            if problem is None:
+            failure = await probe.failure()
+            if failure is None:
                 self.state.problem = None
+                self.state.delay = None
+                has_succeeded = True
                 failures_left = PROBE_FAILURES_MAX
+            elif failure.is_timeout and has_succeeded:
+                self.state.delay = f"its command is overloaded or hangs: --probe got {failure.words}"
             elif failures_left:
                 failures_left -= 1
             else:
-                self.state.problem = f"its command runs, but fails the request of --probe: {problem}"
+                self.state.problem = f"its command runs, but fails the request of --probe: {failure.words}"
             await asyncio.sleep(PROBE_EVERY_S)
 
     def _is_last_run(self) -> bool:

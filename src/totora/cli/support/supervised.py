@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import os
 import ssl
-import traceback
 from collections.abc import Generator, Iterator
 from contextlib import contextmanager
 from typing import Any, Final
@@ -21,7 +19,8 @@ OPTION: Final = "--supervised"
 _HAS_STARTED: Final = "totora.has_started"
 
 _WRONG_FILE: Final = FileNotFoundError, NotADirectoryError, IsADirectoryError, PermissionError, ssl.SSLError
-_WRONG_PROGRAM: Final = ConfigurationError, ImportError, SyntaxError, NameError
+_WRONG_PROGRAM: Final = ConfigurationError, ImportError, SyntaxError
+"""Any other error of an import, even a NameError, may follow from a database that is still starting."""
 
 
 class NodeCommand(GroupedCommand):
@@ -66,19 +65,8 @@ def is_permanent(error: BaseException) -> bool:
         return False
     if isinstance(error, Failed):
         # Its cause may come from the import of the user's module, which can wait for a database or a file.
-        return error.__cause__ is None or _is_mistake(error.__cause__)
+        return error.__cause__ is None or isinstance(error.__cause__, _WRONG_PROGRAM)
     return isinstance(error, (ConfigurationError, *_WRONG_FILE))
-
-
-def _is_mistake(error: BaseException) -> bool:
-    """Whether the code and the environment variables alone decide that this error is raised.
-
-    Other errors, even a TypeError, may come from the answer of a database that is starting.
-    """
-    if isinstance(error, _WRONG_PROGRAM):
-        return True
-    functions = [frame.f_code for frame, _ in traceback.walk_tb(error.__traceback__)]
-    return isinstance(error, KeyError) and type(os.environ).__getitem__.__code__ in functions
 
 
 def _chain(error: BaseException | None) -> Iterator[BaseException]:

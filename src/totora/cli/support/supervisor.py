@@ -14,6 +14,7 @@ It receives these:
 
     started PID                  the ID of the first process
     failed REASON                the command cannot be executed
+    stopping SIGNAL              this signal has begun the stop of a server
     refused PID                  this process must not be signalled, so it has to end by itself
     ended CODE SIGNAL KILLED     the exit code, the signal that has stopped the command or 0, and 1 after SIGKILL
 
@@ -277,6 +278,7 @@ class Supervisor:
             if number == signal.SIGTERM or (number == signal.SIGINT and not to_group):
                 self._stop_signal = max(self._stop_signal, number)
                 self._begin_stop(self._grace_s)
+                self._report(f"stopping {number}")
                 if number in self._ignored:  # A shell starts its background jobs with SIGINT ignored.
                     number = signal.SIGTERM
             self._forward(number, to_group=to_group)

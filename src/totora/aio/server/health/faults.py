@@ -78,10 +78,9 @@ class Sources(NamedTuple):
 
 
 class Faults:
-    """Only `tick` and `count_refusal` change anything, so any thread may call the other methods.
+    """Only `tick`, `count_refusal` and `note_stop` change anything, so any thread may call the other methods.
 
     program: None: the node runs without a command of `totora run`.
-    is_asked_to_stop: whether the process has got a signal that ends it.
     has_quota_alarm: whether etcd's alarm NOSPACE is active.
     """
 
@@ -91,8 +90,8 @@ class Faults:
         self._settings = node.settings
         self._sources = sources
         self.program: ProgramState | None = None
-        self.is_asked_to_stop: Callable[[], bool] = lambda: False
         self.has_quota_alarm: Callable[[], bool] = lambda: False
+        self._is_stopping = False
         self._is_over_quota = False
         self._port_refusals: Final[dict[str, int]] = dict.fromkeys(get_args(PortRefusal), 0)
         self._refusals = RecentCount(REFUSALS_SHOWN_NS)
@@ -121,17 +120,28 @@ class Faults:
     def count_refusal(self, reason: PortRefusal) -> None:
         self._port_refusals[reason] += 1
 
+    def note_stop(self) -> None:
+        """The process has begun to stop, and nothing can take that back."""
+        self._is_stopping = True
+
+    @property
+    def why_program_is_unready(self) -> str | None:
+        """Why the host should get no requests of users; None: its command is no reason for that."""
+        if self.program is None:
+            return None
+        return "its command is being stopped" if self._is_stopping else self.program.problem
+
     @property
     def program_problem(self) -> str | None:
         """See `NodeStatus.program_problem`."""
         if self.program is None:
             return None
-        return "its command is being stopped" if self.is_asked_to_stop() else self.program.problem
+        return self.why_program_is_unready or self.program.delay
 
     @property
     def why_stopping(self) -> str | None:
         """See `NodeStatus.stopping`."""
-        if self.is_asked_to_stop():
+        if self._is_stopping:
             return "it is stopping"
         return f"it {_SHORT_OF_SPACE}" if self._sources.is_short_of_space() else None
 

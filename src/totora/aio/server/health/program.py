@@ -9,9 +9,12 @@ from dataclasses import dataclass
 class ProgramState:
     """`totora run` writes this, and the node publishes it.
 
-    problem: why the host cannot be relied on; None: the command has stayed up, and answers its probe.
+    problem: why the host is not ready; None: the command has stayed up, and has answered its probe.
+    delay: says that a command which has worked answers its probe too late; None: it does not. The host stays ready,
+        because the probe waits behind the requests of users, so that load would make all hosts unready together.
     failures: how often the command has ended by itself, or could not be started.
     """
 
     problem: str | None = "its command has not started yet"
+    delay: str | None = None
     failures: int = 0
