@@ -56,15 +56,19 @@ status_in() {
 # Kubernetes learns only some seconds later that a member is down, and not that it is behind. So the cluster is asked too.
 can_stop() {
     id=$((${1##*-} + 1))
-    for asked in $ready_pods $unready_pods; do  # The command runs in the first pod that can run it.
+    old_pods=0
+    for asked in $ready_pods $unready_pods; do  # The first pod that can run the command decides.
         code=0
-        status_in "$asked" --can-stop "$id" || code=$?
-        if [ "$code" = 2 ]; then  # A release before 0.7.0 lacks the option.
-            status_in "$asked" --check && return 0
-        fi
-        [ "$code" = 0 ] && return 0
+        answer=$(status_in "$asked" --can-stop "$id" 2>&1) || code=$?
+        echo "$asked: $answer" >&2
+        case "$code $answer" in
+            "0 "*) return 0 ;;
+            *"do not stop"*) return 1 ;;  # The exit code 1 could also be a failure of kubectl.
+            "2 "*) old_pods=$((old_pods + 1)) ;;  # A release before 0.7.0 lacks the option.
+        esac
     done
-    return 1
+    # The --check of such a release does not see all that --can-stop refuses.
+    [ "$old_pods" = "$replicas" ] && status_in "$asked" --check
 }
 
 # Unlike `kubectl delete`, an eviction obeys the disruption budget, also while a host is being drained.

@@ -56,7 +56,8 @@ spec:
         - name: raft
           image: your/totora         # built from deploy/Dockerfile, or your own service
           # For your own service: [run, "shop.state:service", <the same options>, --supervised,
-          #   --probe, "http://127.0.0.1:8000/healthz", --, gunicorn, shop.wsgi]
+          #   --probe, "http://127.0.0.1:8000/healthz", --, gunicorn, shop.wsgi,
+          #   -w, "4", -b, "0.0.0.0:8000"]
           args: [serve, --discover, "raft:7000", --expect, "3", --data, /data/raft, --http, "0.0.0.0:8080", --insecure-plaintext]
           ports:
             - {name: raft, containerPort: 7000}

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import os
 import re
 import shutil
 import subprocess
@@ -18,9 +19,10 @@ from support.ports import free_addresses
 from tests.pages import ROOT
 from tests.records.shop import objects
 from totora import Node
+from totora.cli.commands import status
 from totora.cli.commands.node import serve
 from totora.cli.commands.run import run
-from totora.cli.support.exits import MISCONFIGURED
+from totora.cli.support.exits import MISCONFIGURED, Failed
 from totora.monitoring import Monitor
 from totora.monitoring.exposition import to_text
 
@@ -62,6 +64,49 @@ def test_manifest_is_consistent() -> None:
     labels = nodes["spec"]["template"]["metadata"]["labels"]
     assert labels == service["spec"]["selector"] == budget["spec"]["selector"]["matchLabels"]
     assert budget["spec"]["maxUnavailable"] == 1
+
+
+KUBECTL = """#!/bin/sh
+# Only raft-2 is outdated. A pod answers --can-stop as the variable with its number says.
+case "$*" in
+    *updateStrategy*) printf OnDelete ;;
+    "get statefulset"*) printf 'default 3 1 1 new' ;;
+    "get pod"*hash*Ready*) printf 'new True' ;;
+    "get pod/raft-2"*hash*) printf old ;;
+    "get pod"*hash*) printf new ;;
+    "get pod"*) printf True ;;
+    exec*--can-stop*)
+        case $(printenv "POD_${2#raft-}") in
+            refuses) echo "$REFUSAL" >&2; exit 1 ;;
+            lost) echo "error: unable to upgrade connection" >&2; exit 1 ;;
+            old) exit 2 ;;
+        esac ;;
+    create*) cat >evicted ;;
+esac
+"""
+
+
+@pytest.mark.parametrize(
+    ("pods", "evicts"),
+    [
+        ("refuses old old", False),
+        ("old refuses agrees", False),
+        ("old lost old", False),
+        ("lost old agrees", True),
+        ("old old old", True),
+    ],
+)
+def test_update_script_takes_a_refusal_as_final(pods, evicts, tmp_path, monkeypatch):
+    monkeypatch.setattr(status, "ask", lambda *_: "no leader answers")
+    with pytest.raises(Failed) as refusal:
+        status._check_stop(None, 3)
+    (tmp_path / "kubectl").write_text(KUBECTL)
+    (tmp_path / "kubectl").chmod(0o755)
+    variables = {f"POD_{number}": answer for number, answer in enumerate(pods.split())}
+    variables |= {"PATH": f"{tmp_path}:{os.environ['PATH']}", "WAIT_S": "0", "REFUSAL": str(refusal.value)}
+    ended = subprocess.run(["sh", DEPLOY / "kubernetes-update.sh"], cwd=tmp_path, env=variables, check=False)
+    assert (tmp_path / "evicted").exists() == evicts
+    assert ended.returncode == (0 if evicts else 1)
 
 
 def test_compose_file_starts_a_cluster() -> None:
@@ -111,7 +156,7 @@ def test_unit_gives_a_node_up_only_for_a_wrong_configuration(name):
     service = dict(re.findall(r"^(\w+)=(.*)", sections["Service"].replace("\\\n", ""), re.MULTILINE))
     assert service["Restart"] == "always"
     assert float(service["RestartSec"]) >= 1
-    assert service["RestartPreventExitStatus"].split() == [str(MISCONFIGURED), "200", "203", "217"]
+    assert service["RestartPreventExitStatus"] == str(MISCONFIGURED)
     assert service["Type"] == "exec"
     assert "--supervised" in service["ExecStart"].partition(" -- ")[0].split()
 

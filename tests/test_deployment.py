@@ -32,6 +32,8 @@ JOIN: Final = block(MEMBERS, "sh", "--join")
 PREPARE: Final = block(DEPLOYMENT, "sh", "totora status\n").removesuffix("totora status\n")
 RESTART: Final = block(DEPLOYMENT, "sh", "--can-stop")
 (CAN_STOP,) = re.findall("totora status --can-stop.*", RESTART)
+COPY: Final = block(DEPLOYMENT, "sh", "cp -rT")
+SWITCH: Final = block(DEPLOYMENT, "sh", "restart-web ln").partition("restart-web ")[2].strip()
 READY: Final = RESTART.splitlines()[-1]
 WSGI: Final = """
 from shop.state import visits
@@ -51,8 +53,11 @@ class Host:
         self._service: subprocess.Popen[bytes] | None = None
         (self._folder / "etc/totora").mkdir(parents=True)
         self.project = self._folder / "srv/shop"
-        shutil.copytree(root / "shop", self.project / "shop")
+        self.upload = self._folder / "root/new-shop"
+        shutil.copytree(root / "shop", self.upload / "shop")
+        self.upload.chmod(0o700)
         self.configure(id)
+        self.run(COPY + block(DEPLOYMENT, "sh", "useradd").splitlines()[0])
 
     def configure(self, id: int, more: str = "") -> None:
         """Install the certificate and the environment of this node. Later lines override earlier ones."""
@@ -141,7 +146,7 @@ class Host:
 
     def _here(self, text: str) -> str:
         """There is no fourth host, so node 4 gets another port of the second one."""
-        for path in "/etc/totora", "/var/lib":
+        for path in "/etc/totora", "/var/lib", "/srv/", "/root/new-shop":
             text = text.replace(path, f"{self._folder}{path}")
         text = text.replace("/opt/totora/bin", str(Path(sys.executable).parent))
         if not self._network.has_namespaces:
@@ -208,13 +213,15 @@ def test_documented_three_host_deployment(hosts: dict[int, Host], network: Netwo
     ],
     ids=["gunicorn ends", "only its workers end"],
 )
-def test_rollout_stops_at_a_release_whose_web_server_cannot_start(hosts, tmp_path, mistake, words):
-    def script_for(source):
-        (tmp_path / "wsgi.py").write_text(source)
-        return RESTART.replace('"$@"', f"cp {tmp_path}/wsgi.py {hosts[1].project}/shop")
+def test_rollout_stops_at_a_release_whose_web_server_cannot_start(hosts, mistake, words):
+    def script_for(release):
+        return RESTART.replace('"$@"', SWITCH.replace("releases/2", f"releases/{release}"))
 
+    (hosts[1].upload / "shop/wsgi.py").write_text(f"{mistake}\n{WSGI}")
+    hosts[1].run(COPY.replace("releases/1", "releases/2"))
     with pytest.raises(AssertionError, match=f"totora health: .*{words}"):
-        hosts[1].run(script_for(f"{mistake}\n{WSGI}").replace("--wait 60", "--wait 30"))
+        hosts[1].run(script_for(2).replace("--wait 60", "--wait 30"))
+    assert hosts[1].project.stat().st_mode & 0o777 == 0o755, "the service can read what only root could"
     assert [hosts[id].visit_web_server() for id in (2, 3)] == [2, 3]
     assert f"node 1: {words}" in hosts[2].attempt(CAN_STOP).stderr, "the next host must not go on"
 
@@ -223,7 +230,7 @@ def test_rollout_stops_at_a_release_whose_web_server_cannot_start(hosts, tmp_pat
     assert "node 3: connection refused" in hosts[1].attempt(CAN_STOP).stderr
 
     hosts[1].stop()
-    hosts[1].run(script_for(WSGI))
+    hosts[1].run(script_for(1))
     assert hosts[1].visit_web_server() == 5, "the script has started the node that restores the majority"
 
 

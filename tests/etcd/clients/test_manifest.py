@@ -26,7 +26,9 @@ KUBECTL = """#!/bin/sh
 [ "$1" = exec ] || exec {kubectl} "$@"
 echo "$@" >>checks
 [ -e "$2-hangs" ] && exec sleep 600
-test ! -e behind
+[ -e behind ] || exit 0
+echo "do not stop this node" >&2
+exit 1
 """
 
 
