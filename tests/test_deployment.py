@@ -53,7 +53,7 @@ class Host:
         self._service: subprocess.Popen[bytes] | None = None
         (self._folder / "etc/totora").mkdir(parents=True)
         self.project = self._folder / "srv/shop"
-        self.upload = self._folder / "root/new-shop"
+        self.upload = self._folder / "srv/upload"
         shutil.copytree(root / "shop", self.upload / "shop")
         self.upload.chmod(0o700)
         self.configure(id)
@@ -146,7 +146,7 @@ class Host:
 
     def _here(self, text: str) -> str:
         """There is no fourth host, so node 4 gets another port of the second one."""
-        for path in "/etc/totora", "/var/lib", "/srv/", "/root/new-shop":
+        for path in "/etc/totora", "/var/lib", "/srv/":
             text = text.replace(path, f"{self._folder}{path}")
         text = text.replace("/opt/totora/bin", str(Path(sys.executable).parent))
         if not self._network.has_namespaces:
