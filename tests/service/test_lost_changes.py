@@ -126,9 +126,24 @@ def test_list_without_annotation(load):
     require_report(*load(DATACLASS + "    notes = []\n", 'order.notes.append("a")'), "Order.notes", "annotat")
 
 
-def test_field_that_only_post_init_sets(load):
-    record = DATACLASS + "    def __post_init__(self):\n        self.note = ''\n"
-    require_report(*load(record, 'order.note = "a"'), "Order.note")
+def test_derived_attribute_is_examined_once(load):
+    """The object assigns an attribute of the same name, and the command makes the derived value outdated."""
+    record = DATACLASS + (
+        "    built = [0]\n    def __post_init__(self):\n        self.built[0] += 1\n        self.last = self.status\n"
+    )
+    shop, _ = load(record, 'self.last = None; order.status += "!"')
+    built = sys.modules[type(shop).__module__].Order.built
+
+    def records_built():
+        before = built[0]
+        shop.change.direct()
+        return built[0] - before
+
+    with recorded() as caught:
+        shop.add.direct()
+        first = records_built()
+        assert records_built() == first <= 3
+    assert not caught
 
 
 @pytest.mark.parametrize("kind", ["dataclass", "slots", "frozen", "named tuple"])

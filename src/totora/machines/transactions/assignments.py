@@ -37,11 +37,6 @@ def line_of_change(name: str, functions: Iterable[object], classes: Sequence[typ
     return found
 
 
-def is_assigned(name: str, functions: Iterable[object], classes: Sequence[type]) -> bool:
-    """Whether these functions, or those that they call, assign an attribute with this name."""
-    return _first("STORE_ATTR", name, _reachable(functions, classes)) is not None
-
-
 def _first(opname: str, name: str, functions: Iterable[FunctionType]) -> Line | None:
     for function in functions:
         for code in _with_nested(function.__code__):

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 import re
 import warnings
-from collections.abc import Callable, Hashable, Iterable, Mapping
+from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from itertools import chain, islice
-from typing import Any, Final, NamedTuple, Protocol
+from typing import Any, Final, NamedTuple, Protocol, TypeAlias
 
 from ..values.unknown_attributes import is_annotated
 from ..values.written.check import failure_of
-from .assignments import Line, is_assigned, line_of_change
-from .draft import Draft
+from .assignments import Line, line_of_change
+from .draft import Codec, Draft
 from .running import running_here
 
 REPORTS_MAX: Final = 20
@@ -28,10 +28,11 @@ It is a prime, so that calls which repeat in a cycle all get their turn.
 QUERY_ROWS_MAX: Final = 1_000
 """Of each table, the check of a query compares only so many rows."""
 
-_SEARCH_ERRORS: Final = (TypeError, AttributeError, LookupError, RuntimeError)
+SEARCH_ERRORS: Final = (TypeError, AttributeError, LookupError, RuntimeError)
 """They end a search, but must not fail the call. Earlier rules accept values of other types, and the stack may be too small."""
 
-_SCALARS: Final = (str, int, float, bool, bytes, type(None))
+RecordFinder: TypeAlias = Callable[[Any], list[Any]] | None
+"""See `sharing.record_finder`."""
 
 
 class LostChange(NamedTuple):
@@ -91,30 +92,13 @@ class _Call:
 
     def check_attributes(self, draft: Draft, values: Mapping[Any, Any]) -> None:
         """Report the attributes that are no fields."""
-        unknown = draft.store.codec.unknown_attributes
+        store = draft.store
         for value in values.values():
-            for kind, name in unknown.search(_records(draft, value)):
-                if self._reports.wants((kind, name)) and not self._is_derived(draft, value, kind, name):
-                    self._report(draft, (kind, name), kind, name, _no_field(kind, name))
-        for kind, name, _ in unknown.filled_in_classes():
+            for kind, name in lost_attributes(value, store.codec, store.records_in, self._reports):
+                self._report(draft, (kind, name), kind, name, no_field(kind, name))
+        for kind, name, _ in store.codec.unknown_attributes.filled_in_classes():
             if self._reports.wants((kind, name)):
-                self._report(draft, (kind, name), kind, name, _no_field(kind, name))
-
-    def _is_derived(self, draft: Draft, value: Any, kind: type, name: str) -> bool:
-        """Whether decoding restores this attribute, because `__post_init__` sets it."""
-        codec = draft.store.codec
-        read: list[Any] = []
-        failure_of(lambda: read.extend(_records(draft, codec.decode(codec.encode(value)))))
-        restored = _values_of(read, kind, name)
-        if not restored:
-            return False
-        owner = type(draft.store.replica)
-        if not is_assigned(name, _members_of(owner), (owner, kind)):
-            codec.unknown_attributes.exempt(kind, name)
-            return True
-        # Other values may differ by their identity, or run code of the user in a comparison.
-        pairs = zip(_values_of(_records(draft, value), kind, name), restored, strict=False)
-        return all(repr(one) == repr(other) for one, other in pairs if type(one) in _SCALARS)
+                self._report(draft, (kind, name), kind, name, no_field(kind, name))
 
     def check_unchanged(self, draft: Draft, values: Mapping[Any, Any]) -> bool:
         """Report the first row that a query has changed. Returns whether there is none."""
@@ -152,14 +136,14 @@ def check_command(drafts: Iterable[Draft], method: object, group: Reporting | No
             unknown = draft.store.codec.unknown_attributes
             if unknown.is_possible and not unknown.are_absent_from(draft.values.values()):
                 _Call(method, group).check_attributes(draft, draft.values)
-    except _SEARCH_ERRORS:
+    except SEARCH_ERRORS:
         pass
 
 
 def check_query(drafts: Iterable[Draft], method: object, group: Reporting | None) -> None:
     """Call this when a query has returned."""
     call = _Call(method, group)
-    with suppress(*_SEARCH_ERRORS):
+    with suppress(*SEARCH_ERRORS):
         for draft in drafts:
             values = dict(islice(draft.values.items(), QUERY_ROWS_MAX))
             # A changed value may have any type, or contain itself, so no search could rely on it.
@@ -167,21 +151,40 @@ def check_query(drafts: Iterable[Draft], method: object, group: Reporting | None
                 call.check_attributes(draft, values)
 
 
-def _records(draft: Draft, value: Any) -> Iterable[Any]:
-    """The value of a row, and the records inside it."""
-    records_in = draft.store.records_in
+def lost_attributes(
+    value: Any, codec: Codec, records_in: RecordFinder, reports: LostChanges
+) -> Iterator[tuple[type, str]]:
+    """The class and name of each attribute in a value that its encoding loses, and that has no report yet.
+
+    One that decoding restores, because `__post_init__` sets it, is exempt from then on. So this is decided only once.
+    """
+    for kind, name in codec.unknown_attributes.search(_records(value, records_in)):
+        if not reports.wants((kind, name)):
+            continue
+        if any(type(each) is kind and name in vars(each) for each in _read_back(value, codec, records_in)):
+            codec.unknown_attributes.exempt(kind, name)
+        else:
+            yield kind, name
+
+
+def _read_back(value: Any, codec: Codec, records_in: RecordFinder) -> list[Any]:
+    """The records that a reader of this value gets."""
+    read: list[Any] = []
+    failure_of(lambda: read.extend(_records(codec.decode(codec.encode(value)), records_in)))
+    return read
+
+
+def _records(value: Any, records_in: RecordFinder) -> Iterable[Any]:
+    """A value, and the records inside it."""
     return (value,) if records_in is None else chain((value,), records_in(value))
-
-
-def _values_of(records: Iterable[Any], kind: type, name: str) -> list[Any]:
-    return [vars(each)[name] for each in records if type(each) is kind and name in vars(each)]
 
 
 def _members_of(kind: type) -> list[object]:
     return [member for base in kind.__mro__ for member in vars(base).values()]
 
 
-def _no_field(kind: type, name: str) -> str:
+def no_field(kind: type, name: str) -> str:
+    """The cause for an attribute that is no field."""
     if is_annotated(kind, name):
         remedy = "repeat the decorator on the subclass that declares it, and do not make it a ClassVar"
     elif hasattr(kind, name):
