@@ -24,6 +24,8 @@ from ..machines.classes.metadata import as_owner, binding_of, object_name
 from ..machines.classes.replicated import Replicated
 from ..machines.classes.state_guard import guard
 from ..machines.objects import Objects
+from ..machines.transactions.lost_changes import LostChange, LostChanges
+from ..machines.transactions.sent_records import WATCHERS
 from ..ports import Ports
 from ..types import Address, NodeId, format_address
 from ..wire.exceptions import keeping_tracebacks
@@ -34,6 +36,7 @@ from .api.portal import Portal
 from .client import Client
 from .system.clock import awake_ns
 from .system.contexts import background_context
+from .system.log_messages import log_event
 from .system.native_threads import is_own_thread, uses_gevent
 from .system.process_identity import this_process
 from .system.real import real_ports
@@ -104,6 +107,7 @@ class Service:
             raise ConfigurationError("a service needs objects, as in Service(bookings, locks)")
         self._attach()
         _services.add(self)
+        _watch_under_dev()
 
     def __repr__(self) -> str:
         return f"<Service of {', '.join(object_name(replica) for replica in self._replicas)}>"
@@ -390,3 +394,16 @@ def _refuse_access(message: str) -> None:
     # The threads of a test's node read the state for snapshots and deadlines.
     if not is_own_thread():
         raise ConfigurationError(message)
+
+
+def _watch_under_dev() -> None:
+    """A process that `totora run --dev` or a test has started logs what the records in its calls lose."""
+
+    def log(change: LostChange) -> None:
+        fields = {"file": change.line.file, "line": change.line.number, "cause": change.cause}
+        log_event(logging.WARNING, "change_lost", fields)
+
+    if os.environ.get(DEV_NODES) and not WATCHERS:
+        reports = LostChanges()
+        reports.log = log
+        WATCHERS.append(reports)

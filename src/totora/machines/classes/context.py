@@ -12,6 +12,7 @@ from ...core.rules import Rule
 from ...errors import ConfigurationError, VersionTooNew
 from ..transactions.randomness import Random
 from ..transactions.running import Moment, follows, running_here
+from ..transactions.sent_records import WATCHERS, check_sent
 from ..transactions.transaction import current, writing
 from .names import object_here, object_to_change
 from .parameters import require_arguments
@@ -157,6 +158,8 @@ class Context:
         if self._group is None:
             require_arguments(method.name, method.function, replica, *args, **kwargs)
             return self._timers.add(moment, due_ns, b"")
+        if WATCHERS:
+            check_sent(args, kwargs)
         call = self._group.stored.encode(replica, method.name, args, kwargs)
         if period_ns:
             return self._timers.add_repeating(due_ns, call, period_ns, self._group.stored.identity(call))

@@ -26,6 +26,7 @@ from ..store.containers.pages import page_of
 from ..store.history import History, Stream
 from ..transactions.nesting import require_depth
 from ..transactions.running import HERE, running_here
+from ..transactions.sent_records import WATCHERS, check_sent
 from ..transactions.transaction import Transaction, at_commit, current, refuse_helper, staged, writing
 from ..values.attributes import PART, Declaration, declarations_of, state_of
 from ..values.written import before_rules_7
@@ -204,6 +205,8 @@ class EventLog(Declaration):
         replica = object_to_change(replica, f"{self.name}.emit")
         moment, history = moment_of(replica, f"{self.name}.emit"), self.history(replica)
         transaction = writing(f"{self.name}.emit")
+        if WATCHERS:
+            check_sent(event)
         encoded = self._encode(event, f"{replica.__totora__.name}.{self.name}.emit", transaction)
         if len(encoded) > EVENT_BYTES_MAX:
             raise EntryTooLarge(len(encoded), EVENT_BYTES_MAX, "an event")

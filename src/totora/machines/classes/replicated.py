@@ -48,6 +48,7 @@ from ...schema.copies import with_copies
 from ...schema.evolution import require_version
 from ..transactions.query_view import as_of_query, use_live_state
 from ..transactions.running import HERE, RUNNING, Moment, Running, require_moment, running_here
+from ..transactions.sent_records import WATCHERS, check_sent
 from ..transactions.transaction import current, writing
 from ..values.attributes import NOTHING_CHANGED, AttributeChanges, state_of
 from ..values.hints import shortened
@@ -352,6 +353,8 @@ class Call(Wrapper[P, Awaitable[R]], Generic[P, R]):
         running = self._running_here() if RUNNING else None
         if running is not None:
             return self._made_by(running, *args, **kwargs)
+        if WATCHERS:
+            check_sent(args, kwargs)
         replica = self._owner
         method = self._method
         options = self._options
@@ -392,6 +395,8 @@ class Call(Wrapper[P, Awaitable[R]], Generic[P, R]):
 
     def wait(self, *args: P.args, **kwargs: P.kwargs) -> R:
         """Call the method from a thread and return the result. Not for the thread of the event loop."""
+        if WATCHERS:
+            check_sent(args, kwargs)
         metadata: Metadata = _unguarded(self._owner, "__totora__")
         method = self._method
         own_io = own_io_of(metadata.binding.caller)

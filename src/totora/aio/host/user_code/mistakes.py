@@ -33,6 +33,7 @@ from ....machines.objects import Objects
 from ....machines.store.containers.buckets import Buckets
 from ....machines.store.steps import finish
 from ....machines.transactions.running import HERE
+from ....machines.transactions.sent_records import WATCHERS, watching
 from ....machines.values.attributes import Attribute, state_of
 from ....schema.decoding import decoder_of
 from ....schema.models import encode
@@ -98,7 +99,8 @@ def warning_of_mistakes(objects: Objects, execute_on: str | None) -> Generator[N
     objects.program.stored.on_timer_error = timer_failed
     objects.group.lost_changes.warn = lambda change: warn(_Mistake(change.cause, *change.line))
     objects.group.lost_changes.query_interval = 1
-    yield
+    with watching(objects.group.lost_changes):
+        yield
     if errors:
         raise RuntimeWarning("\n".join(errors))
 
@@ -115,6 +117,7 @@ def checked_objects(
     objects = Objects(replicas, needs_marks=False)
     objects.wrap_calls(_Checks(objects, log, execute_on).wrap)
     objects.group.lost_changes.query_interval = 1  # Any node logs what it finds.
+    WATCHERS.append(objects.group.lost_changes)  # The process ends with its node.
     return objects
 
 
