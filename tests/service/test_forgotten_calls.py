@@ -5,6 +5,7 @@ import gc
 import inspect
 import warnings
 from contextlib import asynccontextmanager, suppress
+from types import SimpleNamespace
 
 import pytest
 
@@ -173,6 +174,29 @@ def test_synchronous_code_can_pass_a_call_to_an_event_loop(caplog):
         jobs.put("closed").close()
         assert jobs.count.wait().waiting == 2
     assert "neither awaited" not in caplog.text
+
+
+def test_function_in_c_can_collect_calls():
+    async def gathered(calls):
+        return await asyncio.gather(*calls)
+
+    jobs = Queue(int)
+    with Service(jobs).testing():
+        pending = []
+        pending.extend(map(jobs.put, [1, 2]))
+        (pending if jobs else jobs).extend(map(jobs.put, [3]))
+        getattr(pending, "extend")(map(jobs.put, [4]))  # noqa: B009
+        assert sorted(asyncio.run(gathered(pending))) == [1, 2, 3, 4]
+
+
+@pytest.mark.parametrize(
+    "statement", ["jobs.put(1)", "jobs.put(value=int('1'))", "app.jobs.put(*[1])", "put = jobs.put; put(1)"]
+)
+@pytest.mark.parametrize("program", ["{}", "def slip():\n    {}\nslip()"])
+def test_statement_raises(statement, program):
+    jobs = Queue(int)
+    with Service(jobs).testing(), pytest.raises(ConfigurationError, match="would do nothing"):
+        exec(program.format(statement), {"jobs": jobs, "app": SimpleNamespace(jobs=jobs)})
 
 
 def test_once_is_still_a_coroutine_function():

@@ -10,7 +10,7 @@ from types import CoroutineType, FrameType
 from typing import Any, TypeVar, cast
 
 from ...errors import ConfigurationError
-from ...machines.transactions.bytecode import discards_result
+from ...machines.classes.discarded_calls import discards_call
 from ..system.log_messages import log_event
 from ..system.running_loop import current_loop
 
@@ -105,7 +105,7 @@ def _is_discarded(frame: FrameType | None) -> bool:
     """Whether the call that has reached this frame of totora is a statement of its own."""
     while frame is not None and _is_call_of_wrapper(frame):
         frame = frame.f_back
-    return frame is not None and discards_result(frame.f_code, frame.f_lasti)
+    return frame is not None and discards_call(frame)
 
 
 def _is_call_of_wrapper(frame: FrameType) -> bool:

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import dis
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from functools import cache, lru_cache
 from types import CodeType
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 _SAMPLE: Final = """
 def outer(cell):
@@ -18,6 +18,7 @@ def outer(cell):
         stored = loaded
         cell = a is cell
         a.assigned = a.read
+        a(a == cell)
 name
 """
 
@@ -32,6 +33,7 @@ EXPECTED: Final = frozenset(
         ("LOAD_ATTR", "read"),
         ("LOAD_NAME", "name"),
         ("POP_TOP", None),
+        ("CALL", 1),
     )
 )
 """The instructions that callers look for, with their arguments in the sample."""
@@ -49,11 +51,84 @@ def only_reads_attributes(code: CodeType) -> bool:
     return all(step.opname in known for step in instructions(code))
 
 
+class DiscardedCall(NamedTuple):
+    """A statement such as `self.jobs.put(job)`, whose result nothing uses.
+
+    names: the variable and the attributes that give the function.
+    loading, calling: the offsets at which it reads the last of these names, and calls the function.
+    """
+
+    names: tuple[str, ...]
+    loading: range
+    calling: range
+
+
+_CALLS: Final = ("CALL", "CALL_KW", "CALL_FUNCTION_EX")
+_VARIABLES: Final = (
+    "LOAD_NAME",
+    "LOAD_GLOBAL",
+    "LOAD_DEREF",
+    "LOAD_FAST",
+    "LOAD_FAST_CHECK",
+    "LOAD_FAST_BORROW",
+)
+_ATTRIBUTES: Final = ("LOAD_ATTR", "LOAD_METHOD")
+
+_FUNCTION_SLOTS: Final = 2
+"""Below the arguments of a call, the stack has the function, and its object or a placeholder."""
+
+
 @lru_cache(maxsize=256)
-def discards_result(code: CodeType, offset: int) -> bool:
-    """Whether the call at this offset is a statement of its own, so that nothing uses its result."""
-    following = (step.opname for step in instructions(code) if step.offset > offset)
-    return next(following, "") == "POP_TOP"
+def discarded_calls(code: CodeType) -> tuple[DiscardedCall, ...]:
+    """Those that are certain. A statement with a branch, or with a computed function, is left out."""
+    steps = [step for step in instructions(code) if step.opname != "EXTENDED_ARG" or step.is_jump_target]
+    ends = (
+        end for end, step in enumerate(steps) if step.opname == "POP_TOP" and steps[end - 1].opname in _CALLS
+    )
+    return tuple(filter(None, (_discarded_call(steps, end) for end in ends)))
+
+
+def _discarded_call(steps: Sequence[dis.Instruction], end: int) -> DiscardedCall | None:
+    """end: the position of the instruction that discards the result."""
+    start = _start_of_expression(steps, end)
+    if start is None:
+        return None
+
+    # Python 3.11 removes the arguments with an instruction of its own before the call.
+    call = end - 2 if steps[end - 2].opname == "PRECALL" else end - 1
+    arguments = call
+    depth = 0
+    for position in range(start, call):
+        depth += _stack_effect(steps[position])
+        if depth <= _FUNCTION_SLOTS:
+            arguments = position + 1
+
+    loads = [position for position in range(start, arguments) if steps[position].opname != "PUSH_NULL"]
+    if not loads or steps[loads[0]].opname not in _VARIABLES:
+        return None
+    if any(steps[position].opname not in _ATTRIBUTES for position in loads[1:]):
+        return None
+    return DiscardedCall(
+        names=tuple(steps[position].argval for position in loads),
+        loading=range(steps[loads[-1]].offset, steps[loads[-1] + 1].offset),
+        calling=range(steps[call].offset, steps[end].offset),
+    )
+
+
+def _start_of_expression(steps: Sequence[dis.Instruction], end: int) -> int | None:
+    """The position from which the instructions before `end` leave one value on the stack. None: they have a branch."""
+    values = 0
+    for position in reversed(range(end)):
+        values += _stack_effect(steps[position])
+        if values == 1:
+            return position
+        if steps[position].is_jump_target:
+            break
+    return None
+
+
+def _stack_effect(step: dis.Instruction) -> int:
+    return dis.stack_effect(step.opcode, step.arg)
 
 
 def _reads_attributes(a: Any) -> object:
