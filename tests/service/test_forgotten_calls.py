@@ -131,6 +131,7 @@ def test_pending_result_is_no_condition(entrance):
 
 
 @entrances
+@pytest.mark.filterwarnings("ignore:.* was neither awaited nor waited for")
 def test_each_dropped_call_raises_or_is_logged(entrance, caplog):
     """A callback, as for Django's `on_commit`, may also return its coroutine to an event loop. So the call cannot raise."""
 
@@ -155,6 +156,7 @@ def test_each_dropped_call_raises_or_is_logged(entrance, caplog):
 
 
 @entrances
+@pytest.mark.filterwarnings("ignore:.* was neither awaited nor waited for")
 def test_refused_job_without_await_is_logged(entrance, caplog):
     async def scenario():
         async with opened(entrance) as objects:
@@ -197,6 +199,55 @@ def test_statement_raises(statement, program):
     jobs = Queue(int)
     with Service(jobs).testing(), pytest.raises(ConfigurationError, match="would do nothing"):
         exec(program.format(statement), {"jobs": jobs, "app": SimpleNamespace(jobs=jobs)})
+
+
+@pytest.mark.parametrize("is_kept", [True, False])
+def test_dropped_call_fails_a_test(is_kept):
+    jobs = Queue(int)
+    kept = []
+
+    def slip():
+        with Service(jobs).testing():
+            job_id = jobs.put(7)
+            if is_kept:
+                kept.append(job_id)
+            else:
+                job_id.coroutine.close()  # Python's own warning is not the subject.
+                del job_id
+
+    with pytest.raises(RuntimeWarning, match=r"test_forgotten_calls.py:\d+: Queue.put was neither awaited"):
+        slip()
+    for call in kept:
+        call.close()
+
+
+def test_run_as_a_statement_raises():
+    jobs = Queue(int)
+    with Service(jobs).testing():
+        with pytest.raises(ConfigurationError, match=r"put\.run would do nothing"):
+            jobs.put.run(1)
+        assert inspect.iscoroutinefunction(jobs.put.run)
+        assert asyncio.run(jobs.put.run(1)) == 1
+
+
+def test_pending_result_is_not_compared_but_stays_in_collections():
+    async def scenario():
+        async with opened("node") as objects:
+            async for name, method, arguments in cases(objects):
+                if name in WAITING:
+                    continue
+                result = method(*arguments)
+                with pytest.raises(ConfigurationError, match="compared"):
+                    _ = result != "blocked"
+                with pytest.raises(ConfigurationError, match="compared"):
+                    _ = result == 0
+                mixed = ["a", None, 0, result]
+                mixed.remove(result)
+                assert result not in mixed
+                assert result in {result, "a"}
+                await asyncio.gather(result, return_exceptions=True)
+
+    run(scenario())
 
 
 def test_once_is_still_a_coroutine_function():

@@ -5,16 +5,53 @@ from __future__ import annotations
 import asyncio
 import logging
 import sys
-from collections.abc import Coroutine, Generator
+from collections.abc import Callable, Coroutine, Generator
+from contextlib import contextmanager
+from enum import Enum
+from numbers import Number
 from types import CoroutineType, FrameType
-from typing import Any, TypeVar, cast
+from typing import Any, Final, TypeVar, cast
 
 from ...errors import ConfigurationError
 from ...machines.classes.discarded_calls import discards_call
-from ..system.log_messages import log_event
+from ...machines.transactions.assignments import Line
+from ...machines.transactions.bytecode import is_comparison
+from ...machines.transactions.sent_records import users_line
+from ..system.log_messages import log_event, message_of
 from ..system.running_loop import current_loop
 
 R = TypeVar("R")
+
+_PLAIN_VALUES: Final = (str, bytes, Number, Enum, list, tuple, dict, set, frozenset)
+
+
+class _UnusedCalls:
+    """The coroutines from a block of `Service.testing` that nothing has used yet, with their names and lines, by `id`."""
+
+    def __init__(self, warn: Callable[[str, Line], None]) -> None:
+        self._warn: Final = warn
+        self.calls: Final[dict[int, tuple[str, Line]]] = {}
+
+    def report(self, key: int) -> None:
+        if (call := self.calls.pop(key, None)) is not None:
+            name, line = call
+            self._warn(message_of("call_dropped", {"call": name}), line)
+
+
+_TESTS: Final[list[_UnusedCalls]] = []
+
+
+@contextmanager
+def warning_of_dropped_calls(warn: Callable[[str, Line], None]) -> Generator[None]:
+    """Call `warn` with a sentence and a line for each coroutine from the block that is never used."""
+    unused = _UnusedCalls(warn)
+    _TESTS.append(unused)
+    try:
+        yield
+    finally:
+        _TESTS.remove(unused)
+    for key in unused.calls.copy():  # A variable of the test keeps these beyond the block.
+        unused.report(key)
 
 
 def _refuse_condition(_: object) -> bool:
@@ -28,12 +65,26 @@ def _refuse_condition(_: object) -> bool:
     )
 
 
+def _refuse_comparison(pending: object, other: object) -> Any:
+    """Raises ConfigurationError for `==` or `!=` with a plain value. `in` and `list.remove` may meet any value, and go on."""
+    if isinstance(other, _PLAIN_VALUES):
+        asker = sys._getframe(1)
+        if is_comparison(asker.f_code, asker.f_lasti):
+            raise ConfigurationError(
+                "the result of this call is pending, so it cannot be compared with a value: `await` the call, or "
+                "use `.wait(...)` in synchronous code"
+            )
+    return True if pending is other else NotImplemented
+
+
 class CallFuture(asyncio.Future[R]):
     """The future of a request. asyncio logs its error if nobody awaits it."""
 
     __slots__ = ()
 
     __bool__ = _refuse_condition
+    __eq__ = _refuse_comparison
+    __hash__ = object.__hash__
 
 
 class CallCoroutine:
@@ -42,34 +93,45 @@ class CallCoroutine:
     Python's own warning appears only once for each line, and never for a coroutine that has started at the call.
     """
 
-    __slots__ = ("__weakref__", "_is_used", "_name", "coroutine")
+    __slots__ = ("__weakref__", "_is_used", "_name", "_test", "coroutine")
 
     # For frameworks that await a result only if `inspect.iscoroutine` accepts it.
     __class__: Any = CoroutineType
 
     __bool__ = _refuse_condition
+    __eq__ = _refuse_comparison
+    __hash__ = object.__hash__
 
     def __init__(self, coroutine: Coroutine[Any, Any, Any], name: str) -> None:
         self.coroutine = coroutine
         self._name = name
+        self._test: _UnusedCalls | None = None
+        for test in _TESTS[-1:]:  # Another thread may end its block.
+            test.calls[id(self)] = name, users_line() or Line(name, 0, "")
+            self._test = test
         self._is_used = False
 
-    def __await__(self) -> Generator[Any, None, Any]:
+    def _mark_used(self) -> None:
         self._is_used = True
+        if self._test is not None:
+            self._test.calls.pop(id(self), None)
+
+    def __await__(self) -> Generator[Any, None, Any]:
+        self._mark_used()
         return self.coroutine.__await__()
 
     __iter__ = __await__
 
     def send(self, value: None = None) -> Any:
-        self._is_used = True
+        self._mark_used()
         return self.coroutine.send(value)
 
     def throw(self, *error: Any) -> Any:
-        self._is_used = True
+        self._mark_used()
         return self.coroutine.throw(*error)
 
     def close(self) -> None:
-        self._is_used = True
+        self._mark_used()
         self.coroutine.close()
 
     def __getattr__(self, name: str) -> Any:
@@ -82,6 +144,8 @@ class CallCoroutine:
     def __del__(self) -> None:
         if not getattr(self, "_is_used", True):
             log_event(logging.ERROR, "call_dropped", {"call": self._name})
+            if self._test is not None and self._test in _TESTS:
+                self._test.report(id(self))
 
 
 def checked_coroutine(

@@ -2,11 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import sys
+from collections.abc import Callable, Sequence
 from inspect import getattr_static
-from types import FrameType
+from types import FrameType, MethodType
+from typing import Any, Final, TypeVar, cast
 
+from ...errors import ConfigurationError
 from ..transactions.bytecode import discarded_calls
+
+F = TypeVar("F", bound=Callable[..., Any])
 
 
 def discards_call(frame: FrameType) -> bool:
@@ -26,3 +31,29 @@ def _named(frame: FrameType, names: Sequence[str]) -> object:
     for attribute in attributes:
         found = getattr_static(found, attribute, None)
     return found
+
+
+class _NoStatement:
+    """Checks the statement that reads the method. So the method stays a coroutine function, as frameworks expect."""
+
+    def __init__(self, function: Callable[..., Any]) -> None:
+        self._function: Final = function
+        self.__doc__ = function.__doc__
+
+    def __get__(self, owner: Any, kind: type | None = None) -> Callable[..., Any]:
+        if owner is None:
+            return self._function
+        reader = sys._getframe().f_back
+        if reader is not None and any(
+            reader.f_lasti in call.loading for call in discarded_calls(reader.f_code)
+        ):
+            raise ConfigurationError(
+                f"{owner.__qualname__}.{self._function.__name__} would do nothing as a statement: `await` it, or "
+                "use `.wait(...)` in synchronous code"
+            )
+        return MethodType(self._function, owner)
+
+
+def no_statement(function: F) -> F:
+    """Mark a coroutine method of a `Wrapper`. A statement that only calls it raises ConfigurationError."""
+    return cast(F, _NoStatement(function))

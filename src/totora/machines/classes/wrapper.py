@@ -13,6 +13,7 @@ from ...session.requests import Leased, Stale, level_of, timeout_ns_of
 from ..transactions.group import Group
 from ..transactions.running import running_here
 from .binding import Caller
+from .discarded_calls import no_statement
 from .parameters import function_signature
 
 P = ParamSpec("P")
@@ -124,6 +125,7 @@ class Wrapper(Generic[P, A_co]):
         call = self._prepared(args, kwargs)
         return self._caller().wait(call)
 
+    @no_statement
     async def run(self: Wrapper[P, Awaitable[R]], *args: P.args, **kwargs: P.kwargs) -> R:
         """Call the method as a coroutine, which sends nothing until it runs. `asyncio.TaskGroup` accepts
         no futures: `tasks.create_task(inventory.take.run("pear", 2))`.

@@ -34,6 +34,7 @@ EXPECTED: Final = frozenset(
         ("LOAD_NAME", "name"),
         ("POP_TOP", None),
         ("CALL", 1),
+        ("COMPARE_OP", "=="),
     )
 )
 """The instructions that callers look for, with their arguments in the sample."""
@@ -49,6 +50,13 @@ def only_reads_attributes(code: CodeType) -> bool:
     """Whether a function has only the instructions of `lambda a: (a.one, a.other)`, whatever this Python calls them."""
     known = {step.opname for step in instructions(_reads_attributes)} | {"NOP", "EXTENDED_ARG"}
     return all(step.opname in known for step in instructions(code))
+
+
+@lru_cache(maxsize=256)
+def is_comparison(code: CodeType, offset: int) -> bool:
+    """Whether the instruction at this offset is an operator such as `==`, and not a search in a collection."""
+    reached = [step.opname for step in instructions(code) if step.offset <= offset]
+    return reached[-1:] == ["COMPARE_OP"]
 
 
 class DiscardedCall(NamedTuple):

@@ -39,6 +39,7 @@ from ....schema.decoding import decoder_of
 from ....schema.models import encode
 from ....types import NodeId
 from ....wire.texts import escaped
+from ...api.pending import warning_of_dropped_calls
 from ...system.log_messages import log_event
 from .callers import caller_of, package_of
 from .program import is_library, is_reserved
@@ -99,7 +100,8 @@ def warning_of_mistakes(objects: Objects, execute_on: str | None) -> Generator[N
     objects.program.stored.on_timer_error = timer_failed
     objects.group.lost_changes.warn = lambda change: warn(_Mistake(change.cause, *change.line))
     objects.group.lost_changes.query_interval = 1
-    with watching(objects.group.lost_changes):
+    dropped_calls = warning_of_dropped_calls(lambda cause, line: warn(_Mistake(cause, *line)))
+    with watching(objects.group.lost_changes), dropped_calls:
         yield
     if errors:
         raise RuntimeWarning("\n".join(errors))
