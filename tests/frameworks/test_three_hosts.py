@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import signal
 import socket
 import subprocess
@@ -52,7 +53,7 @@ class Host:
     def __init__(self, id, network, command):
         self.folder = Path(f"10.0.0.{id}")
         command = command.replace("--id 1", f"--json --id {id}").replace("node-1", f"node-{id}")
-        command = network.address(command).replace("-w 4", "-w 1 --bind unix:http --timeout 0")
+        command = network.address(re.sub(r"-w 4 -b \S+", "-w 1 --bind unix:http --timeout 0", command))
         self.command = [*network.enter(id), "bash", "-c", f"exec {command}"]
 
     def start(self):
@@ -124,6 +125,7 @@ def test_no_request_fails_on_hosts_that_stay_up(tmp_path, monkeypatch):
     _install, create = block(PAGE, "sh", "startproject").split("\n", 1)
     subprocess.run(["bash", "-e", "-c", create], env=environment(PATH=PATH), check=True)
     write_code(tmp_path, STATE, COUNTING_URLS)
+    (tmp_path / "worker.py").write_text(block(PAGE, "py", "# worker.py"))
     script = LOCAL_SCP + block(PAGE, "sh", "totora certs")
     subprocess.run(["bash", "-e", "-c", script], env=environment(PATH=PATH), check=True)
     command = with_free_ports(block(PAGE, "sh", "totora run"))

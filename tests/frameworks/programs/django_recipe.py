@@ -5,8 +5,11 @@ import os
 import re
 import subprocess
 import sys
+from unittest.mock import patch
 
 import django
+
+from totora import OutcomeUnknown, Unavailable
 
 os.environ.setdefault("DJANGO_SETTINGS_MODULE", "shop.settings")
 
@@ -16,7 +19,10 @@ def browser_of(name):
     from django.test import Client
 
     browser = Client(headers={"host": "localhost"})
-    browser.force_login(User.objects.create(username=name))
+    User.objects.create_user(name, password="secret")
+    login = browser.get("/").url
+    assert browser.get(login).status_code == 200
+    assert browser.post(login, {"username": name, "password": "secret"}).url == "/"
     return browser
 
 
@@ -38,12 +44,20 @@ def check_form(ann):
     form = filled_form(ann, "2030-01-01 12:00")
     assert [ann.post("/", form).url for _ in range(2)] == ["/1", "/1"]
     assert "2030-01-01 11:00:00+00:00" in ann.get("/1").text, "the form has the time of Berlin"
-    assert "already sent" in ann.post("/", form | {"starts": "2031-01-01 12:00"}).text
+    refused = ann.post("/", form | {"starts": "2030-01-02 12:00"}).text
+    assert "already sent" in refused
+    (key,) = re.findall(r'name="key" value="(.*?)"', refused)
+    assert ann.post("/", {"key": key, "starts": "2030-01-02 12:00"}).url == "/2"
+    for starts in "0001-01-01 00:00", "9999-12-31 23:59-12:00":
+        assert "Check the year" in ann.post("/", filled_form(ann, starts)).text
+    for error in Unavailable("no leader"), OutcomeUnknown():
+        with patch("totora.machines.classes.replicated.Call.wait", side_effect=error):
+            assert ann.post("/", form).status_code == 503
     assert "valid date" in ann.post("/", filled_form(ann, "soon")).text
 
 
 def check_pages(ann):
-    for day in range(2, 24):
+    for day in range(3, 24):
         ann.post("/", filled_form(ann, f"2030-01-{day:02} 12:00"))
     pages = [ann.get("/").text]
     while url := link(pages[-1], "next"):
@@ -77,6 +91,7 @@ def main():
     check_pages(ann)
     for browser, url in (bob, "/1"), (ann, "/99"), (ann, "/?after=damaged"), (ann, "/?before=damaged"):
         assert browser.get(url).status_code == 404, url
+    assert ann.get("/" + "9" * 25).status_code == 404
     assert not ids_on(bob.get("/").text)
     check_worker()
     sys.stdout.write("the page works\n")
