@@ -198,7 +198,7 @@ def test_function_in_c_can_collect_calls():
 def test_statement_raises(statement, program):
     jobs = Queue(int)
     with Service(jobs).testing(), pytest.raises(ConfigurationError, match="would do nothing"):
-        exec(program.format(statement), {"jobs": jobs, "app": SimpleNamespace(jobs=jobs)})
+        exec(program.format(statement), {"jobs": jobs, "app": SimpleNamespace(jobs=jobs)})  # noqa: S102
 
 
 @pytest.mark.parametrize("is_kept", [True, False])

@@ -63,7 +63,7 @@ WAYS = {
     "awaited": lambda: asyncio.run(awaited()),
     "query": lambda: shop.ask.wait(paid()),
     "put": lambda: jobs.put.wait(paid()),
-    "value": lambda: orders.set.wait("a", paid()),
+    "value": lambda: orders.put.wait("a", paid()),
     "job": lambda: shop.send.wait("job"),
     "event": lambda: shop.send.wait("event"),
     "timer": lambda: shop.send.wait("timer"),
