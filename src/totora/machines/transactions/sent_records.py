@@ -55,7 +55,8 @@ def users_line() -> Line | None:
 
 
 def _check_record(record: object, reports: LostChanges) -> None:
-    search = _search_for(type(record))
+    record_type: type = type(record)
+    search = _search_for(record_type)
     if search is None:
         return
     codec, records_in = search
