@@ -33,11 +33,13 @@ from ....machines.objects import Objects
 from ....machines.store.containers.buckets import Buckets
 from ....machines.store.steps import finish
 from ....machines.transactions.running import HERE
+from ....machines.transactions.sent_records import WATCHERS, watching
 from ....machines.values.attributes import Attribute, state_of
 from ....schema.decoding import decoder_of
 from ....schema.models import encode
 from ....types import NodeId
 from ....wire.texts import escaped
+from ...api.pending import warning_of_dropped_calls
 from ...system.log_messages import log_event
 from .callers import caller_of, package_of
 from .program import is_library, is_reserved
@@ -98,7 +100,9 @@ def warning_of_mistakes(objects: Objects, execute_on: str | None) -> Generator[N
     objects.program.stored.on_timer_error = timer_failed
     objects.group.lost_changes.warn = lambda change: warn(_Mistake(change.cause, *change.line))
     objects.group.lost_changes.query_interval = 1
-    yield
+    dropped_calls = warning_of_dropped_calls(lambda cause, line: warn(_Mistake(cause, *line)))
+    with watching(objects.group.lost_changes), dropped_calls:
+        yield
     if errors:
         raise RuntimeWarning("\n".join(errors))
 
@@ -115,6 +119,7 @@ def checked_objects(
     objects = Objects(replicas, needs_marks=False)
     objects.wrap_calls(_Checks(objects, log, execute_on).wrap)
     objects.group.lost_changes.query_interval = 1  # Any node logs what it finds.
+    WATCHERS.append(objects.group.lost_changes)  # The process ends with its node.
     return objects
 
 
