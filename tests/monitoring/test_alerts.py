@@ -501,8 +501,9 @@ def test_command_that_keeps_failing_raises_its_alerts_and_keeps_the_node(tmp_pat
         )
         assert "exit code 78" in totora("health", http).failed()
         assert "exit code 78" in totora("status", "--check", "--nodes", f"1={node}").out
+        assert process.poll() is None
         process.terminate()
-        assert process.wait(HANG_S) == 0
+        process.wait(HANG_S)  # Its exit code is that of the command, if the signal meets a run of it.
     present = [has_fired(f"Totora{alert}") for alert in PROGRAM_ALERTS]
     evaluate(tmp_path, stretched(scrape, scrape), 60, present=present)
 
