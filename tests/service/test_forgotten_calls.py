@@ -230,16 +230,16 @@ def test_run_as_a_statement_raises():
         assert asyncio.run(jobs.put.run(1)) == 1
 
 
-def test_pending_result_is_not_compared_but_stays_in_collections():
+def test_pending_result_warns_of_a_comparison_but_stays_in_collections():
     async def scenario():
         async with opened("node") as objects:
             async for name, method, arguments in cases(objects):
                 if name in WAITING:
                     continue
                 result = method(*arguments)
-                with pytest.raises(ConfigurationError, match="compared"):
+                with pytest.warns(RuntimeWarning, match="compared"):
                     _ = result != "blocked"
-                with pytest.raises(ConfigurationError, match="compared"):
+                with pytest.warns(RuntimeWarning, match="compared"):
                     _ = result == 0
                 mixed = ["a", None, 0, result]
                 mixed.remove(result)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import sys
+import warnings
 from collections.abc import Callable, Coroutine, Generator
 from contextlib import contextmanager
 from enum import Enum
@@ -65,14 +66,19 @@ def _refuse_condition(_: object) -> bool:
     )
 
 
-def _refuse_comparison(pending: object, other: object) -> Any:
-    """Raises ConfigurationError for `==` or `!=` with a plain value. `in` and `list.remove` may meet any value, and go on."""
+def _warn_of_comparison(pending: object, other: object) -> Any:
+    """Warn of `==` or `!=` with a plain value. `in` and `list.remove` may meet any value, and get no warning.
+
+    It is no error, because a correct program may compare each item of a queue with a sentinel such as "STOP".
+    """
     if isinstance(other, _PLAIN_VALUES):
         asker = sys._getframe(1)
         if is_comparison(asker.f_code, asker.f_lasti):
-            raise ConfigurationError(
-                "the result of this call is pending, so it cannot be compared with a value: `await` the call, or "
-                "use `.wait(...)` in synchronous code"
+            warnings.warn(
+                "the result of this call is pending, but is compared with a value: `await` the call, or "
+                "use `.wait(...)` in synchronous code",
+                RuntimeWarning,
+                stacklevel=2,
             )
     return True if pending is other else NotImplemented
 
@@ -83,7 +89,7 @@ class CallFuture(asyncio.Future[R]):
     __slots__ = ()
 
     __bool__ = _refuse_condition
-    __eq__ = _refuse_comparison
+    __eq__ = _warn_of_comparison
     __hash__ = object.__hash__
 
 
@@ -99,7 +105,7 @@ class CallCoroutine:
     __class__: Any = CoroutineType
 
     __bool__ = _refuse_condition
-    __eq__ = _refuse_comparison
+    __eq__ = _warn_of_comparison
     __hash__ = object.__hash__
 
     def __init__(self, coroutine: Coroutine[Any, Any, Any], name: str) -> None:
