@@ -165,8 +165,8 @@ def test_manual_gives_the_service_no_file_that_root_executes():
     pages = "".join(page.read_text() for page in (ROOT / "docs").rglob("*.md"))
     changes = re.findall(r"chown (?:-R )?(\S+) /(?:etc/totora|opt|srv|usr)", pages)
     assert changes == ["root:totora"]
-    modes = re.findall(r"chmod (\d+) /etc/totora", pages)
-    assert modes
+    modes = re.findall(r"chmod (\d+) (?:/etc/totora|\{\})", pages)
+    assert len(modes) == 2
     assert not any(int(mode, 8) & 0o022 for mode in modes)
 
 

@@ -11,6 +11,7 @@ from totora.aio.remote.stopping import why_not_stop
 COMMIT_INDEX = 50
 DOWN = Unavailable("connection refused")
 BROKEN = {"program_problem": "its command has failed"}
+SLOW = {"program_problem": "its command is overloaded", "program_is_slow": True}
 
 
 def cluster(changes, *, size=3, roles=None, cut=()):
@@ -39,6 +40,7 @@ def cluster(changes, *, size=3, roles=None, cut=()):
         pytest.param(1, cluster({1: DOWN}), id="is down itself"),
         pytest.param(1, cluster({1: BROKEN}), id="has the broken release"),
         pytest.param(1, cluster({1: BROKEN, 2: BROKEN, 3: BROKEN}), id="all have it"),
+        pytest.param(1, cluster({1: SLOW, 2: SLOW, 3: SLOW}), id="all hang"),
         pytest.param(1, cluster({3: DOWN}, size=5), id="three of five remain"),
         pytest.param(4, cluster({3: DOWN}, roles={4: "learner"}), id="learner"),
     ],
@@ -64,6 +66,8 @@ def test_node_can_stop(id, found):
         (1, cluster({3: {"quarantined": True, "diverged": "it differs"}}), "node 3: it differs"),
         (1, cluster({3: {"unusable": "it lacks a table"}}), "it lacks a table"),
         (1, cluster({3: BROKEN}), "node 3: its command has failed"),
+        (1, cluster({1: SLOW, 3: BROKEN}), "node 3: its command has failed"),
+        (1, cluster({3: SLOW}), "node 3: its command is overloaded"),
         (1, cluster({3: {"stopping": "it is stopping"}}), "node 3: it is stopping"),
         (1, cluster({1: BROKEN, 3: {"stopping": "it is stopping"}}), "node 3: it is stopping"),
         (1, cluster({3: {"directory_lost": True}}), "node 3: its data directory was deleted"),

@@ -3,10 +3,25 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from enum import IntEnum
 
 from ...errors import RaftError
 from ...types import LogIndex, NodeId, NodeStatus
 from .diagnosis import Statuses, leader_of, why_unreachable
+
+
+class _Program(IntEnum):
+    """How well the command of `totora run` works on a host."""
+
+    DOWN = 0
+    SLOW = 1
+    WORKING = 2
+
+
+def _program_of(status: NodeStatus) -> _Program:
+    if status.program_problem is None:
+        return _Program.WORKING
+    return _Program.SLOW if status.program_is_slow else _Program.DOWN
 
 
 def why_not_stop(id: NodeId, found: Statuses, commit_index: LogIndex) -> str | None:
@@ -26,8 +41,8 @@ def why_not_stop(id: NodeId, found: Statuses, commit_index: LogIndex) -> str | N
     if "joining" in roles.values():
         return "the voters are changing"
     voters = sorted(each for each, role in roles.items() if role == "voter")
-    # If its own command is down, stopping it loses no web server. So a release that has failed everywhere can be replaced.
-    needs_programs = isinstance(own, NodeStatus) and own.program_problem is None
+    # The commands of the others must work as well as its own. So a release that has failed everywhere can be replaced.
+    program_min = _program_of(own) if isinstance(own, NodeStatus) else _Program.DOWN
     able: dict[NodeId, NodeStatus] = {}
     reasons: list[str] = []
     for voter in voters:
@@ -38,7 +53,7 @@ def why_not_stop(id: NodeId, found: Statuses, commit_index: LogIndex) -> str | N
             reasons.append(f"node {voter} is not in --nodes")
         elif isinstance(status, RaftError):
             reasons.append(f"node {voter}: {why_unreachable(status)}")
-        elif why := _why_unable(voter, status, leader, commit_index, needs_program=needs_programs):
+        elif why := _why_unable(voter, status, leader, commit_index, program_min):
             reasons.append(f"node {voter}: {why}")
         else:
             able[voter] = status
@@ -51,7 +66,7 @@ def why_not_stop(id: NodeId, found: Statuses, commit_index: LogIndex) -> str | N
 
 
 def _why_unable(
-    id: NodeId, status: NodeStatus, leader: NodeStatus, commit_index: LogIndex, *, needs_program: bool
+    id: NodeId, status: NodeStatus, leader: NodeStatus, commit_index: LogIndex, program_min: _Program
 ) -> str | None:
     """Why the voter `id` could not take over the work of another one. status: the answer from its address."""
     if status.id != id or status.cluster_id != leader.cluster_id:
@@ -67,7 +82,7 @@ def _why_unable(
     missing = commit_index - min(status.applied_index, status.durable_index)
     if missing > 0:
         return f"it is {missing:,} {'entry' if missing == 1 else 'entries'} behind"
-    return status.program_problem if needs_program else None
+    return status.program_problem if _program_of(status) < program_min else None
 
 
 def _largest_group(able: Mapping[NodeId, NodeStatus]) -> int:

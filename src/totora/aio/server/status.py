@@ -87,6 +87,7 @@ def with_faults(status: NodeStatus, faults: Faults) -> NodeStatus:
         status,
         faults=tuple(f"node {status.id} {fault.words}" for fault in faults.found()),
         program_problem=faults.program_problem,
+        program_is_slow=faults.program_is_slow,
         stopping=faults.why_stopping,
         oldest_taken_job_s=faults.oldest_taken_job_s,
     )

@@ -139,6 +139,11 @@ class Faults:
         return self.why_program_is_unready or self.program.delay
 
     @property
+    def program_is_slow(self) -> bool:
+        """See `NodeStatus.program_is_slow`."""
+        return self.program_problem is not None and self.why_program_is_unready is None
+
+    @property
     def why_stopping(self) -> str | None:
         """See `NodeStatus.stopping`."""
         if self._is_stopping:
