@@ -67,7 +67,11 @@ class Site(Running):
         return self.objects[0].names.wait()
 
     def index(self):
-        return self.node.wait(self.node.read_index)
+        """The index of the last call. The leader may have appended entries of its own since then."""
+        last = self.node.wait(self.node.read_index)
+        first = max(self.node.status().first_index, last - 20)
+        calls = self.node.wait(self.node.index_range, first, last) if first <= last else []
+        return calls[-1].index if calls else last
 
     def snapshot(self):
         self.objects[3].add.wait(0)
