@@ -66,9 +66,12 @@ class Site(Running):
     def names(self):
         return self.objects[0].names.wait()
 
+    def last_index(self):
+        return self.node.wait(self.node.read_index)
+
     def index(self):
         """The index of the last call. The leader may have appended entries of its own since then."""
-        last = self.node.wait(self.node.read_index)
+        last = self.last_index()
         first = max(self.node.status().first_index, last - 20)
         calls = self.node.wait(self.node.index_range, first, last) if first <= last else []
         return calls[-1].index if calls else last
@@ -433,7 +436,7 @@ def test_bad_migration_is_undone():
         for later in range(at, site.index()):  # Also between the entries of the migration.
             said = site.undo(later, f"--until={site.index()}", "--dry-run").stdout
             assert ("change 1" in said) == ('"a"' in Path("past.jsonl").read_text())
-        assert "undoes the migration to version 2" in site.undo(at, f"--until={site.index()}").stderr
+        assert "undoes the migration to version 2" in site.undo(at, f"--until={site.last_index()}").stderr
         assert site.names() == {1: "a"}
     assert restore(at).exit_code == 0
     with running(first, "new") as site:

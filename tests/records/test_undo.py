@@ -677,7 +677,7 @@ def test_rows_that_have_missed_a_migration_are_refused():
         assert site.names() == {2: "B"}
         assert (
             "undoes the migration"
-            in site.run("undo", f"--from={bad + 1}", f"--to={site.index()}", "--write").stdout
+            in site.run("undo", f"--from={bad + 1}", f"--to={site.last_index()}", "--write").stdout
         )
         assert site.names() == {2: "b"}
 
