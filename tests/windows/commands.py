@@ -20,6 +20,8 @@ ADD = 'from shop import inventory; print(inventory.add.wait("pear", 5))'
 @pytest.fixture(autouse=True)
 def shop(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
+    # A process that a test kills cannot remove its temporary files.
+    monkeypatch.setenv("TMPDIR", str(tmp_path))
     monkeypatch.setattr(sys, "path", [*sys.path])
     (tmp_path / "shop.py").write_text(SHOP)
     yield
