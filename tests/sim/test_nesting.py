@@ -73,7 +73,7 @@ def unchecked(cluster, depth, key=None):
     async def send(node):
         with pytest.MonkeyPatch.context() as patch:
             patch.setattr(node, "_encode", lambda _: entry)
-            patch.setattr(node, "_shallow", lambda _, encoded: encoded)
+            patch.setattr(node, "_check_depth", lambda _, encoded: None)
             pending = node.apply(Documents.put.messages["Documents.put"](None))
         try:
             return await pending
