@@ -53,6 +53,8 @@ def metrics() -> str:
 
 def test_manifest_is_consistent() -> None:
     service, budget, nodes = documents("kubernetes.yaml")
+    # A rolling update stops a second pod while one is down. The null removes a default that an earlier manifest has left.
+    assert nodes["spec"]["updateStrategy"] == {"type": "OnDelete", "rollingUpdate": None}
     [container] = nodes["spec"]["template"]["spec"]["containers"]
     given = options(container["args"])
     ports = {port["name"]: port["containerPort"] for port in container["ports"]}
