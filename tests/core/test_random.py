@@ -24,16 +24,16 @@ SEEDS = range(by_level(quick=5, ci=200))
 ROOT = Path(__file__).parents[2]
 
 
-@pytest.mark.parametrize("first", SEEDS[::BLOCK])
-def test_all_properties_hold_in_random_runs(first: int) -> None:
+@pytest.mark.parametrize("seed", SEEDS[::BLOCK])
+def test_all_properties_hold_in_random_runs(seed: int) -> None:
     """The limits have their default values."""
-    for seed in range(first, first + BLOCK):
-        Run(seed).go(STEPS)
+    for each in range(seed, seed + BLOCK):
+        Run(each).go(STEPS)
 
 
-@pytest.mark.parametrize("first", SEEDS[::BLOCK])
+@pytest.mark.parametrize("seed", SEEDS[::BLOCK])
 def test_all_properties_hold_in_random_runs_within_narrow_limits(
-    first: int, monkeypatch: pytest.MonkeyPatch
+    seed: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The limits are so small that entries are read from storage, windows close and sessions expire often."""
     monkeypatch.setattr(log, "TAIL_BYTES_MAX", 1_000)
@@ -41,8 +41,8 @@ def test_all_properties_hold_in_random_runs_within_narrow_limits(
     monkeypatch.setattr(progress, "IN_FLIGHT_MESSAGES_MAX", 3)
     monkeypatch.setattr(summary, "RUNS_MAX", 4)
     monkeypatch.setattr(summary, "SESSIONS_MAX", 3)
-    for seed in range(first, first + BLOCK):
-        Run(1_000_000 + seed).go(STEPS)
+    for each in range(seed, seed + BLOCK):
+        Run(1_000_000 + each).go(STEPS)
 
 
 # -- determinism

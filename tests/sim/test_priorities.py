@@ -33,12 +33,12 @@ def test_preferred_member_takes_over_again_after_a_restart(settings: Settings) -
 
 
 @pytest.mark.ci
+@pytest.mark.parametrize("seed", range(8))
 @pytest.mark.parametrize("workload", ["log", "kv"])
-def test_random_runs_with_preferred_members_break_nothing(workload: str) -> None:
+def test_random_runs_with_preferred_members_break_nothing(workload: str, seed: int) -> None:
     """Members with higher ids have higher priorities."""
-    for seed in range(8):
-        simulation = Simulation(Plan(seed=seed, seconds=30, workload=workload))  # type: ignore[arg-type]
-        for host in simulation.world.hosts.values():
-            host.priority = host.id
-        report = simulation.run()
-        assert report.violation is None, f"seed {seed}: {report.violation}"
+    simulation = Simulation(Plan(seed=seed, seconds=30, workload=workload))  # type: ignore[arg-type]
+    for host in simulation.world.hosts.values():
+        host.priority = host.id
+    report = simulation.run()
+    assert report.violation is None, report.violation

@@ -29,14 +29,21 @@ def edit_cases():
     kept = {name for name, row in outcomes.items() if row["hold, go back"] != "refused"}
     for name, edit in EDITS.items():
         for record in edit.records if name in kept else ():
-            releases = edit.releases(record)
-            yield pytest.param(releases, PLAIN, id=f"{name}-{record}-plain")
+            yield name, record, PLAIN
             # `tests.deploys` varies the kinds of records where commands run once.
             for way in (ONCE, EVERYWHERE) if record in (edit.records[0], *POSITIONAL) else [EVERYWHERE]:
-                yield pytest.param(tuple(map(transactional, releases)), way, id=f"{name}-{record}-{way}")
-    for name, releases in OWN_EDITS.items():
+                yield name, record, way
+    for name in OWN_EDITS:
         for way in (ONCE, EVERYWHERE) if name in kept else ():
-            yield pytest.param(releases, way, id=f"{name}-{way}")
+            yield name, None, way
+
+
+def releases_of(name, record, way):
+    """record: None for an edit that only transactional classes have."""
+    if record is None:
+        return OWN_EDITS[name]
+    releases = EDITS[name].releases(record)
+    return releases if way == PLAIN else tuple(map(transactional, releases))
 
 
 async def write(cluster, name):
@@ -53,8 +60,10 @@ async def write(cluster, name):
         await cluster.import_line("Bookings", "rows", 100 + len(name), row)
 
 
-@pytest.mark.parametrize(("releases", "way"), list(edit_cases())[:: by_level(quick=61, ci=1)])
-def test_previous_release_starts_after_each_edit(releases, way):
+@pytest.mark.parametrize(("name", "record", "way"), list(edit_cases())[:: by_level(quick=61, ci=1)])
+@pytest.mark.sampled("record", "way")
+def test_previous_release_starts_after_each_edit(name, record, way):
+    releases = releases_of(name, record, way)
     old, new = releases[-2], with_version(releases[-1])
     disks, _ = history(releases[:-1], "stop", WAYS[way])
 
