@@ -51,10 +51,11 @@ class MemoryStore:
             batches.extend(write.batches)
             starts.extend(batch.first_index for batch in write.batches)
 
-    def compact(self, base_index: LogIndex) -> None:
+    def compact(self, base_index: LogIndex) -> bool:
         batches, starts = self._log
         drop = bisect_right(starts, base_index)
         self._log = batches[drop:], starts[drop:]
+        return False
 
     def read(self, first_index: LogIndex, last_index: LogIndex, max_bytes: int) -> list[Batch]:
         log, starts = self._log

@@ -41,8 +41,10 @@ class LogStore(Protocol):
         """
         ...
 
-    def compact(self, base_index: LogIndex) -> None:
+    def compact(self, base_index: LogIndex) -> bool:
         """Remove entries up to `base_index`, which must be the end of a batch. Some of them may stay. Called between writes.
+
+        Returns whether it must be called again: a long log is removed in parts, so that writes can run in between.
 
         A snapshot on stable storage must include these entries. Raises StorageError. After a shortage (`segment.is_shortage`) the
         store can still be used, and a later call removes the rest. After other errors it cannot be used any more.

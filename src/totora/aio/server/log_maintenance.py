@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Final
 
 from ...storage.segment import is_shortage
@@ -62,13 +63,14 @@ class LogMaintenance:
             self.reserve()
 
     def compact(self, base_index: LogIndex) -> None:
-        """Remove the log before this index."""
-        store = self._store
-        self._writer.submit(lambda: store.compact(base_index), self._compacted)
+        """Remove the log before this index, in parts, so that writes can run in between."""
+        self._writer.submit(partial(self._store.compact, base_index), partial(self._compacted, base_index))
 
-    def _compacted(self, _: None, error: BaseException | None) -> None:
+    def _compacted(self, base_index: LogIndex, has_more: bool | None, error: BaseException | None) -> None:
         if error is not None:
             self._failed(error)
+        elif has_more and not self._stopped:
+            self.compact(base_index)
 
     def _failed(self, error: BaseException) -> None:
         if not is_shortage(error):
