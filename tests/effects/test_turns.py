@@ -4,8 +4,9 @@ import asyncio
 
 import pytest
 
+from tests.aio.clients import link
 from tests.effects.mill import PLACES, client_at, run, work
-from totora import CommandInterrupted
+from totora import Client, CommandInterrupted
 from totora.aio.server.execution import usage, waiting
 from totora.aio.server.execution.order import CONFIRMATION_NS, CallOrder
 
@@ -80,6 +81,26 @@ def test_leader_is_hardly_ever_idle_despite_a_network_delay(delay_ms, interval_s
             assert max(await asyncio.gather(*modest_calls)) <= 8 * delay_ms / 20 + 2
         assert await asyncio.gather(*flood) == list(range(80))
         assert began_s[40] - began_s[0] < 1.05 * 40 * 0.02
+
+    run(scenario)
+
+
+@pytest.mark.parametrize("together", [1_000, 20, 1])
+def test_leader_is_not_idle_while_a_client_moves_to_it(together):
+    async def scenario(world, _):
+        leader = world.leader().id
+        ports = world.client_ports(world.fork())
+        async with Client(world.nodes, objects=(app := world.machine()), ports=lambda: ports) as client:
+            connection = link(client)._connection
+            connection._address_index = leader % 3
+            await work(app, 0, 0)
+            assert connection.end.welcome.node_id != leader
+            began_s = record_executions(world)
+            flood = await start_flood(world, app, 40, 100, together)
+            assert await asyncio.gather(*flood) == list(range(40))
+            await work(app, 0, 0)
+            assert connection.end.welcome.node_id == leader
+        assert began_s[-1] - began_s[0] < 1.05 * 3.9
 
     run(scenario)
 
