@@ -191,6 +191,26 @@ def test_old_caller_may_move_delete_or_overwrite_a_value(monkeypatch):
     Cluster().run(scenario, edited("# methods", WRITING, source=NOTE))
 
 
+@pytest.mark.parametrize("version", [1, 2], ids=["marked after it was stored", "mark in force already"])
+def test_default_of_a_marked_field_replaces_a_stored_value(version):
+    methods = "@command(since=2)\n    def later(self) -> None: ..." * (version == 2)
+    old = edited("# methods", methods)
+    new = edited("# methods", methods, source=NOTE)
+    writer = new if version == 2 else edited("# fields", "note: str = ''", source=old)
+
+    async def scenario(cluster):
+        await cluster.deploy(writer, 3)
+        await cluster.lead(3)
+        shop = cluster.objects[3][0]
+        await shop.save(1, shop.Order(5, "gift"))
+        await cluster.lead(1)
+        shop, *_ = await cluster.client(new)
+        await shop.save(1, shop.Order(6))
+        assert await shop.get(1) == shop.Order(6, "")
+
+    Cluster().run(scenario, old)
+
+
 @both_bases
 def test_marked_fields_need_no_new_node(base):
     new = edited(

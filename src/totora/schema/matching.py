@@ -53,6 +53,16 @@ class InForce(NamedTuple):
         labels = {each.label for each in records}
         return [field for label, field in self.fields if field.name == name and label in labels]
 
+    def may_store(self, field: Field, *records: Record) -> bool:
+        """Whether rows may have a value in this marked field of these records.
+
+        If its version is in force, an earlier leader may have stored one in entries that are not applied here yet.
+        """
+        if field.since > self.version:
+            return bool(self.stored(field.name, *records))
+        labels = {each.label for each in records}
+        return any(label in labels for label, _ in self.fields)
+
 
 ALL_VERSIONS: Final = InForce()
 
@@ -232,7 +242,7 @@ class Matching(Fitting):
                         raise Mismatch(
                             f"{_named(own, field)} must keep its value until version {since} is in force"
                         )
-                elif not self._may_ignore(field, value):
+                elif not self._may_ignore(own, other, field, value):
                     raise Mismatch(_only_one_has(own, field))
             for name in values.keys() - removed:  # The writer has not described itself.
                 raise Mismatch(_only_one_has(own, Field(name, "any")))
@@ -243,10 +253,16 @@ class Matching(Fitting):
         stored = self._in_force.stored(field.name, record)
         return not value or all(has_default(each, value) for each in (field, *stored))
 
-    def _may_ignore(self, field: Field, value: bytes | None) -> bool:
-        """A mark promises that the default of a field means what the previous release does."""
-        is_data = self._purpose is Purpose.STORED
-        return (is_data or field.since > 1) and (value is None or has_default(field, value))
+    def _may_ignore(self, own: Record, other: Record, field: Field, value: bytes | None) -> bool:
+        """A mark promises that the default of a field means what the previous release does.
+
+        That is not so if rows may have another value: the reader would keep it, where the caller has replaced it.
+        """
+        if value is not None and not has_default(field, value):
+            return False
+        if self._purpose is Purpose.STORED:
+            return True
+        return field.since > 1 and not self._in_force.may_store(field, own, other)
 
 
 @lru_cache(maxsize=256)
