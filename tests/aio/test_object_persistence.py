@@ -167,7 +167,7 @@ def test_unserializable_type_is_rejected_only_in_new_directory(
             assert await people.add("ann") == 1
         assert len(warned(caplog, "not_restorable")) == 1
         with monkeypatch.context() as patch:
-            patch.setattr("totora.machines.values.attributes._STATES", {})
+            patch.delattr(People, "__totora_state__")
             patch.setattr("totora.machines.values.attributes.unsupported", lambda hint: [])
             async with started(tmp_path, People()) as (_, people):
                 assert await people.add("ann") == 1

@@ -36,6 +36,8 @@ def outcome_of(plan_of, seed):
     reduce_garbage_collection()
     began_s = time.process_time()
     report = run(plan_of(seed))
+    # The cluster is full of cycles. Without this, it would survive until a full collection, which is rare.
+    gc.collect(1)
     processor_s = time.process_time() - began_s
     if report.failure is None:
         return Outcome(seed, counts=report.counts, processor_s=processor_s)

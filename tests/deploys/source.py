@@ -351,3 +351,6 @@ def loader():
             yield load
         finally:
             sys.modules.pop(MODULE, None)
+            # msgspec and `typing` keep the classes. Their methods refer to the module, and its objects to the whole cluster.
+            for module in modules.values():
+                vars(module).clear()

@@ -1,5 +1,7 @@
 """The generator, the model, the shrinker and the search of the generated deploys."""
 
+import gc
+import weakref
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from functools import partial
@@ -8,13 +10,14 @@ from itertools import count
 import pytest
 
 from tests.deploys import __main__ as command_line
-from tests.deploys import manual, source
+from tests.deploys import hosts, manual, source
 from tests.deploys.deploy import run
 from tests.deploys.edits import EDITS, Edit
 from tests.deploys.model import Failure, Model, compare_indexes
 from tests.deploys.plans import Plan, Release, Step, generate, generate_additive
 from tests.deploys.search import Outcome, search, until
 from tests.deploys.shrink import shrink
+from totora.sim import World
 
 
 def plan_of(first, second, steps=()):
@@ -96,6 +99,20 @@ def test_run_repeats_exactly():
     assert first.failure is None
     assert first.lines == second.lines
     assert +first.counts == {"deploys": 1, "starts": 1, "calls": 1}
+
+
+def test_run_leaves_no_cluster_in_memory(monkeypatch):
+    worlds = []
+
+    def new_world(*arguments, **options):
+        world = World(*arguments, **options)
+        worlds.append(weakref.ref(world))
+        return world
+
+    monkeypatch.setattr(hosts, "World", new_world)
+    assert run(plan_of(["use saving"], [Edit("add field", 9)], STEPS)).failure is None
+    gc.collect()
+    assert [each() for each in worlds] == [None]
 
 
 @pytest.mark.parametrize(

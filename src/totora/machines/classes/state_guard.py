@@ -5,9 +5,9 @@ A class has the check only while one of its objects is guarded, so it costs noth
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Callable
 from typing import Any, Final
+from weakref import WeakKeyDictionary
 
 from ..transactions.indexes.declaration import declarations_in
 from ..transactions.running import RUNNING, running_here
@@ -23,8 +23,8 @@ _ADVICE: Final = {
     "__setattr__": "set it in a method with @command",
 }
 
-_guarded: Final = Counter[type]()
-"""The number of guarded objects of each class."""
+_guarded: Final = WeakKeyDictionary[type, int]()
+"""The number of guarded objects of each class. A node that the simulator kills never removes its guards."""
 
 
 def guard(replica: Replicated, report: Callable[[str], None]) -> None:
@@ -33,7 +33,7 @@ def guard(replica: Replicated, report: Callable[[str], None]) -> None:
     if is_ready_made(kind):
         return
     if not own.guards:
-        _guarded[kind] += 1
+        _guarded[kind] = _guarded.get(kind, 0) + 1
     own.guards = dict.fromkeys(
         (*state_of(kind).attributes, *declarations_in(kind), *own.saved.derived), report
     )

@@ -491,14 +491,17 @@ def _check_changes(kind: str, names: set[str], changes: AttributeChanges) -> Non
             )
 
 
-_STATES: Final[dict[type, StateAttributes]] = {}
+_STATE: Final = "__totora_state__"
+"""Each class keeps its own `StateAttributes`. They refer to the class, so even a weak dictionary would keep it alive."""
 
 
 def state_of(kind: type) -> StateAttributes:
     """The state of a class: all annotated attributes of the class and its bases, except constants. Raises ConfigurationError."""
-    if kind not in _STATES:
-        _STATES[kind] = StateAttributes(kind, getattr(kind, "__totora_changes__", NOTHING_CHANGED))
-    return _STATES[kind]
+    state: StateAttributes | None = kind.__dict__.get(_STATE)  # That of a base class does not count.
+    if state is None:
+        state = StateAttributes(kind, getattr(kind, "__totora_changes__", NOTHING_CHANGED))
+        type.__setattr__(kind, _STATE, state)
+    return state
 
 
 def _owner_of(kind: type, name: str) -> type:
