@@ -5,10 +5,11 @@ from __future__ import annotations
 from itertools import count
 
 import pytest
+from msgspec import Struct
 
 from tests.levels import by_level
 from tests.sqlite.shop import Ledger, PricedLedger
-from totora import CommandFailed, Settings
+from totora import CommandFailed, Settings, evolved
 from totora.sim import Cluster, check_stored_machine
 
 ROWS = "SELECT id, name FROM rows ORDER BY id"
@@ -43,3 +44,28 @@ def test_acknowledged_commands_take_effect_once_in_spite_of_faults(seed):
     assert acknowledged.items() <= dict(rows).items()
     assert len({name for _, name in rows}) == len(rows)
     assert not [name for _, name in rows if name.startswith("bad")]
+
+
+def test_command_gets_a_field_in_a_rolling_upgrade():
+    class Add(Struct):
+        name: str
+
+    @evolved(added={"note": 2})
+    class AddWithNote(Struct):
+        name: str
+        note: str = ""
+
+    def release_with(command_type):
+        def apply(self, command):
+            return command.name
+
+        apply.__annotations__ = {"command": command_type, "return": str}
+        return type("Ledger", (Ledger,), {"apply": apply})
+
+    AddWithNote.__name__ = AddWithNote.__qualname__ = "Add"
+    release = release_with(Add)
+    with Cluster(3, machine=lambda: release()) as cluster:
+        cluster.start()
+        release = release_with(AddWithNote)
+        assert cluster.restart(3).settle().apply(Add("a"), at=1) == "a"
+        cluster.settle()

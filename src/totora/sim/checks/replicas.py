@@ -63,6 +63,15 @@ class _Recorded(NamedTuple):
     checksum: int
 
 
+class _First(NamedTuple):
+    """The first execution of a command. release: the class of that machine."""
+
+    id: NodeId
+    release: type
+    command: str
+    outcome: Plain
+
+
 class Replicas:
     """All state machines in one run, including those of nodes that have ended since.
 
@@ -83,7 +92,7 @@ class Replicas:
         self._nodes = nodes
         self._on_output = on_output
         self._fail = fail
-        self._firsts: dict[int, tuple[NodeId, str, Plain]] = {}
+        self._firsts: dict[int, _First] = {}
         self._earlier: Divergence | None = None
         """The first difference that a restart from an earlier state would have made."""
 
@@ -166,15 +175,16 @@ class Replicas:
         """Compare the result of a command with the result on the first replica that executed it. Raises Divergence."""
         id = next(id for id, newest in self._newest().items() if newest is replica)
         if replica.applied not in self._firsts:
-            self._firsts[replica.applied] = id, repr(command), outcome
+            self._firsts[replica.applied] = _First(id, type(replica.machine), repr(command), outcome)
             self._on_output(msgspec.json.encode(outcome, order="sorted"))
             is_scanned = replica.applied <= SCANNED_COMMANDS or replica.applied.bit_count() == 1
             if is_scanned and isinstance(replica, _Replica):
                 self._scan(id, replica)
             return
-        one, first, expected = self._firsts[replica.applied]
+        one, release, first, expected = self._firsts[replica.applied]
         which = f"command {replica.applied}, {first}"
-        if first != repr(command):
+        # Another release may decode the same command with other fields.
+        if release is type(replica.machine) and first != repr(command):
             error = Divergence(f"node {id} executes {command!r} where node {one} executed {which}")
         elif (where := difference(expected, outcome)) is not None:
             error = Divergence(
