@@ -16,6 +16,7 @@ from totora.errors import ConfigurationError
 from totora.machines.builtin.plain import Counter
 from totora.machines.classes.replicated import Replicated, command, query
 from totora.machines.objects import Objects
+from totora.sim.workloads.key_value import KeyValue
 
 
 class Shop(Store):
@@ -372,6 +373,8 @@ def no_object() -> object:
         ),
         (no_command, "mark a method of an object with @command"),
         (no_object, "5 is no replicated object"),
+        (lambda: Objects(KeyValue()), "KeyValue is a custom state machine.*`machine=`"),  # type: ignore[arg-type]
+        (lambda: Objects([KeyValue()]), "KeyValue is a custom state machine"),  # type: ignore[list-item]
         (lambda: Objects([Store]), "Store is a class: pass an object of this class"),  # type: ignore[list-item]
         (lambda: Objects(Counter()), "<Counter value=0> is one object: pass a list"),  # type: ignore[arg-type]
         (is_dataclass, "Bad is a dataclass: remove @dataclass"),

@@ -97,6 +97,7 @@ def _flat(objects: Iterable[Replicated | Handle]) -> Iterator[Replicated]:
     """The replicated objects in a list of objects. Raises ConfigurationError for anything else."""
     if isinstance(objects, Replicated | Handle):
         raise ConfigurationError(f"{objects!r} is one object: pass a list of objects, objects=[...]")
+    _refuse_state_machine(objects)
     for replica in objects:
         if isinstance(replica, Replicated):
             yield replica
@@ -107,7 +108,17 @@ def _flat(objects: Iterable[Replicated | Handle]) -> Iterator[Replicated]:
         elif isinstance(replica, Handle):
             yield from replica.replicated
         else:
+            _refuse_state_machine(replica)
             raise ConfigurationError(f"{replica!r} is no replicated object: derive its class from Replicated")
+
+
+def _refuse_state_machine(given: object) -> None:
+    kind = given if isinstance(given, type) else type(given)
+    if hasattr(kind, "apply") and not isinstance(given, Iterable):
+        raise ConfigurationError(
+            f"{kind.__name__} is a custom state machine, but only objects can be given here: pass it as "
+            "`machine=` to Node or check_upgrade"
+        )
 
 
 def require_free(replica: Replicated) -> None:
