@@ -1,9 +1,9 @@
-"""`History`: the committed log of a cluster, as far back as a backup and the member with the longest log have it."""
+"""`History`: the committed log of a cluster, as far back as a backup and the members have it."""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator, AsyncIterator
+from collections.abc import AsyncGenerator, AsyncIterator, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from datetime import datetime
 from pathlib import Path
@@ -17,7 +17,7 @@ from ...aio.past import Past, open_past
 from ...aio.remote.diagnosis import format_point
 from ...core.batch import Batch
 from ...errors import Compacted
-from ...types import LogIndex, NodeStatus
+from ...types import LogIndex, NodeId, NodeStatus
 from ..inspection.pairing import batches_before
 from ..support.cluster_options import ClusterOptions
 from ..support.exits import Failed
@@ -33,11 +33,11 @@ class _Member(NamedTuple):
 
 
 class History:
-    """log: that of any node, for the latest entries. member: the one with the longest log."""
+    """log: that of any node, for the latest entries. members: those for the earlier ones, in the order of their logs."""
 
-    def __init__(self, log: Backend, member: _Member | None = None, backup: Past | None = None) -> None:
+    def __init__(self, log: Backend, members: Sequence[_Member] = (), backup: Past | None = None) -> None:
         self._log = log
-        self._member = member
+        self._members = members
         self._backup = backup
 
     async def end(self) -> LogIndex:
@@ -51,18 +51,17 @@ class History:
 
         has_begun: the reader has got those already.
         """
-        member = self._member
         backup = self._backup
-        if backup and member and max(start, backup.first_index) < member.status.first_index:
-            for batch in backup.batches(backup.first_index, backup.last_index):
-                has_begun = True
-                yield batch
-                await asyncio.sleep(0)  # Signals are handled here.
-            start = max(start, backup.last_index + 1)
-        logs = [(self._log, end)]
-        if member is not None:
-            logs.insert(0, (member.log, min(end, member.status.commit_index)))
-        for log, last in logs:
+        logs = [
+            (each.log, each.status.first_index, min(end, each.status.commit_index)) for each in self._members
+        ]
+        for log, first, last in [*logs, (self._log, 0, end)]:
+            if backup and start <= backup.last_index and max(start, backup.first_index) < first:
+                for batch in backup.batches(backup.first_index, backup.last_index):
+                    has_begun = True
+                    yield batch
+                    await asyncio.sleep(0)  # Signals are handled here.
+                start = backup.last_index + 1
             if start <= last and not has_begun:
                 has_begun = True
                 for batch in await batches_before(log, start):
@@ -100,20 +99,34 @@ async def history_of(
     """Raises Failed if the backup does not belong to this cluster, and the errors of `open_past`."""
     statuses = await statuses_of(options, client)
     cluster_id = cluster_id_of(statuses.values())
-    members = [id for id, each in statuses.items() if each.cluster_id == cluster_id]
-    longest = min(members, key=lambda id: statuses[id].first_index)
+    own = {id: each for id, each in statuses.items() if each.cluster_id == cluster_id}
     async with AsyncExitStack() as stack:
-        only_member = replace(options, nodes={longest: options.nodes[longest]})
-        member_client = await stack.enter_async_context(new_client(only_member))
-        stay_at_node(member_client)
-        member = _Member(member_client._backend(), statuses[longest])
+        members: list[_Member] = []
+        for id in _members_to_read(own):
+            only_member = replace(options, nodes={id: options.nodes[id]})
+            member_client = await stack.enter_async_context(new_client(only_member))
+            stay_at_node(member_client)
+            members.append(_Member(member_client._backend(), statuses[id]))
         if backup is None:
-            yield History(client._backend(), member)
+            yield History(client._backend(), members)
             return
         past = stack.enter_context(open_past(backup))
-        history = History(client._backend(), member, past)
-        await _require_same_history(backup, past, member, await history.end())
+        history = History(client._backend(), members, past)
+        end = await history.end()
+        for member in members:
+            await _require_same_history(backup, past, member, end)
         yield history
+
+
+def _members_to_read(statuses: Mapping[NodeId, NodeStatus]) -> list[NodeId]:
+    """The one whose log begins first. If that is cut off or lags, others follow until every member has the rest."""
+    common_first = max(each.first_index for each in statuses.values())
+    found: list[NodeId] = []
+    for id in sorted(statuses, key=lambda id: statuses[id].first_index):
+        found.append(id)
+        if statuses[id].commit_index + 1 >= common_first:
+            break
+    return found
 
 
 async def _require_same_history(file: Path, past: Past, member: _Member, end: LogIndex) -> None:
