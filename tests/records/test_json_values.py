@@ -3,7 +3,7 @@
 import json
 import random
 from dataclasses import dataclass, field
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from decimal import Decimal
 from typing import Any
 from uuid import UUID, uuid4
@@ -58,6 +58,10 @@ def test_the_form_of_a_value(hint, value, text):
         (datetime, '"2026-01-31T14:00:00+02:00"', datetime(2026, 1, 31, 12, tzinfo=UTC)),
         (Point, "[1]", Point(1)),
         (Account, '{"cents": 1}', Account(1)),
+        (float, "1234567890123456800", 1.2345678901234568e18),
+        (set[UUID], f'["{UUID(int=11).hex.upper()}", "{UUID(int=10)}"]', {UUID(int=10), UUID(int=11)}),
+        (frozenset[Point], '[[2], {"x": 1, "y": 0.1}, [2, 0]]', frozenset({Point(1, 0.1), Point(2)})),
+        (dict[Decimal, timedelta], '{"$pairs": [[1.10, "PT60M"]]}', {Decimal("1.10"): timedelta(hours=1)}),
     ],
 )
 def test_other_spellings_are_read(hint, text, value):
@@ -87,6 +91,7 @@ class Ticket:
         (int, "1e30", "Expected `int`"),
         (int, "1" * 30, "64 bits"),
         (float, "1e999", "too large"),
+        (float, "1e-999", "too small"),
         (float, "1e99999999999999999999", "out of range"),
         (str, r'"\ud800"', "surrogates"),
         pytest.param(Any, "[" * 100_000, "too deeply", id="deep"),

@@ -1,11 +1,14 @@
 """A pydantic model that a call or an import accepts is stored as given, and an exported one can be imported."""
 
+import enum
 import json
 import random
+from dataclasses import dataclass
 from datetime import UTC, datetime
 from decimal import Decimal
 from inspect import Parameter, Signature
 from typing import Annotated, Any
+from uuid import UUID
 
 import pydantic
 import pytest
@@ -94,9 +97,13 @@ def generated_model(rng, depth):
 
 
 def called(model, data):
+    return called_with(model, json.dumps(data))
+
+
+def called_with(model, word):
     """The argument that `totora call` sends."""
     signature = Signature([Parameter("value", Parameter.POSITIONAL_OR_KEYWORD)])
-    bound = arguments_of(Callee(None, signature, {"value": model}, None), [json.dumps(data)])
+    bound = arguments_of(Callee(None, signature, {"value": model}, None), [word])
     return copied(bound.arguments["value"])
 
 
@@ -166,6 +173,70 @@ def test_a_value_that_a_validator_changes_is_refused_in_a_call_and_kept_in_an_im
         called(model, {"field": data})
     rows = Rows(model)
     assert rows.exported(rows.added({"field": data}))["value"] == {"field": data}
+
+
+class Size(enum.Enum):
+    SMALL = "small"
+    OTHER = "other"
+
+    @classmethod
+    def _missing_(cls, value):
+        return cls.OTHER
+
+
+@dataclass(frozen=True)
+class Person:
+    name: str
+    initial: str = ""
+
+    def __post_init__(self):
+        object.__setattr__(self, "name", self.name.lower())
+        object.__setattr__(self, "initial", self.name[0])
+
+
+@pytest.mark.parametrize(
+    ("hint", "data", "message"),
+    [
+        (dict[Decimal, int], {"1.0": 1, "1.00": 2}, "equal keys"),
+        (dict[UUID, int], {UUID(int=10).hex: 1, UUID(int=10).hex.upper(): 1}, "equal keys"),
+        (dict[float, int], {"$pairs": [[1, 1], [1.0, 2]]}, "equal keys"),
+        (list[Any], [{"$pairs": [[1, 1], [True, 2]]}], r"equal keys.*\$\[0\]"),
+        (Size, "smal", 'change it to "other"'),
+        (dict[Size, int], {"smal": 1}, 'change it to "other"'),
+        (set[Size], ["other", "smal"], 'change it to \\["other"\\]'),
+        (list[Person], [{"name": "Ann"}], r'change it to "ann".*\$\[0\].name'),
+        (frozenset[Person], [{"name": "ann", "initial": "b"}], "change it to"),
+    ],
+)
+def test_a_value_that_decoding_changes_is_refused(hint, data, message):
+    with pytest.raises(ValueError, match=message):
+        called(hint, data)
+    with pytest.raises(Failed, match=message):
+        Rows(hint).added(data)
+
+
+def test_decoding_may_fill_a_field_but_not_revert_an_edit():
+    rows = Rows(frozenset[Person])
+    line = rows.exported(rows.added([{"name": "bob"}, {"name": "ann"}]))
+    assert line["value"] == [{"name": "ann", "initial": "a"}, {"name": "bob", "initial": "b"}]
+    assert rows.exported(rows.imported(line)) == line
+    line["value"][0]["name"] = "Ann"
+    with pytest.raises(Failed, match="change it to"):
+        rows.imported(line)
+
+
+def test_another_spelling_of_a_url_is_accepted():
+    model = pydantic.create_model("Link", url=(pydantic.AnyUrl | None, ...))
+    assert str(called(model, {"url": "HTTPS://Example.org/a"}).url) == "https://example.org/a"
+
+
+@pytest.mark.parametrize("word", ["1e400", "1" * 30, "1e99999999999999999999"])
+def test_a_number_is_text_only_for_a_parameter_that_takes_no_such_number(word):
+    assert called_with(str | None, word) == word
+    assert called_with(int | str, "1.5") == "1.5"
+    for hint in Any, int | float | str:
+        with pytest.raises(ValueError, match=r"too large|64 bits|out of range"):
+            called_with(hint, word)
 
 
 class Note(BaseModel):

@@ -142,4 +142,6 @@ def read_number(number: int | Decimal, kinds: Container[type[mi.Type]]) -> int |
         raise ValueError("an integer has at most 64 bits")
     if not math.isfinite(value := float(Decimal(number))):
         raise ValueError("the number is too large for a float")
+    if number and not value:
+        raise ValueError("the number is too small for a float")
     return value

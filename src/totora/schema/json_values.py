@@ -4,19 +4,23 @@ Records are objects, collections are arrays, and times, UUIDs and decimals are t
 that begins with `$`, see `json_scalars`.
 
 Reading only reshapes the data into its MessagePack form. The usual decoder then checks it, so that a type means here what it
-means in the log.
+means in the log. Decoding may run code of the user, and joins equal keys. So the value is then written again, and must mean what
+was given.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping
+from contextlib import suppress
+from datetime import date, time, timedelta
 from decimal import Decimal
 from difflib import get_close_matches
 from enum import Enum, auto
-from functools import cached_property
+from functools import cached_property, partial
 from hashlib import blake2b
 from typing import Any, Final, TypeAlias
+from uuid import UUID
 
 import msgspec
 from msgspec import UNSET
@@ -25,7 +29,7 @@ from msgspec import inspect as mi
 from .decoding import checking_decoder_of, decoder_of, validating_decoder_of
 from .defaults import default_of, is_constant
 from .evolution import evolution_of
-from .field_types import as_text
+from .field_types import as_text, field_type
 from .json_scalars import (
     MARKS,
     PAIRS,
@@ -39,7 +43,7 @@ from .json_scalars import (
     write_untyped,
 )
 from .models import UNSET_KEY, first_names
-from .type_info import ModelType, RecordInfo, class_of, fields_of, type_info, walk
+from .type_info import ModelType, RecordInfo, TextType, class_of, fields_of, type_info, walk
 
 _Convert: TypeAlias = Callable[[Any], Any]
 
@@ -50,6 +54,14 @@ _SETS: Final = (mi.SetType, mi.FrozenSetType)
 _BYTES: Final = (mi.BytesType, mi.ByteArrayType, mi.MemoryViewType)
 _UNTYPED: Final = (mi.AnyType, mi.CustomType, mi.RawType)
 _INTEGER: Final = re.compile(r"0|-?[1-9][0-9]{0,19}")
+_SPELLED_TYPES: Final[dict[type, type]] = {
+    mi.DateType: date,
+    mi.TimeType: time,
+    mi.TimeDeltaType: timedelta,
+    mi.UUIDType: UUID,
+    mi.DecimalType: Decimal,
+}
+"""The types whose values have several spellings, which `_Place.read` leaves as they are."""
 
 
 class _Purpose(Enum):
@@ -95,15 +107,26 @@ class JsonForm:
 
         validate: refuse pydantic models that their validators refuse or change. Stored models have passed them before.
         """
-        return _checked(self._validating if validate else self._decode, self.packed(data))
+        value = _checked(self._validating if validate else self._decode, self.packed(data))
+        self.require_same(data, self.to_json(value))
+        return value
 
     def packed(self, data: Any) -> bytes:
-        """The first half of `from_json`, which gives MessagePack."""
+        """The first step of `from_json`, which gives MessagePack."""
         return bytes(_checked(lambda each: _PACK(self._exact.read(each)), data))
 
     def unpacked(self, packed: bytes) -> Any:
-        """The second half."""
+        """The second step."""
         return _checked(self._decode, packed)
+
+    def require_same(self, data: Any, written: Any) -> None:
+        """The last step: raise ValueError if decoding has changed the data. written: `to_json` of the decoded value."""
+        _checked(partial(self._exact.require_same, data), written)
+
+    def takes_numbers(self, *, are_integers: bool) -> bool:
+        """Whether the type allows numbers with a fraction, or else integers."""
+        kinds = (*_UNTYPED, mi.FloatType, mi.IntType) if are_integers else (*_UNTYPED, mi.FloatType)
+        return any(isinstance(each, kinds) for each in members_of(self._info))
 
     def check_models(self, packed: bytes) -> None:
         """Raise ValueError if the validators of a pydantic model in the result of `packed` refuse it."""
@@ -207,6 +230,7 @@ class _Place:
         self._item = self._key = self._value = self if self._is_untyped else None
         self._items: list[_Place] | None = None
         self._records: dict[type, _Record] = {}
+        self._parse_text = next(filter(None, map(_text_parser, members)), None)
         for info in members:
             if isinstance(info, RecordInfo):
                 self._records[dict if isinstance(info, mi.TypedDictType) else class_of(info)] = places.record(
@@ -308,14 +332,39 @@ class _Place:
         return data
 
     def _read_object(self, data: dict[str, Any]) -> Any:
+        if (record := self._record_of(data)) is not None:
+            return record.read(data)
+        if (pairs := self._pairs_of(data)) is not None:
+            return self._read_pairs(pairs)
+        ((mark, inner),) = data.items()
+        return read_marked(mark, inner)
+
+    def _mark_of(self, data: dict[str, Any]) -> str | None:
         mark = next(iter(data)) if len(data) == 1 else ""
-        if mark in MARKS and not any(mark in each.places for each in self._objects):
-            return self._read_pairs(_pairs_in(data[mark])) if mark == PAIRS else read_marked(mark, data[mark])
-        if self._objects:
-            return _tagged(self._objects, data.get(self._objects[0].tag_field or "", UNSET)).read(data)
+        return mark if mark in MARKS and not any(mark in each.places for each in self._objects) else None
+
+    def _record_of(self, data: Any) -> _Record | None:
+        """None: the data is no record."""
+        if type(data) is list and self._arrays:
+            return _tagged(self._arrays, data[0] if data else UNSET)
+        if type(data) is dict and self._objects and self._mark_of(data) is None:
+            return _tagged(self._objects, data.get(self._objects[0].tag_field or "", UNSET))
+        return None
+
+    def _pairs_of(self, data: Any) -> Iterable[Any] | None:
+        """The keys and values of data that is no record; None: it is no dictionary."""
+        if type(data) is not dict:
+            return None
+        if (mark := self._mark_of(data)) is not None:
+            return _pairs_in(data[mark]) if mark == PAIRS else None
         if self._key is None or not self._key._has_integer_keys():
-            return self._read_pairs(data.items())
-        return self._read_pairs((int(key) if _INTEGER.fullmatch(key) else key, data[key]) for key in data)
+            return data.items()
+        return ((int(key) if _INTEGER.fullmatch(key) else key, data[key]) for key in data)
+
+    def _place_at(self, index: int) -> _Place:
+        """That of an item of an array."""
+        places = self._items or ()
+        return places[index] if index < len(places) else self._item or self._untyped
 
     def _read_pairs(self, pairs: Iterable[Any]) -> msgspec.Raw:
         found, items = set[bytes](), bytearray()
@@ -331,18 +380,122 @@ class _Place:
         return msgspec.Raw(b"\xdf" + len(found).to_bytes(4) + items)
 
     def _read_array(self, data: list[Any]) -> Any:
-        if self._arrays:
-            return _tagged(self._arrays, data[0] if data else UNSET).read_array(data)
+        if (record := self._record_of(data)) is not None:
+            return record.read(record.by_name(data))
         # Each item is packed at once, so that the data is not in memory twice.
-        places, items = self._items or (), bytearray(_array_head(len(data)))
+        items = bytearray(_array_head(len(data)))
         for index, item in enumerate(data):
             try:
-                items += _PACK(
-                    (places[index] if index < len(places) else self._item or self._untyped).read(item)
-                )
+                items += _PACK(self._place_at(index).read(item))
             except (ValueError, _Invalid) as error:
                 raise _within(f"[{index}]", error) from None
         return msgspec.Raw(items)
+
+    # -- comparing
+
+    def require_same(self, given: Any, written: Any) -> None:
+        """Raises ValueError, _Invalid unless both mean the same. A field that is not given may have any value."""
+        if given == written:
+            return
+        for step, place, given_part, written_part in self._parts(given, written):
+            try:
+                place.require_same(given_part, written_part)
+            except (ValueError, _Invalid) as error:
+                raise _within(step, error) from None
+
+    def _parts(self, given: Any, written: Any) -> Iterator[_Part]:
+        """The parts that must be the same. Raises ValueError if the two differ apart from those."""
+        record = self._record_of(given)
+        if record is not self._record_of(written):
+            raise _changed(written)
+        if record is not None:
+            yield from record.parts(given, written)
+        elif type(given) is list and type(written) is list:
+            yield from self._parts_of_arrays(given, written)
+        elif (pairs := self._pairs_of(given)) is not None:
+            yield from self._parts_of_maps(list(pairs), written)
+        elif self._scalar(given) != self._scalar(written):
+            raise _changed(written)
+
+    def _parts_of_arrays(self, given: list[Any], written: list[Any]) -> Iterator[_Part]:
+        if self._is_set:
+            if not self._place_at(0)._are_same_members(given, written):
+                raise _changed(written)
+            return
+        if len(given) != len(written):
+            raise _changed(written)
+        for index, item in enumerate(given):
+            yield f"[{index}]", self._place_at(index), item, written[index]
+
+    def _parts_of_maps(self, given: list[Any], written: Any) -> Iterator[_Part]:
+        found = self._pairs_of(written)
+        if found is None:
+            raise _changed(written)
+        pairs = list(found)
+        if len(pairs) != len(given):
+            raise ValueError(f"{_changed(written)}, and no equal keys")
+        for (key, value), (written_key, written_value) in zip(given, pairs, strict=True):
+            step = f"[{key!r:.40}]"
+            yield step, self._key or self._untyped, key, written_key
+            yield step, self._value or self._untyped, value, written_value
+
+    def _are_same_members(self, given: list[Any], written: list[Any]) -> bool:
+        """For the members of a set, which have this place. They may be given in any order, and twice."""
+        positions: dict[Hashable, list[int]] = {}
+        for position, member in enumerate(written):
+            positions.setdefault(self.summary(member), []).append(position)
+        found: set[int] = set()
+        for member in given:
+            candidates = positions.get(self.summary(member), ())
+            same = [each for each in candidates if self._is_same(member, written[each])]
+            if not same:
+                return False
+            found.update(same)
+        return len(found) == len(written)
+
+    def _is_same(self, given: Any, written: Any) -> bool:
+        try:
+            self.require_same(given, written)
+        except (ValueError, _Invalid):
+            return False
+        return True
+
+    def summary(self, data: Any) -> Hashable:
+        """It is equal for members of a set that are the same, so that not all pairs of them must be compared."""
+        if (record := self._record_of(data)) is not None:
+            return record.summary(data)
+        if type(data) is not list:
+            return self._scalar(data)
+        items = (self._place_at(index).summary(item) for index, item in enumerate(data))
+        return frozenset(items) if self._is_set else tuple(items)
+
+    def _scalar(self, data: Any) -> Any:
+        """A single value, whichever spelling it has."""
+        value = self.read(data)
+        if type(value) is int and mi.FloatType in self._kinds and mi.IntType not in self._kinds:
+            value = float(value)
+        if self._parse_text is not None:
+            with suppress(ValueError):  # It belongs to another member of the union.
+                value = self._parse_text(value)
+        is_nan = value.is_nan() if isinstance(value, Decimal) else value != value
+        return ("NaN", str(value)) if is_nan else value
+
+
+_Part: TypeAlias = tuple[str, _Place, Any, Any]
+"""The step to a part of a value, its place, and how it was given and written."""
+
+
+def _text_parser(info: mi.Type) -> _Convert | None:
+    """None: the type has no values with several spellings as text."""
+    if isinstance(info, TextType):
+        parse: _Convert = field_type(info.cls, use_enum_values=False).parse
+        return lambda text: as_text(parse(text))
+    kind = _SPELLED_TYPES.get(type(info))
+    return None if kind is None else partial(msgspec.convert, type=kind)
+
+
+def _changed(written: Any) -> ValueError:
+    return ValueError(f"its type would change it to {dump(written).decode():.60}: give a value that it keeps")
 
 
 def _pairs_in(data: Any) -> list[Any]:
@@ -444,11 +597,30 @@ class _Record:
                 place = self.places[field.encode_name]
                 found[field.encode_name] = place.read(place.write(_default(field)))
 
-    def read_array(self, data: list[Any]) -> Any:
+    def by_name(self, data: dict[str, Any] | list[Any]) -> dict[str, Any]:
+        """The fields in either form of the record."""
+        if isinstance(data, dict):
+            return data
         names = [*([self.tag_field] if self.tag_field else ()), *(each.encode_name for each in self._fields)]
         if len(data) > len(names):
             raise ValueError(f"{self._kind.__name__} has {len(names)} items, not {len(data)}")
-        return self.read(dict(zip(names, data, strict=False)))
+        return dict(zip(names, data, strict=False))
+
+    def parts(self, given: Any, written: Any) -> Iterator[_Part]:
+        """The fields that are given. Raises ValueError if one is lost."""
+        written_fields = self.by_name(written)
+        for name, inner in self.by_name(given).items():
+            if name not in self.places:  # The tag, or the list of unset fields.
+                continue
+            if name not in written_fields:
+                raise _changed(written)
+            yield f".{name:.60}", self.places[name], inner, written_fields[name]
+
+    def summary(self, data: Any) -> Hashable:
+        """Of the required fields, because the others may be left out."""
+        fields = self.by_name(data)
+        names = (each.encode_name for each in self._fields if each.required)
+        return tuple(self.places[name].summary(fields.get(name)) for name in names)
 
 
 def _default(field: mi.Field) -> Any:

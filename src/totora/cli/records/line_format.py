@@ -133,8 +133,8 @@ class LineFormat:
         except ValueError:
             return None
 
-    def read(self, number: int, data: dict[str, Any]) -> Line:
-        """Raises ValueError, and the errors of `Source.encode`."""
+    def read(self, number: int, text: str, data: dict[str, Any]) -> Line:
+        """data: the parsed text, from which this takes the value. Raises ValueError, and the errors of `Source.encode`."""
         source, form = self.source, self.source.form
         if unknown := [name for name in data.keys() - self._fields if not _is_absent(name, data[name])]:
             raise ValueError(
@@ -149,6 +149,10 @@ class LineFormat:
         packed = _converted("value", form.packed, _taken(data, "value"))
         value = _converted("value", form.unpacked, packed)
         stored, digest = source.encode(key, value, self._version), form.digest(value)
+        written = form.to_json(value)
+        del value  # The text is parsed again for the same reason.
+        _converted("value", partial(form.require_same, parse(text)["value"]), written)
+        del written
         if self._is_set:
             key = stored = self._member(data.get("encoded"), digest) or stored
         exported, is_from_here = self._stamp(data.get("exported"), key)
@@ -246,7 +250,7 @@ class Formats(dict[Source, LineFormat]):
             data = parse(text)
             if type(data) is not dict:
                 raise ValueError("it is no JSON object")
-            return self._format_of(data).read(number, data)
+            return self._format_of(data).read(number, text, data)
         except MemoryError:
             raise Failed(f"line {number:,}: there is not enough memory for its value") from None
         except (ValueError, RaftError) as error:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 from inspect import BoundArguments, Parameter, Signature
@@ -29,6 +30,9 @@ class Callee(NamedTuple):
     hints: dict[str, Any]
     returns: Any
 
+
+_NUMBER: Final = re.compile(r"(?:0|[1-9][0-9]*)(?:\.[0-9]+)?(?:[eE][-+]?[0-9]+)?")
+"""A number of JSON without a sign."""
 
 _VALUE: Final = object()
 """Stands for the type of the values of an object."""
@@ -128,9 +132,15 @@ def _value_of(text: str, form: JsonForm) -> Any:
     try:
         return form.from_json(parse(text), validate=True)
     except ValueError as error:
-        if text.lstrip().startswith(("{", "[", '"', "-")) or text.strip() == "null":
+        if _is_meant_as_json(text.strip(), form):
             raise
         try:
             return form.from_json(text, validate=True)
         except ValueError as as_text:
             raise (as_text if "is not JSON" in str(error) else error) from None
+
+
+def _is_meant_as_json(word: str, form: JsonForm) -> bool:
+    if _NUMBER.fullmatch(word):
+        return form.takes_numbers(are_integers=word.isdecimal())
+    return word.startswith(("{", "[", '"', "-")) or word == "null"
