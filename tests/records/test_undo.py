@@ -36,6 +36,7 @@ from totora.aio.past import open_past
 from totora.aio.points import find_point
 from totora.cli.records import batching, undoing
 from totora.cli.records.cluster import Cluster
+from totora.cli.records.importing import Import
 from totora.core.batch import Kind
 from totora.core.rules import Rule
 from totora.machines.effects import unchanged_keys
@@ -351,7 +352,7 @@ def test_interrupted_undo_continues_and_keeps_writes_in_between(site, monkeypatc
         patch.setattr(Cluster, "undo", interrupted)
         patch.setattr("totora.cli.support.ctrl_c.received", set())
         site.run("undo", bad, "--write", code=130)
-    assert numbers(site) == {"a": 1, "b": 1, "c": 2, "d": 2}
+    assert numbers(site) == {"a": 1, "b": 2, "c": 2}
     put(site, a=5)
     undo(site, bad, "--write")
     assert numbers(site) == {"a": 5, "b": 1, "c": 1}
@@ -418,11 +419,91 @@ def test_equal_change_in_place_is_a_possible_conflict(site, monkeypatch, is_time
     assert "! Book.records[1] was possibly written later, by " in said
     assert "+ Book.records[3]" in said, "no command can fetch a missing row"
     assert "2 conflicts" in said
-    assert "records[1] was possibly written later" in site.undo(at, f"--until={bad}", "--dry-run").stdout
+    imported = site.undo(at, f"--until={bad}", "--dry-run")
+    assert "records[2] was written later" in imported.stdout
+    assert "later commands have fetched 1 row" in imported.stderr
     undo(site, bad, "--write", "--conflicts=keep")
     assert [number for _, _, number in site.book.all.wait()[:3]] == [2, 2, 1]
     undo(site, bad, "--write", "--conflicts=keep-written")
     assert [number for _, _, number in site.book.all.wait()[:3]] == [1, 2, 1]
+
+
+@pytest.mark.parametrize("fetched_max", [1, 100])
+def test_import_returns_rows_that_were_only_fetched(site, monkeypatch, fetched_max):
+    async def after_a_read(*arguments, method=Import.write):
+        await site.book.do(reads)
+        return await method(*arguments)
+
+    monkeypatch.setattr(unchanged_keys, "FETCHED_MAX", fetched_max)
+    monkeypatch.setattr(Import, "write", after_a_read)
+    reads = [("read", "records", key, 0) for key in (1, 2)]
+    at = do(site, ("put", "records", 1, 1), ("put", "records", 2, 1))
+    site.book.set_all.wait(9)
+    bad = site.index()
+    do(site, *reads)
+    said = site.undo(at, f"--until={bad}").stderr
+    assert site.book.all.wait()[:2] == [("records", 1, 1), ("records", 2, 1)]
+    assert "later commands have fetched 2 rows" in said
+    assert "totora undo" in said
+
+
+def test_scans_of_a_table_are_one_item_for_each_row_that_existed(site, monkeypatch):
+    """Otherwise the time of a plan would grow with the product of rows and scans."""
+
+    def scan():
+        return do(site, ("read", "records", 1, 0), ("read", "records", 2, 0))
+
+    monkeypatch.setattr(unchanged_keys, "FETCHED_MAX", 1)
+    do(site, *(("put", "records", key, 1) for key in (1, 2, 3)))
+    early = do(site, ("put", "records", 4, 1))
+    scan()
+    bad = do(site, ("put", "records", 1, 2), ("pop", "records", 3, 0))
+    scans = [scan() for _ in range(3)]
+    later = {each["key"]: each.get("later") for each in undo(site, bad, code=1)["record"]}
+    item = {"entry": scans[0], "command": "Book.do", "possibly": True, "number": 3, "last": scans[-1]}
+    assert later == {1: [item], 3: None}
+    said = site.run("undo", early, bad, code=1).stdout
+    assert (
+        f"[1] was possibly written later, by 3 calls of Book.do in entries {scans[0]} to {scans[-1]}" in said
+    )
+    assert "[4] was possibly written later, by 4 calls of Book.do" in said
+
+
+def test_fetch_that_is_newer_than_the_plan_does_not_stop_keep_written(site):
+    bad = do(site, ("put", "records", 1, 1), ("put", "records", 2, 1))
+    do(site, ("read", "records", 1, 0))
+    command = printed_command(site.run("undo", bad, code=1))
+    do(site, ("read", "records", 2, 0))
+    assert invoke(*command, "--conflicts=keep-written").exit_code == 0
+    assert site.book.all.wait() == [("last", 0, 0)]
+
+
+def test_conflict_with_an_undone_entry_names_its_remedy(site):
+    put(site, a=1)
+    first = do(site, ("clear", "numbers", 0, 0))
+    put(site, b=1)
+    second = do(site, ("clear", "numbers", 0, 0))
+    undo(site, second, "--write")
+    assert "even if they are undone already" in site.run("undo", first, "--write", code=1).stderr
+    undo(site, first, second, "--write")
+    assert numbers(site) == {"a": 1, "b": 1}
+
+
+def test_no_transaction_leaves_a_row_above_its_counter(site, monkeypatch):
+    async def observed(*arguments, method=Cluster.undo):
+        changed = await method(*arguments)
+        states.append((await site.book.all(), await site.prices.size()))
+        return changed
+
+    first = do(site, ("put", "last", 0, 1), ("put", "numbers", 1, 1))
+    site.prices.put.wait("1", 1)
+    monkeypatch.setattr(batching, "CHANGES_MAX", 1)
+    monkeypatch.setattr(Cluster, "undo", observed)
+    states = []
+    done = undo(site, first, site.index(), "--write")["summary"][0]["entries"]
+    undo(site, *done, "--write")
+    assert len(states) == 6
+    assert [each for each in states if ("last", 0, 0) in each[0]] == [([("last", 0, 0)], 0)]
 
 
 def test_failed_undo_with_a_ready_made_object_has_written_nothing(site, monkeypatch):
@@ -564,6 +645,8 @@ def test_wrong_selection_is_refused(site):
         site.run("undo", *words, code=2)
     for words in (1,), (bad, 1), (bad + 1,), (bad, "--command=typo"), (f"--from={bad + 5}", f"--to={bad}"):
         assert "nothing was written" in site.run("undo", *words, "--write", code=1).stderr
+    for right, wrong in ("--command=do", "--command=typo"), ("--object=Book", "--object=typo"):
+        assert "'typo'" in site.run("undo", bad, right, wrong, "--write", code=1).stderr
     assert numbers(site) == {"a": 1}
 
 
@@ -644,6 +727,37 @@ def test_keys_get_their_former_expiry_also_without_transactional_classes():
             assert [(each["key"], each["value"], each["ttl_s"] <= 3_600) for each in site.records()] == [
                 ("long", "a", True)
             ]
+
+
+def small_dictionary():
+    return Service(*only_ready_made(), settings=Settings(entry_max_bytes=2_000))
+
+
+def small_dictionary_and_book():
+    return Service(*only_ready_made(), Book(), settings=Settings(entry_max_bytes=2_000))
+
+
+@pytest.mark.parametrize("has_book", [False, True])
+def test_value_that_cannot_be_sent_is_refused_before_any_write(has_book):
+    def make():
+        return [*only_ready_made(), Book()] if has_book else only_ready_made()
+
+    service = small_dictionary_and_book if has_book else small_dictionary
+    with running(make, entry_max_bytes=2_000, execute_on="all") as site:
+        site.words = (site.words[0], f"--objects={__name__}:{service.__name__}", site.words[2])
+        prices = site.objects[0]
+        prices.put.wait("m", "g" * 1_200)
+        first = site.index() + 1
+        prices.put.wait("a", "bad")
+        prices.put.wait("m", "b" * 1_200)
+        entries = f"{first}-{site.index()}"
+        assert 'prices["m"] cannot return' in site.run("undo", entries, "--write", code=1).stderr
+        assert prices.get.wait("a") == "bad"
+        if not has_book:  # Otherwise only an entry shows that every node executes the commands.
+            assert 'prices["m"] cannot return' in site.run("undo", entries, code=1).stderr
+        prices.put.wait("m", "g" * 1_200)
+        undo(site, entries, "--write", "--conflicts=keep")
+        assert prices.get.wait("a") is None
 
 
 def test_plan_shows_a_change_of_the_expiry(site):

@@ -29,7 +29,7 @@ from ..support.options import INDEX
 from ..support.points import backup_option, point_option
 from ..support.progress import Progress
 from ..support.running import new_client, run, why_failed
-from ..support.text import count
+from ..support.text import count, escape
 from ..support.user_code import import_named, objects_in, objects_option
 
 _WORDS: Final = "totora.undo.words"
@@ -86,7 +86,7 @@ def _parse_ranges(
     "--seen",
     type=INDEX,
     metavar="N",
-    help="The last entry that your plan has read. A conflict that is newer is not overwritten.",
+    help="The last entry that your plan has read. A record that was assigned or deleted after it is not overwritten.",
 )
 @click.option("--write", is_flag=True, help="Make the changes. Without it, only the plan is shown.")
 @cluster_options(30.0)
@@ -113,7 +113,8 @@ def undo(
     process holds the whole state, as with totora state.
 
     --json: objects whose kind is calls, record, lasting, warning, and finally summary. A record has action, object, attribute,
-    key or member, before and after, with a new expiry ttl_s, and with a conflict later or duplicate.
+    key or member, before and after, with a new expiry ttl_s, and with a conflict later or duplicate. An item of later with
+    number and last stands for several calls that have fetched the whole table.
     """
     if bool(ranges) == (first is not None) or (ranges and last is not None):
         raise click.UsageError("give either the indexes of the entries, or --from and possibly --to")
@@ -152,9 +153,11 @@ def undo(
             sys.stdout.flush()
             transactions = sum(1 for _ in work.transactions())
             refusal = _why_refused(work, resolution)
-            if write and refusal is None:
+            will_write = write and refusal is None
+            await work.require_room(is_dry_run=not will_write)
+            if will_write:
                 await _write(work)
-            report.summary(transactions, is_written=write and refusal is None)
+            report.summary(transactions, is_written=will_write)
             command = _command_to_write(words, end if is_open else None, later.index)
             if refusal is not None:
                 print(f"to write this plan, add your choice to: {command}", file=sys.stderr)
@@ -197,6 +200,8 @@ async def _read_history(whole: Objects, plan: Plan, history: History, mistake: M
     _require_complete(later)
     if not later.undone:
         raise Failed("no call matches: totora log shows the calls with their indexes")
+    for name in mistake.unused_names():
+        raise Failed(f"no call matches {escape(repr(name))}: totora log shows the calls with their names")
     for first, last in mistake.unused_ranges():
         entries = f"entry {first:,} is" if first == last else f"the entries {first:,} to {last:,} are"
         raise Failed(f"{entries} no matching call: totora log shows the calls with their indexes")
@@ -226,8 +231,8 @@ def _why_refused(work: Undo, resolution: Resolution | None) -> str | None:
         )
     if work.conflicts and resolution is None:
         return (
-            f"other entries have written or possibly written {count(work.conflicts, 'record')} since: undo those too, or choose "
-            "--conflicts keep, keep-written or overwrite"
+            f"other entries have written or possibly written {count(work.conflicts, 'record')} since: give those entries too, "
+            "even if they are undone already, or choose --conflicts keep, keep-written or overwrite"
         )
     return None
 

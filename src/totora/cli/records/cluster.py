@@ -15,7 +15,7 @@ from ...aio.api.backend import Backend
 from ...aio.client import Client, only_this_node, stay_at_node
 from ...config import SECONDS_MAX, decimal_host
 from ...core.rules import Rule
-from ...errors import ConfigurationError, InvalidRequest, RaftError
+from ...errors import ConfigurationError, InvalidRequest, RaftError, VersionTooNew
 from ...machines.objects import Objects
 from ...machines.program.records.exports import PIECE_BYTES, Page
 from ...machines.program.records.records import Description
@@ -33,6 +33,8 @@ from .plan import Write
 
 UPLOAD_ATTEMPTS_MAX: Final = 5
 """A new leader lacks the pieces that the previous one has got."""
+
+PIECES_NEED: Final = "that needs a leader that executes the commands, and an upgrade that is finalized"
 
 _END_S: Final = 1.0
 """The timeout for telling a node that an export has ended. Without that, the node frees it later."""
@@ -128,8 +130,7 @@ class Cluster:
         """That query came with the same release as the undo."""
         return self._has_undo
 
-    def may_take_pieces(self) -> bool:
-        """Like `require_pieces`, without an entry. Only `has_catalog` makes that certain."""
+    def _may_take_pieces(self) -> bool:
         has_rules = all(
             each.upgrade and each.upgrade.rules_in_force >= Rule.LARGE_IMPORTS
             for each in self._statuses.values()
@@ -306,9 +307,15 @@ class Cluster:
             found += await self._records.holders(source.name, tuple(values[len(found) :]))
         return found
 
-    async def require_pieces(self) -> None:
-        """Raises InvalidRequest or VersionTooNew unless the cluster takes records in pieces. It appends an entry."""
-        await self._records.write_piece(token_bytes(16), 0, b"", True)
+    async def why_no_pieces(self, *, is_dry_run: bool) -> str | None:
+        """None: the cluster takes records in pieces. A dry run appends no entry, so only `has_catalog` makes that certain."""
+        if is_dry_run:
+            return None if self._may_take_pieces() else PIECES_NEED
+        try:
+            await self._records.write_piece(token_bytes(16), 0, b"", True)
+        except (InvalidRequest, VersionTooNew) as error:
+            return str(error)
+        return None
 
     async def write(
         self, changes: Sequence[tuple[Source, Record, bytes | None]], *, is_forced: bool, piece_bytes: int = 0

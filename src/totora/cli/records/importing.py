@@ -17,7 +17,7 @@ from ...types import LogIndex
 from ..support.exits import Failed
 from ..support.text import escape
 from .batching import batches, record_bytes, room_bytes, writes_bytes
-from .cluster import Cluster
+from .cluster import PIECES_NEED, Cluster
 from .history import NEEDS_BACKUP, History, history_of
 from .later_changes import LaterChanges
 from .line_format import Formats, Line
@@ -31,8 +31,6 @@ BATCH_BYTES_MAX: Final = 256 << 10
 
 ATTEMPTS_MAX: Final = 5
 """How often a record is sent while others write it again with equal values."""
-
-_PIECES_NEED: Final = "that needs a leader that executes the commands, and an upgrade that is finalized"
 
 
 @dataclass(frozen=True)
@@ -116,19 +114,12 @@ class Import:
         if self.past is not None or not self.counts[Outcome.CONFLICT]:  # Otherwise the plan lacks some lines.
             for write, why in self._unique.remove_duplicates():
                 self._leave_out(write, why)
-        if self._too_large is not None and (refusal := await self._why_no_pieces()):
+        if self._too_large is not None and (
+            refusal := await self._cluster.why_no_pieces(is_dry_run=self._choices.is_dry_run)
+        ):
             raise Failed(
                 f"{self._too_large}; it cannot be sent in pieces ({refusal}): remove it, or use totora restore"
             )
-
-    async def _why_no_pieces(self) -> str | None:
-        if self._choices.is_dry_run:  # It appends nothing to the log.
-            return None if self._cluster.may_take_pieces() else _PIECES_NEED
-        try:
-            await self._cluster.require_pieces()
-        except (InvalidRequest, VersionTooNew) as error:
-            return str(error)
-        return None
 
     def notes(self) -> Iterator[str]:
         """What the user should know after the check."""
@@ -136,7 +127,7 @@ class Import:
             yield from self.past.notes()
         yield from (f"warning: {each}" for each in self._unique.warnings())
         if self._too_large is not None and self._choices.is_dry_run and not self._cluster.has_catalog:
-            yield f"warning: {self._too_large}; it was not checked whether it can be sent in pieces: {_PIECES_NEED}"
+            yield f"warning: {self._too_large}; it was not checked whether it can be sent in pieces: {PIECES_NEED}"
 
     async def _note_point(self, line: Line) -> None:
         until = self._choices.until
@@ -261,7 +252,7 @@ class Import:
 
     async def write(self, progress: Callable[[float], None]) -> None:
         """Write the planned records, one batch after the other. Raises Failed if one has changed since its check."""
-        for groups in batches(self._unique.groups(), writes_bytes, self._batch_bytes, len):
+        for groups in batches(self._unique.groups(self._plan.writes()), writes_bytes, self._batch_bytes, len):
             if self.past is not None:
                 await self._follow(self.past.later, History(self._cluster.log))
                 for write in filter(self.past.is_overtaken, chain.from_iterable(groups)):

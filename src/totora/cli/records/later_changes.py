@@ -49,7 +49,8 @@ from ..inspection.pairing import EffectsOfCalls
 from ..support.text import escape
 from .history import History
 from .mistake import Mistake
-from .touches import Calls, Touch, Touches
+from .scans import Calls
+from .touches import Touch, Touches
 
 MIGRATION: Final = "a migration"
 UNDO: Final = f"{RECORDS}.undo"
@@ -74,8 +75,13 @@ class Tally(dict[str, Calls]):
     """Calls by their command."""
 
     def add(self, command: str, entry: LogIndex) -> None:
-        known = self.get(command, Calls(command, 0, entry, entry))
-        self[command] = Calls(command, known.number + 1, min(known.first, entry), max(known.last, entry))
+        self.add_calls(Calls(command, 1, entry, entry))
+
+    def add_calls(self, calls: Calls) -> None:
+        known = self.get(calls.command, calls._replace(number=0))
+        first = min(known.first, calls.first)
+        last = max(known.last, calls.last)
+        self[calls.command] = Calls(calls.command, known.number + calls.number, first, last)
 
 
 def entries_text(calls: Calls) -> str:

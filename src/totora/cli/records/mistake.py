@@ -24,6 +24,8 @@ class Mistake:
     objects: Collection[str] = ()
     commands: Collection[str] = ()
     _used: set[tuple[LogIndex, LogIndex | None]] = field(default_factory=set, init=False)
+    _used_objects: set[str] = field(default_factory=set, init=False)
+    _used_commands: set[str] = field(default_factory=set, init=False)
 
     @property
     def first(self) -> LogIndex:
@@ -45,7 +47,17 @@ class Mistake:
             return False
         found = [(first, last) for first, last in self.ranges if first <= index <= (last or index)]
         self._used.update(found)
+        if found:
+            self._used_objects.add(owner)
+            self._used_commands.add(command)
         return bool(found)
+
+    def unused_names(self) -> list[str]:
+        """The objects and commands of which `includes` has found no call, as with a typo."""
+        objects = [
+            name for name in self.objects if not any(is_selected(each, [name]) for each in self._used_objects)
+        ]
+        return objects + [name for name in self.commands if name not in self._used_commands]
 
     def unused_ranges(self) -> list[tuple[LogIndex, LogIndex | None]]:
         """Those for which `includes` has found no entry, as with a mistyped index."""

@@ -22,6 +22,7 @@ class PastLines:
         self._is_forced = is_forced
         self._checked_index: Final = later.index
         self._deleted: Final = Tally()
+        self._fetched_rows = 0
 
     def outcome(self, line: Line, *, exists: bool) -> Outcome | None:
         """For a line that differs from the cluster. None: the usual rules apply."""
@@ -30,16 +31,22 @@ class PastLines:
             return Outcome.NOT_CONCERNED
         if not self._is_forced and self._obstacle(touches) is not None:
             return Outcome.CONFLICT
+        if exists and not self._has_end:
+            return None
         if exists:
-            return Outcome.CHANGE if self._has_end else None
+            self._fetched_rows += self._was_fetched(line)
+            return Outcome.CHANGE
         for first in touches[-1:]:
             self._deleted.add(first.command, first.entry)
         return Outcome.ADD
 
     def _touches_of(self, line: Line) -> list[Touch]:
-        """Without an end, only missing records return, and a deletion has replaced what was set in them."""
+        """A fetch is no conflict here: an import cannot ask, and a single report would keep all rows from returning."""
         touches = self._plan.touches.in_effect(line.source, line.record[0])
-        return [each for each in touches if self._has_end or not each.is_fetch]
+        return [each for each in touches if not each.is_fetch]
+
+    def _was_fetched(self, line: Line) -> bool:
+        return any(each.is_fetch for each in self._plan.touches.in_effect(line.source, line.record[0]))
 
     def _obstacle(self, touches: list[Touch]) -> Touch | None:
         return next(
@@ -56,11 +63,8 @@ class PastLines:
         """Whether the log has changed a record since the check began."""
         if self._is_forced:
             return False
-        with_fetches = self._has_end and not write.is_new
         return bool(
-            self._plan.touches.after(
-                write.source, write.record[0], self._checked_index, with_fetches=with_fetches
-            )
+            self._plan.touches.after(write.source, write.record[0], self._checked_index, with_fetches=False)
         )
 
     def notes(self) -> Iterator[str]:
@@ -74,6 +78,11 @@ class PastLines:
             yield (
                 f"warning: those entries have added {count(number, 'record')}, or the file lacks them: nothing is deleted "
                 "by an import, so use totora undo"
+            )
+        if self._fetched_rows:
+            yield (
+                f"warning: later commands have fetched {count(self._fetched_rows, 'row')} that this import changes: if one "
+                "has set a field to the value that it had, that is overwritten; totora undo shows these rows and lets you choose"
             )
         if self.later.gap is not None:
             yield f"warning: {self.later.gap}, so a missing record returns even if it was changed or deleted on purpose"

@@ -88,6 +88,12 @@ class Plan:
         """In the order of their numbers."""
         return map(self._as_write, self.database.execute("SELECT * FROM writes ORDER BY number"))
 
+    def writes_by_kind(self) -> Iterator[Write]:
+        """Deletions, then changes, then additions. So a counter of IDs is never below a row between two transactions."""
+        for kind in "is_deleted", "NOT is_deleted AND NOT is_new", "NOT is_deleted AND is_new":
+            rows = self.database.execute(f"SELECT * FROM writes WHERE {kind} ORDER BY number")
+            yield from map(self._as_write, rows)
+
     def write(self, number: int) -> Write:
         return self._as_write(
             self.database.execute("SELECT * FROM writes WHERE number = ?", (number,)).fetchone()

@@ -8,9 +8,10 @@ from typing import Final, NamedTuple
 
 from ...machines.program.records.sources import Source
 from ...types import LogIndex
+from .scans import Calls, Scans
 
 _ALL_KEYS: Final = 0
-"""What the database has as the key if an entry has cleared or scanned a table. Real keys are bytes."""
+"""What the database has as the key if an entry has cleared a table. Real keys are bytes."""
 
 
 class Touch(NamedTuple):
@@ -19,6 +20,7 @@ class Touch(NamedTuple):
     returns_to: it is an undo, which has given the record its state before this entry; 0: it is none.
     is_certain: False: it is an import or an undo, and the log does not show whether it has succeeded.
     is_fetch: it has only fetched the mutable row. That looks the same as setting a field to the value that it has.
+    scans: it stands for all these fetches of the whole table, and `entry` is the first one.
     """
 
     entry: LogIndex
@@ -28,6 +30,11 @@ class Touch(NamedTuple):
     returns_to: LogIndex = 0
     is_certain: bool = True
     is_fetch: bool = False
+    scans: Calls | None = None
+
+    @property
+    def calls(self) -> Calls:
+        return self.scans or Calls(self.command, 1, self.entry, self.entry)
 
     @property
     def verb(self) -> str:
@@ -37,20 +44,12 @@ class Touch(NamedTuple):
         return "deleted" if self.is_deleted else "written"
 
 
-class Calls(NamedTuple):
-    """Some calls of one command, with the entries of the first and the last one."""
-
-    command: str
-    number: int
-    first: LogIndex
-    last: LogIndex
-
-
 class Touches:
     def __init__(self, database: sqlite3.Connection, sources: Sequence[Source]) -> None:
         self._database = database
         self._sources = sources
         self._positions = {source: position for position, source in enumerate(sources)}
+        self._scans = Scans()
         database.execute(
             "CREATE TABLE touches (source, key, entry, command, deleted, undone, returns_to, certain, fetched, "
             "PRIMARY KEY (source, key, entry)) WITHOUT ROWID"
@@ -60,11 +59,18 @@ class Touches:
 
     def add(self, touches: Iterable[tuple[Source, bytes | None, Touch]]) -> None:
         """None stands for all keys."""
-        rows = (
-            (self._positions[source], _ALL_KEYS if key is None else key, *each)
-            for source, key, each in touches
+        self._database.executemany(
+            "REPLACE INTO touches VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?)", self._rows_without_scans(touches)
         )
-        self._database.executemany("REPLACE INTO touches VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?)", rows)
+
+    def _rows_without_scans(
+        self, touches: Iterable[tuple[Source, bytes | None, Touch]]
+    ) -> Iterator[tuple[object, ...]]:
+        for source, key, touch in touches:
+            if key is not None or not touch.is_fetch:
+                yield self._positions[source], _ALL_KEYS if key is None else key, *touch[:-1]
+            elif touch.is_certain:  # An import or an undo may fail, but never sets a field in place.
+                self._scans.add(source, touch.command, touch.entry)
 
     # -- one record
 
@@ -73,32 +79,38 @@ class Touches:
         # An entry may clear a table and then write the key, so the key's own touch comes first.
         query = "SELECT * FROM touches WHERE source = ? AND key IN (?, ?) ORDER BY entry DESC, key DESC"
         limit: LogIndex | None = None
-        scans: list[
-            Touch
-        ] = []  # They count only if the record existed then, which the touch before them shows.
+        # Scans count only if the record existed then, which the touch before them shows.
+        scans: list[Touch] = []
         for row in self._database.execute(query, (self._positions[source], key, _ALL_KEYS)):
             touch = Touch(*row[2:])
             if limit is not None and touch.entry >= limit:
                 continue
+            scans += self._scans_between(source, touch.entry, limit)
             if touch.returns_to and touch.is_certain and not touch.is_undone:
                 limit = touch.returns_to
                 continue
             limit = touch.entry
-            if touch.is_fetch and row[1] == _ALL_KEYS:
-                scans.append(touch)
-                continue
             if not touch.is_deleted:
                 yield from scans
             scans.clear()
             yield touch
         yield from scans
+        yield from self._scans_between(source, 0, limit)
 
     def after(self, source: Source, key: bytes, entry: LogIndex, *, with_fetches: bool) -> list[Touch]:
         """All touches of a record after this entry, in their order."""
         query = "SELECT * FROM touches WHERE source = ? AND key IN (?, ?) AND entry > ? ORDER BY entry"
         found = self._database.execute(query, (self._positions[source], key, _ALL_KEYS, entry))
-        touches = (Touch(*row[2:]) for row in found)
-        return [each for each in touches if with_fetches or not each.is_fetch]
+        touches = [Touch(*row[2:]) for row in found]
+        if not with_fetches:
+            return [each for each in touches if not each.is_fetch]
+        return sorted(touches + self._scans_between(source, entry, None), key=lambda each: each.entry)
+
+    def _scans_between(self, source: Source, after: LogIndex, before: LogIndex | None) -> list[Touch]:
+        return [
+            Touch(each.first, each.command, is_deleted=False, is_undone=False, is_fetch=True, scans=each)
+            for each in self._scans.between(source, after, before)
+        ]
 
     # -- the mistake
 

@@ -66,10 +66,7 @@ class UndoReport:
         if step.expiry is not None:
             data["ttl_s"] = {"before": step.expiry.before_s, "after": step.expiry.after_s}
         if step.later:
-            data["later"] = [
-                {"entry": each.entry, "command": each.command} | ({"possibly": True} if each.is_fetch else {})
-                for each in step.later
-            ]
+            data["later"] = [_data_of_touch(each) for each in step.later]
         if step.duplicate:
             data["duplicate"] = step.duplicate
         return data
@@ -143,6 +140,15 @@ class UndoReport:
         print(*([to_json(data)] if self._as_json else lines), sep="\n")
 
 
+def _data_of_touch(touch: Touch) -> dict[str, Any]:
+    data: dict[str, Any] = {"entry": touch.entry, "command": touch.command}
+    if touch.is_fetch:
+        data["possibly"] = True
+    if touch.calls.number > 1:
+        data |= {"number": touch.calls.number, "last": touch.calls.last}
+    return data
+
+
 def _lines_of(label: str, step: Step) -> Iterator[str]:
     if step.present != step.former:
         yield from change_lines(label, step.source, step.present, step.former)
@@ -160,5 +166,5 @@ def _later_text(step: Step) -> str:
 def _touches_text(touches: list[Touch]) -> str:
     writers = Tally()
     for each in touches:
-        writers.add(each.command, each.entry)
+        writers.add_calls(each.calls)
     return f"was {touches[-1].verb} later, by {', '.join(map(calls_text, writers.values()))}"

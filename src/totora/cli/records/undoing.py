@@ -90,7 +90,7 @@ class Undo:
     seen: the last entry of the plan that the user has read; None: it is unknown.
 
     counts: the records by their action. conflicts: those that were touched later. duplicates: those that an index refuses.
-    unseen: those that it would overwrite because of a conflict after that entry.
+    unseen: those that it would overwrite although they were assigned or deleted after that entry.
     written: the records that are known to be written. is_writing: the outcome of a further transaction is unknown.
     entries: those of its own transactions.
     """
@@ -114,6 +114,7 @@ class Undo:
         self._protects_fetches: Final = resolution in (None, "keep")
         self._piece_bytes = entry_max_bytes - _PIECE_BYTES
         self._room_bytes = room_bytes(cluster.sources, self._piece_bytes)
+        self._too_large: Write | None = None
         self._planned_index: Final = later.index
         self.formats: Final = Formats(cluster.sources, cluster.id, cluster.version)
         self.unique: Final = Uniqueness(cluster, plan, self.formats, self._room_bytes)
@@ -148,7 +149,10 @@ class Undo:
                     self.partial.decide(step.source, step.key, is_kept=step.action is Action.KEEP)
                 if step.action is not Action.KEEP:
                     self.unseen += self._is_unseen(step.later)
-                    writes.append((self._write_for(record, step), present))
+                    write = self._write_for(record, step)
+                    writes.append((write, present))
+                    if _size_of([write]) > self._room_bytes:
+                        self._too_large = write
                 yield step
             self._plan.add_writes(write for write, _ in writes)
             await self.unique.add(writes)
@@ -159,6 +163,16 @@ class Undo:
             self.counts[Action.KEEP] += 1
             self.partial.decide(write.source, write.record[0], is_kept=True)
             yield Step(write.source, write.record[0], Action.KEEP, write.expected, write.record[1], [], why)
+
+    async def require_room(self, *, is_dry_run: bool) -> None:
+        """After `steps`. Raises Failed if a record needs several entries, and the cluster cannot join them."""
+        write = self._too_large
+        if write is not None and (why := await self._cluster.why_no_pieces(is_dry_run=is_dry_run)):
+            raise Failed(
+                f"{self._label(write)} cannot return: its former and its present value need {_size_of([write]):,} bytes, "
+                f"an entry has room for {self._room_bytes:,}, and they cannot be sent in pieces ({why}): assign or delete it "
+                "yourself, and then undo the rest with --conflicts keep"
+            )
 
     def _records(self) -> Iterator[_Record]:
         for source, key in self._former.keys():  # noqa: SIM118
@@ -201,12 +215,9 @@ class Undo:
         return Step(record.source, record.key, action, present, former, later, expiry=expiry)
 
     def _is_unseen(self, later: list[Touch]) -> bool:
-        """A further fetch of a known conflict does not count, or a row that is often read could never return."""
-        if self._seen is None or not later:
-            return False
-        return later[0].entry > self._seen or any(
-            each.entry > self._seen and not each.is_fetch for each in later
-        )
+        """A fetch does not count. The user has chosen to overwrite those, and a table that is often read could never return."""
+        seen = self._seen
+        return seen is not None and any(each.entry > seen and not each.is_fetch for each in later)
 
     def _is_protected(self, touch: Touch) -> bool:
         """Whether this later touch keeps its record from being written."""
@@ -263,7 +274,8 @@ class Undo:
     # -- writing
 
     def transactions(self) -> Iterator[list[Write]]:
-        for groups in batches(self.unique.groups(), _size_of, self._room_bytes, len):
+        all_groups = self.unique.groups(self._plan.writes_by_kind())
+        for groups in batches(all_groups, _size_of, self._room_bytes, len):
             yield list(chain.from_iterable(groups))
 
     async def write(self, progress: Callable[[float], None]) -> None:

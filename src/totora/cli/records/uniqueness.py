@@ -136,10 +136,13 @@ class Uniqueness:
                 placed.update(group)
                 yield group
 
-    def groups(self) -> Iterator[list[Write]]:
-        """All planned writes in an order that is accepted. The rows of a group exchange values, so they need one transaction."""
+    def groups(self, writes: Iterable[Write]) -> Iterator[list[Write]]:
+        """The writes in an order that is accepted. The rows of a group exchange values, so they need one transaction.
+
+        writes: all planned ones, in the preferred order.
+        """
         waiting = {number for group in self._groups for number in group}
-        yield from ([write] for write in self._plan.writes() if write.number not in waiting)
+        yield from ([write] for write in writes if write.number not in waiting)
         yield from ([self._plan.write(number) for number in group] for group in self._groups)
 
 
