@@ -465,7 +465,8 @@ class _Place:
         if (record := self._record_of(data)) is not None:
             return record.summary(data)
         if type(data) is not list:
-            return self._scalar(data)
+            scalar: Hashable = self._scalar(data)
+            return scalar
         items = (self._place_at(index).summary(item) for index, item in enumerate(data))
         return frozenset(items) if self._is_set else tuple(items)
 
