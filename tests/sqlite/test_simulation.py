@@ -64,7 +64,7 @@ def test_command_gets_a_field_in_a_rolling_upgrade():
 
     AddWithNote.__name__ = AddWithNote.__qualname__ = "Add"
     release = release_with(Add)
-    with Cluster(3, machine=lambda: release()) as cluster:
+    with Cluster(3, machine=lambda: release()) as cluster:  # noqa: PLW0108 - it is assigned again.
         cluster.start()
         release = release_with(AddWithNote)
         assert cluster.restart(3).settle().apply(Add("a"), at=1) == "a"

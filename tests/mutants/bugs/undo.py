@@ -65,7 +65,7 @@ BUGS: Final = (
     _bug(
         "check_misses_holder_of_unique_value",
         "A dry run fails if a row of the cluster has a unique value of the file.",
-        (Uniqueness.add, "for key in keys", "for key in ()"),
+        (Uniqueness._add_holders, "for key in keys", "for key in ()"),
         "test_dry_run_and_import_agree_about_duplicates",
     ),
 )

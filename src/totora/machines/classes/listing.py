@@ -66,6 +66,14 @@ class Baseline:
         self.replicated: Final[Sequence[Replicated]] = ()
 
 
+def as_list(objects: Iterable[Replicated | Handle]) -> list[Replicated | Handle]:
+    """Raises ConfigurationError for a single object or a custom state machine."""
+    if isinstance(objects, Replicated | Handle):
+        raise ConfigurationError(f"{objects!r} is one object: pass a list of objects, objects=[...]")
+    _refuse_state_machine(objects)
+    return list(objects)
+
+
 def replicas_of(objects: Iterable[Replicated | Handle]) -> list[Replicated]:
     """The replicated objects of a list, ready for a new owner. Raises ConfigurationError."""
     replicas = list(_flat(objects))
@@ -95,9 +103,6 @@ def _enter(replica: Replicated) -> None:
 
 def _flat(objects: Iterable[Replicated | Handle]) -> Iterator[Replicated]:
     """The replicated objects in a list of objects. Raises ConfigurationError for anything else."""
-    if isinstance(objects, Replicated | Handle):
-        raise ConfigurationError(f"{objects!r} is one object: pass a list of objects, objects=[...]")
-    _refuse_state_machine(objects)
     for replica in objects:
         if isinstance(replica, Replicated):
             yield replica

@@ -20,7 +20,7 @@ from ..builtin.queues import Queue
 from ..classes.call_types import CallType
 from ..classes.events import EventReader
 from ..classes.idempotency import KEYS, Keys
-from ..classes.listing import Baseline, Handle, Removed, Since, replicas_of
+from ..classes.listing import Baseline, Handle, Removed, Since, as_list, replicas_of
 from ..classes.metadata import as_owner, is_ready_made, lifetime_of, object_name
 from ..classes.migrations import migrations_of
 from ..classes.replicated import Replicated, is_plain, methods_of
@@ -59,7 +59,7 @@ class Program:
 
     def __init__(self, objects: Iterable[Replicated | Handle], *, needs_marks: bool) -> None:
         self._needs_marks: Final = needs_marks
-        given = objects if isinstance(objects, Replicated | Handle) else list(objects)
+        given = as_list(objects)
         replicas = replicas_of(given)
         holders = [replica for replica in replicas if isinstance(replica, LeaseHolder)]
         if holders:
