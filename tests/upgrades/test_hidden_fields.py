@@ -448,6 +448,10 @@ class Shop(Transactional):
         Context(self).after(1, self.save, id, self.orders.pop(id))
 
     @command
+    def remind(self, id: int) -> None:
+        Context(self).after(1, self.save, id, self.orders[id])
+
+    @command
     def to_event(self, id: int) -> None:
         self.sent.emit(self.orders.pop(id))
 
@@ -468,7 +472,7 @@ Shop.Order = Order
 
 
 @pytest.mark.ci
-def test_held_removal_loses_no_value_in_a_timer_an_event_or_a_job():
+def test_held_removal_keeps_values_in_events_and_jobs_and_reports_a_timer():
     with_field = PASSING.replace("# field", "paid: int = 0")
     removing = PASSING.replace("# mark", "@evolved(removed={'paid': 2})")
     cluster = Cluster()
@@ -481,13 +485,18 @@ def test_held_removal_loses_no_value_in_a_timer_an_event_or_a_job():
 
     async def scenario(_):
         shop, _ = await deploy(with_field, hold=False)
-        for id in 1, 2, 3:
+        for id in 1, 2, 3, 4:
             await shop.save(id, shop.Order(count=id, paid=70))
         position = shop.sent.position
 
         shop, _ = await deploy(removing, hold=True)
-        with pytest.raises(VersionTooNew, match=r"Order\.paid.* in a timer"):
-            await shop.to_timer(1)
+        await shop.remind(1)
+        await shop.to_timer(4)
+        (report,) = (
+            text for host in cluster.hosts.values() for text in host.running.status().possible_copies
+        )
+        assert "Shop.to_timer" in report
+        assert "Order.paid" in report
         await shop.to_event(2)
         await shop.to_job(3)
 
@@ -500,5 +509,28 @@ def test_held_removal_loses_no_value_in_a_timer_an_event_or_a_job():
 
         shop, _ = await deploy(removing, hold=False)
         await shop.to_timer(1)
+
+    cluster.world.run(scenario)
+
+
+@pytest.mark.ci
+def test_timer_with_a_lacked_field_is_refused_only_if_its_row_stays():
+    cluster = Cluster()
+
+    async def deploy(source):
+        await cluster.start(source, 1, 2, 3)
+        await cluster.world.elected()
+        await cluster.world.sleep(4)
+        return cluster.objects[1][0]
+
+    async def scenario(_):
+        await deploy(PASSING)
+        shop = await deploy(PASSING.replace("# field", "paid: int = 0"))
+        await shop.save(1, shop.Order(count=1, paid=70))
+        shop = await deploy(PASSING)
+        with pytest.raises(VersionTooNew, match=r"Order\.paid.* in a timer"):
+            await shop.remind(1)
+        await shop.to_timer(1)
+        assert any(host.running.status().possible_copies for host in cluster.hosts.values())
 
     cluster.world.run(scenario)

@@ -66,32 +66,42 @@ def test_host_that_was_started_with_a_wrong_release_joins_with_the_right_one(mis
     World(1, size=1, settings=SETTINGS).run(scenario)
 
 
-def plain_release(migration=None, more=""):
-    """migration: the name of its method."""
+def plain_release(migration=None, more="", second=None):
+    """migration, second: the names of the methods."""
     source = PROGRAM.replace("(Transactional)", "(Replicated)").replace("[Site(), ", f"[Site(), {more}")
-    if migration is None:
-        return source
-    method = f"    @migration(2)\n    def {migration}(self) -> None:\n        self.count *= 100\n\n"
-    return source.replace("    @command", method + "    @command")
+    for name in filter(None, (migration, second)):
+        method = f"    @migration(2)\n    def {name}(self) -> None:\n        self.count *= 100\n\n"
+        source = source.replace("    @command", method + "    @command")
+    return source
 
 
-@pytest.mark.parametrize("baseline", ["", "Baseline(2), "])
-def test_host_with_a_migration_that_has_not_run_does_not_join_plain_classes(baseline):
-    right = plain_release(more=baseline) if baseline else plain_release("first")
+BASELINE = "Baseline(2), "
+JOINS = {
+    "another migration": (plain_release("first"), plain_release("merged")),
+    "one under a baseline": (plain_release(more=BASELINE), plain_release("merged", BASELINE)),
+    "a lacked one": (plain_release("first", second="second"), plain_release("first")),
+}
+"""The release of the cluster, and a wrong one."""
+
+
+@pytest.mark.parametrize("case", JOINS)
+def test_host_with_other_migrations_than_have_run_does_not_join_plain_classes(case):
+    right, wrong = JOINS[case]
 
     async def scenario(world):
         member = world.hosts[1]
-        for source in plain_release("first"), right:
+        for source in plain_release("first") if BASELINE in right else right, right:
             await member.stop()
             site = await start(member, source)
             await world.elected()
             await site.add(1)
         world.addresses[2] = "host-2", world.addresses[1][1]
         host = world.hosts[2] = Host(world, 2)
-        await start(host, plain_release("merged", baseline))
+        await start(host, wrong)
         with pytest.raises(RaftError):
             await member.running.members.add(2, host.address)
-        assert "has a migration that has not run" in str(world.log)
+        assert "has other migrations up to version 2" in str(world.log)
+        assert host.running.status().last_index == 0
         await host.stop()
 
         site = await start(host, right)

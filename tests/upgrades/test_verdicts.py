@@ -294,8 +294,10 @@ def log_without_names(first, version):
 
 
 def test_catalog_without_names_refuses_what_its_counts_show():
-    log = log_without_names(shop(more="Baseline(2)"), version=2)
-    assert "write @migration(3)" in texts(log.conflicts(shop(migrations=[MERGED], more="Baseline(2)")))
+    tidied = shop(more="Baseline(2)")
+    log = log_without_names(tidied, version=2)
+    merged = shop(migrations=[MERGED], more="Baseline(2)")
+    assert "write @migration(3)" in texts(log.conflicts_at_start(tidied, merged))
     assert not log.conflicts(shop(migrations=[2]))
 
     log = log_without_names(shop(migrations=[2]), version=2)

@@ -24,6 +24,7 @@ from ..core.batch import Batch, Kind
 from ..core.version_numbers import program_of
 from ..errors import ConfigurationError, NodeStopped, ReplayMismatch, SnapshotFailed, StorageError
 from ..machines.classes.listing import Handle
+from ..machines.classes.marks import require_no_replaced_migrations
 from ..machines.classes.replicated import Replicated
 from ..machines.effects.recorder import may_run_commands
 from ..machines.store.effects import EffectsReader
@@ -126,8 +127,11 @@ def check_upgrade(
                 f"{type(machine).__name__} chooses its files itself, so the check could change the data of a node: "
                 "give it open(directory), and keep its files there"
             )
+        if isinstance(node._local_machine, LocalObjects):
+            for replica in node._local_machine.objects.program.listed.values():
+                require_no_replaced_migrations(type(replica))
         with frozen(RealDisk(str(copy), read_only=True), random.SystemRandom()) as found:
-            unchecked = _unchecked(found, node._local_machine)
+            unchecked = _uncertain_migration(found, node) or _unchecked(found, node._local_machine)
             why_not_back, back_unless = _way_back(found, node, execute_on)
         try:
             warnings = _run(_try_start(node))
@@ -193,6 +197,23 @@ def _copy(source: Path, copy: Path) -> tuple[NodeId, LogIndex]:
             shutil.copytree(source / MACHINE_DIRECTORY, copy / MACHINE_DIRECTORY)
     recovery = rescue(disk, rng, _SETTINGS.segment_bytes, time.time_ns())
     return recovery.node_id, recovery.last_index
+
+
+def _uncertain_migration(found: Frozen, node: _Node) -> str | None:
+    """A start must accept such a migration, because its release may be the one before the `Baseline`."""
+    former = found.identity.catalog
+    if former is None or former.history is None:
+        return None
+    own = node._codec.types.catalog
+    in_force = program_of(found.recovered.summary.machine_version)
+    baseline = former.history.complete_after
+    for each in former.history.uncertain(own.migrations, own.baseline, in_force):
+        return (
+            f"the migration `{each.name}` of {each.owner} will not run, and the data, whose records begin with "
+            f"Baseline({baseline}), does not show that it has: if it is new, write @migration({in_force + 1}); if you go "
+            "back to an earlier release, allow an unchecked state"
+        )
+    return None
 
 
 def _unchecked(found: Frozen, local: LocalMachine | None) -> str | None:

@@ -101,6 +101,7 @@ class ObjectTypes(msgspec.Struct, frozen=True, omit_defaults=True):
     values: all types with which its values may have been stored, the current one last.
     migrations: the version of each migration.
     named_migrations: the same migrations with their names. Release 0.6.0 stores none.
+    removed: the version that removes it; 0: none, or release 0.6.0 has stored these types.
     unlogged: only in data directories and backups: those of `values` that were replaced while the log had no catalog. A later
         catalog lacks them, because it begins with the types that all members have then.
     """
@@ -112,6 +113,7 @@ class ObjectTypes(msgspec.Struct, frozen=True, omit_defaults=True):
     is_transactional: bool = False
     unlogged: tuple[ValueType, ...] = ()
     named_migrations: tuple[Migration, ...] = ()
+    removed: int = 0
 
     def includes(self, former: ObjectTypes) -> bool:
         """Whether these attributes can have all values that the former ones can."""
@@ -184,7 +186,8 @@ class Catalog(msgspec.Struct, frozen=True, omit_defaults=True):
         """The history to store with this program. Without a former one, its migrations count as those that have run."""
         if former is None:
             return MigrationHistory(self.migrations, complete_after=self.baseline)
-        return former.continued(self.migrations, in_force).of_objects(self.objects)
+        removals = {name: types.removed for name, types in self.objects.items()}
+        return former.continued(self.migrations, in_force).of_objects(removals)
 
     def objects_in(self, version: int) -> dict[str, ObjectTypes]:
         """The objects, without those that a later version adds."""

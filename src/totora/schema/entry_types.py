@@ -23,7 +23,7 @@ from .additions import LEASES, addable_objects, parts_of_queue, queues_in, share
 from .analyses import once_per_type
 from .catalog import Catalog, Command, ObjectTypes
 from .interface import Interface
-from .migration_history import MigrationDigest
+from .migration_history import MigrationDigests, digests_of
 from .schema import Schema
 from .schema_reader import schema_of
 from .type_info import has_models
@@ -39,11 +39,6 @@ RECENT_MAX: Final = 6
 """The number of versions whose commands a handshake identifies."""
 
 RECENT_BYTES: Final = 8
-
-MIGRATIONS_MAX: Final = 16
-"""The maximum number of migrations in a handshake: the latest ones."""
-
-_MIGRATION_BYTES_MAX: Final = 16
 
 _Digest: TypeAlias = Annotated[bytes, msgspec.Meta(max_length=64)]
 
@@ -61,7 +56,7 @@ class CommandDigests(msgspec.Struct, frozen=True, array_like=True):
     recent: a digest of the commands of each of the latest versions that changed them, the newest first. It identifies
         programs that have deleted commands of version 1.
     versions: the version of each digest in `recent`. Release 0.4.0 sends none.
-    migrations: the latest ones of the program. Release 0.6.0 sends none.
+    migrations: None: there is no room for them, or the sender runs release 0.6.0 or earlier.
     """
 
     first: _Digest
@@ -70,7 +65,7 @@ class CommandDigests(msgspec.Struct, frozen=True, array_like=True):
     values: Forms = b""
     recent: Annotated[bytes, msgspec.Meta(max_length=RECENT_MAX * RECENT_BYTES)] = b""
     versions: Annotated[tuple[Number, ...], msgspec.Meta(max_length=RECENT_MAX)] = ()
-    migrations: Annotated[tuple[MigrationDigest, ...], msgspec.Meta(max_length=MIGRATIONS_MAX)] = ()
+    migrations: MigrationDigests | None = None
 
     def at(self, version: int) -> bytes:
         """The digest of the commands while this version is in force; empty: it is not among the recent ones."""
@@ -182,14 +177,8 @@ class EntryTypes:
         forms = encode_forms(self.values)
         # The frame of a handshake has no more room, so migrations get what the commands and values leave.
         free_bytes = COMMANDS_NAMED_MAX * SHORT_BYTES + FORMS_BYTES_MAX - len(short) - len(forms)
-        migrations = self._latest_migrations(min(MIGRATIONS_MAX, free_bytes // _MIGRATION_BYTES_MAX))
+        migrations = digests_of(self.catalog.migrations, self.baseline, free_bytes)
         return CommandDigests(_joined(first), _joined(latest), short, forms, *self._recent(), migrations)
-
-    def _latest_migrations(self, count: int) -> tuple[MigrationDigest, ...]:
-        """Without those of removed objects, which a peer may have forgotten."""
-        kept = (each for each in self.catalog.migrations if not each.removed)
-        latest = sorted(kept, key=lambda each: each.version, reverse=True)[:count]
-        return tuple(each.digest for each in latest)
 
     def _recent(self) -> tuple[bytes, tuple[int, ...]]:
         if program_of(self.version) <= 1:

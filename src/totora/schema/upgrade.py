@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Container, Iterable, Iterator
 from typing import Final
 
@@ -11,7 +12,7 @@ from ..core.version_numbers import includes, joined, library_of, program_of
 from .catalog import Catalog, Command, ObjectTypes, ValueType
 from .compatibility import Difference, SchemaComparison, Use
 from .conflicts import Conflict, Missing
-from .migration_history import Migration
+from .migration_history import Migration, MigrationHistory
 
 
 def command_remedy(version: int) -> str:
@@ -31,12 +32,22 @@ class Upgrade:
     version: the version in force. What later versions declare has not been used yet, so it may change freely.
     next_version: the one for missing declarations: that of the new release, which is not in force yet.
     is_logged: the log has a catalog, so a leader converts the calls of other releases.
+    is_last_program: `former` is the program that was started last. False: it is the catalog of the log.
     """
 
-    def __init__(self, former: Catalog, now: Catalog, version: int, *, is_logged: bool = False) -> None:
+    def __init__(
+        self,
+        former: Catalog,
+        now: Catalog,
+        version: int,
+        *,
+        is_logged: bool = False,
+        is_last_program: bool = True,
+    ) -> None:
         self._former = former
         self._now = now
         self._is_logged = is_logged
+        self._is_last_program = is_last_program
         self._in_force = program_of(version)
         if not now.version:
             # Without a state machine, an addition can be used at once. Compare those that both programs know.
@@ -61,12 +72,10 @@ class Upgrade:
 
     def object_conflicts(self) -> Iterator[Conflict]:
         """Those of migrations, and of the values of dictionaries, sets and queues."""
-        yield from map(self._skipped, self._skipped_migrations())
-        yield from self._repeated_migrations()
+        history = self._former.history
+        yield from self._counted_migrations() if history is None else self._named_migrations(history)
         for name, types in self._former.objects_in(self._version).items():
             if name in self._now.objects:
-                yield from self._counted_migrations(name, types, self._now.objects[name])
-                yield from self._counted_under_baseline(name, types, self._now.objects[name])
                 yield from self._values(name, types.values, self._now.objects[name].values)
 
     def removal_conflicts(self, names: Container[str]) -> Iterator[Conflict]:
@@ -233,27 +242,29 @@ class Upgrade:
 
     # -- migrations
 
-    def _skipped_migrations(self) -> list[Migration]:
-        """Without those of an object that may be renamed. It is refused as missing, and must not be advised to run them again."""
-        history = self._former.history
-        missing = self._former.objects.keys() - self._now.objects.keys() - self._now.withdrawn.keys()
-        if history is None:
-            may_be_renamed = any(self._former.objects[name].migrations for name in missing)
-            return [] if may_be_renamed else self._migrations_of_new_objects()
+    def _named_migrations(self, history: MigrationHistory) -> Iterator[Conflict]:
+        own = self._now.migrations
+        skipped = history.skipped(own, self._now.baseline, self._in_force)
+        lacked = history.lacked(own, self._now.baseline, self._in_force)
+        # An object that may be renamed is refused as missing, and must not be advised to run its migrations again.
+        missing = self._missing_objects()
         of_missing = {each.name for each in self._former.migrations if each.owner in missing}
-        return [
-            each
-            for each in history.skipped(self._now.migrations, self._now.baseline, self._in_force)
-            if each.owner in self._former.objects or each.name not in of_missing
-        ]
+        for each in skipped:
+            if each.owner in self._former.objects or each.name not in of_missing:
+                yield self._skipped(each)
+        # A migration that may be renamed is only reported as skipped.
+        replaced = {(each.owner, each.number) for each in skipped}
+        for each in lacked:
+            if each.owner in self._now.objects and (each.owner, each.number) not in replaced:
+                yield self._deleted(f"a migration of {each.owner}", each.version)
+        for now, earlier in history.repeated(own, self._in_force):
+            yield Conflict(
+                f"the migration `{now.name}` of {now.owner} has run as @migration({earlier.number}), and would run again as "
+                f"@migration({now.number}): keep its number, or give the method another name if it is meant to run again"
+            )
 
-    def _migrations_of_new_objects(self) -> list[Migration]:
-        """Those whose version is in force. No history is needed to know that they have not run."""
-        known = self._former.objects
-        if not known:
-            return []  # Release 0.2.0 has stored no objects.
-        due = (each for each in self._now.migrations if each.must_have_run(self._in_force))
-        return [each for each in due if each.owner not in known]
+    def _missing_objects(self) -> set[str]:
+        return self._former.objects.keys() - self._now.objects.keys() - self._now.withdrawn.keys()
 
     def _skipped(self, migration: Migration) -> Conflict:
         owner = migration.owner
@@ -275,16 +286,6 @@ class Upgrade:
             )
         return Conflict(text, (Missing("migration", owner, "", migration.name),))
 
-    def _repeated_migrations(self) -> Iterator[Conflict]:
-        history = self._former.history
-        if history is None:
-            return
-        for now, earlier in history.repeated(self._now.migrations, self._in_force):
-            yield Conflict(
-                f"the migration `{now.name}` of {now.owner} has run as @migration({earlier.number}), and would run again as "
-                f"@migration({now.number}): keep its number, or give the method another name if it is meant to run again"
-            )
-
     def _gone_name(self, migration: Migration) -> str | None:
         """That of a migration with the same object and number which has run, and which the new program lacks."""
         kept = {each.identity for each in self._now.migrations}
@@ -293,34 +294,54 @@ class Upgrade:
                 return each.name
         return None
 
-    def _counted_migrations(self, name: str, former: ObjectTypes, now: ObjectTypes) -> Iterator[Conflict]:
+    # -- migrations on data of release 0.6.0 or earlier, which has only their versions
+
+    def _counted_migrations(self) -> Iterator[Conflict]:
+        yield from map(self._skipped, self._migrations_of_new_objects())
+        for name, types in self._former.objects_in(self._version).items():
+            if name in self._now.objects:
+                yield from self._counted_after_baseline(name, types, self._now.objects[name])
+                yield from self._counted_under_baseline(name, types, self._now.objects[name])
+
+    def _migrations_of_new_objects(self) -> list[Migration]:
+        """Those whose version is in force. No history is needed to know that they have not run."""
+        known = self._former.objects
+        if not known:
+            return []  # Release 0.2.0 has stored no objects.
+        if any(known[name].migrations for name in self._missing_objects()):
+            return []  # The new object may be that one under another name.
+        due = (each for each in self._now.migrations if each.must_have_run(self._in_force))
+        return [each for each in due if each.owner not in known]
+
+    def _counted_after_baseline(self, name: str, former: ObjectTypes, now: ObjectTypes) -> Iterator[Conflict]:
         for version in sorted({*former.migrations, *now.migrations}):
             if not self._baseline < version <= self._program:
                 continue
             more = now.migrations.count(version) - former.migrations.count(version)
             if more < 0:
                 yield self._deleted(f"a migration of {name}", version)
-            elif more > 0 and self._former.history is None:
+            elif more > 0:
                 yield self._unnamed_migration(name, version, is_only_one=version not in former.migrations)
 
     def _counted_under_baseline(self, name: str, former: ObjectTypes, now: ObjectTypes) -> Iterator[Conflict]:
-        """A `Baseline` allows deleting migrations, but not adding any."""
-        if self._former.history is not None:
-            return
+        """A `Baseline` allows deleting migrations, but not adding any.
+
+        Release 0.6.0 did not check this. So only the program that it has started last, and no other, says what is allowed.
+        """
         # A program from before a `Baseline` may return with the migrations that this has deleted.
-        unchecked_until = self._former.baseline if self._now.baseline < self._former.baseline else 0
-        # The `Baseline` may also have deleted the `Since` under whose version the migrations were counted.
-        marks = (program_of(each.since) for each in _commands_of(self._former, name).values())
-        since = min(marks, default=min(former.migrations, default=1))
-        versions = [max(each, since) for each in now.migrations]
-        for version in sorted(set(versions)):
-            is_checked = unchecked_until < version <= min(self._baseline, self._in_force)
-            if is_checked and versions.count(version) > former.migrations.count(version):
-                found = self._unnamed_migration(name, version, is_only_one=version not in former.migrations)
-                yield Conflict(f"{found.text}; if it has run before, delete it instead", found.missing)
+        if not self._is_last_program or self._now.baseline < self._former.baseline:
+            return
+        last = min(self._baseline, self._in_force)
+        stored = Counter(each for each in former.migrations if each <= last)
+        own = Counter(each for each in now.migrations if each <= last)
+        # Only totals count, because the versions change if the `Baseline` has deleted the `Since` of the object.
+        if own.total() > stored.total():
+            version = max(own - stored)
+            found = self._unnamed_migration(name, version, is_only_one=version not in stored)
+            yield Conflict(f"{found.text}; if it has run before, delete it instead", found.missing)
 
     def _unnamed_migration(self, owner: str, version: int, *, is_only_one: bool) -> Conflict:
-        """For data of release 0.6.0. It has no names that would tell a new migration from others of its version."""
+        """No names tell a new migration from others of its version."""
         new = (each for each in self._now.objects[owner].named_migrations if each.version == version)
         return Conflict(
             f"{owner} has a new migration, but version {version} is in force: write @migration({self.next_version})",

@@ -18,10 +18,10 @@ from totora.machines.program.edits.release_diff import ReleaseDiff
 from totora.machines.program.edits.type_diff import TypeDiff
 from totora.machines.program.previous_release import PreviousRelease
 from totora.machines.program.usability import Usability
-from totora.schema import additions
+from totora.schema import additions, migration_history
 from totora.schema.catalog import Catalog
 from totora.schema.compatibility import SchemaComparison
-from totora.schema.migration_history import Migration, MigrationHistory
+from totora.schema.migration_history import MigrationHistory
 from totora.schema.upgrade import Upgrade
 from totora.storage.identity import DataDirectory
 
@@ -96,7 +96,7 @@ BUGS: Final = (
     _bug(
         "migration_of_the_version_in_force",
         "A new migration has a version that is not in force yet, because it would never run otherwise.",
-        (Migration.must_have_run, "self.version <= in_force", "self.version < in_force"),
+        (migration_history._must_have_run, "version <= in_force and", "version < in_force and"),
         "test_new_migration_needs_a_version_that_is_not_in_force",
     ),
     _bug(
@@ -104,7 +104,7 @@ BUGS: Final = (
         "A migration that has not run is refused even if a baseline covers its version.",
         (
             MigrationHistory.skipped,
-            "each.version > unchecked_until",
+            "each.version > self._unknown_until(baseline)",
             "each.version > baseline",
         ),
         "test_migration_that_has_not_run_and_never_would_is_refused",

@@ -18,13 +18,17 @@ _MARKS: Final = "__totora_marks__"
 
 
 class Mark:
-    """position: how many names the body had, from its first mark on. is_kept: the marked method is known not to be hidden."""
+    """position: how many names the body had, from its first mark on. is_kept: the marked method is known not to be hidden.
+
+    problem: what a start only warns of, because earlier releases have accepted it.
+    """
 
     def __init__(self, marked: object, decorator: str, position: int) -> None:
         self.name: str = getattr(marked, "__name__", "")
         self.marked: Final = ref(marked)
         self.kind, self.decorator, self.position = type(marked), decorator, position
         self.is_kept = False
+        self.problem: str | None = None
 
 
 class _Marks(list[Mark]):
@@ -81,6 +85,14 @@ def require_visible(kind: type, *, is_complete: bool) -> None:
         overridden.update(members)
 
 
+def require_no_replaced_migrations(kind: type) -> None:
+    """Raises ConfigurationError if two methods in the body of this class or a base have the name of one migration."""
+    for base in kind.__mro__:
+        for mark in _BY_CLASS.get(base, ()):
+            if mark.problem is not None:
+                raise ConfigurationError(mark.problem)
+
+
 def _is_method(member: object) -> bool:
     return callable(member) or hasattr(type(member), "__get__")
 
@@ -94,8 +106,10 @@ def _mark_of(member: object) -> Mark | None:
 def _require_unwrapped(name: str, member: object, mark: Mark) -> None:
     if mark.marked() is None:
         if mark.decorator == "migration":
-            text = f"the migration {name} is replaced, so it never runs: give each new migration its own name"
-            warnings.warn(text, RuntimeWarning, stacklevel=1)
+            mark.problem = (
+                f"the migration {name} is replaced, so it never runs: give each new migration its own name"
+            )
+            warnings.warn(mark.problem, RuntimeWarning, stacklevel=1)
     elif not (isinstance(member, mark.kind) and hasattr(member, _MARK)):  # A transparent proxy works.
         raise ConfigurationError(
             f"another decorator hides the {mark.decorator} {name}: write @{mark.decorator} above all other decorators"

@@ -2,7 +2,7 @@
 
 They stay with the record that was read, wherever it is stored. A new record under an existing key or attribute takes those
 of the one that it replaces. A deletion removes them. If the command has read or overwritten their row, and creates a record of
-that class, it may have made a copy without them, which is reported.
+that class, it may have made a copy without them, which is reported. So is a deleted record in a timer.
 """
 
 from __future__ import annotations
@@ -115,14 +115,23 @@ class HiddenFields:
                 change.value = self._completed(part, None, change.queue)
             else:
                 change.event = self._completed(part, None, change.stream)
-        for each in (each for _, call in self.timers for each in call):
-            if (source := self.read.get(id(each.value))) is None:
-                self._note_created(each)
-            elif lost := source.hidden & source.used.keys():
-                raise _refusal(source, min(lost), "a timer")
-        for part in self._read_and_changed(encoded):
-            if part not in kept:
-                self.possible_copies.update(map(part.name_of, self._missing_in_new_records(part)))
+        gone = {part for part in self._read_and_changed(encoded) if part not in kept}
+        for _, call in self.timers:
+            for part in call:
+                self._note_in_timer(part, gone)
+        for part in gone:
+            self.possible_copies.update(map(part.name_of, self._missing_in_new_records(part)))
+
+    def _note_in_timer(self, part: Part, gone: Container[Part]) -> None:
+        """A timer cannot hold the fields that the leader lacks. gone: the records that no row has any more."""
+        if (source := self.read.get(id(part.value))) is None:
+            self._note_created(part)
+            return
+        lost = source.hidden & source.used.keys()
+        if source in gone:
+            self.possible_copies.update(map(source.name_of, lost))
+        elif needed := lost - source.removed:
+            raise _refusal(source, min(needed), "a timer")
 
     def _missing_in_new_records(self, part: Part) -> set[str]:
         """The lacked fields that have a value in this record, and none in a new record of its class."""

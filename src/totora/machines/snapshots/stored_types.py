@@ -60,6 +60,7 @@ def types_of(replica: Replicated, version: int, *, gets_jobs: bool = False) -> O
         {name: value for name, value in initial.items() if 0 < len(value) <= INITIAL_BYTES_MAX},
         kind.__totora_transactional__,
         named_migrations=migrations,
+        removed=lifetime.removed,
     )
 
 

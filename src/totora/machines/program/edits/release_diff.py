@@ -124,7 +124,13 @@ class ReleaseDiff:
         whole = self._release.catalog
         required = self._names_in(self._required, not_in=whole)
         if required or self._lacks_more_than_additions():
-            upgrade = Upgrade(self._required, self._without_additions(), self._version, is_logged=True)
+            upgrade = Upgrade(
+                self._required,
+                self._without_additions(),
+                self._version,
+                is_logged=True,
+                is_last_program=False,
+            )
             yield from map(kinds.UpgradeConflict, upgrade.removal_conflicts(required))
         # Without marks, no other release runs, so an object may stay in the program under any version.
         compared = self._present if self._present.needs_marks else whole
@@ -242,7 +248,8 @@ class ReleaseDiff:
 
 def upgrade_conflicts(logged: Catalog, now: Catalog) -> Iterator[kinds.UpgradeConflict]:
     """The edits of the commands, values and migrations that both catalogs have."""
-    upgrade = Upgrade(*shared_parts(logged, now, logged.version), logged.version, is_logged=True)
+    shared = shared_parts(logged, now, logged.version)
+    upgrade = Upgrade(*shared, logged.version, is_logged=True, is_last_program=False)
     yield from map(kinds.UpgradeConflict, upgrade.snapshot_conflicts())
     has_commands = bool(logged.commands) and now.baseline <= logged.version
     yield from map(kinds.UpgradeConflict, upgrade.conflicts() if has_commands else upgrade.object_conflicts())
