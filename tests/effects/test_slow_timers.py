@@ -1,13 +1,14 @@
 """Timers take turns like a client, and back off if they hit the time limit."""
 
 import asyncio
+import random
 from dataclasses import dataclass, replace
 from itertools import pairwise
 
 import pytest
 
 from tests.effects.mill import client_at
-from totora import Context, Transactional, command
+from totora import Context, Transactional, command, query
 from totora.aio.remote.diagnosis import diagnose
 from totora.machines import Objects
 from totora.machines.classes.timers import REPEATING_IDS
@@ -33,6 +34,8 @@ class Source:
 
 
 class Reports(Transactional):
+    steps_s: tuple[float, ...] = ()
+
     def __init__(self, spend=None):
         self._spend = spend
         super().__init__()
@@ -58,6 +61,20 @@ class Reports(Transactional):
     @command
     def load(self, source: Source) -> None:
         self._spend(0)
+
+    @command
+    def plan_steps(self, steps: list[tuple[float, int]]) -> None:
+        for after_s, duration_ms in steps:
+            Context(self).after(after_s, self.step, after_s, duration_ms)
+
+    @command
+    def step(self, after_s: float, duration_ms: int) -> None:
+        self._spend(duration_ms)
+        self.steps_s = (*self.steps_s, after_s)
+
+    @query
+    def steps(self) -> tuple[float, ...]:
+        return self.steps_s
 
     @command
     def sell(self) -> None:
@@ -143,6 +160,70 @@ def test_pause_delays_one_run_of_a_healthy_repeating_timer_and_shifts_no_other()
     run(scenario)
 
 
+@pytest.mark.parametrize("seed", range(6))
+def test_timers_of_one_command_succeed_in_the_order_of_their_times(seed):
+    chance = random.Random(seed)
+    hanging = [(chance.uniform(0, 3), HANGS_MS) for _ in range(3)]
+    healthy = [(chance.uniform(0, 20), chance.choice([0, 0, 60])) for _ in range(30)]
+
+    async def scenario(node, reports, _, runs):
+        await reports.repeat(0.7, 0)  # Its entries could run a paused timer.
+        await reports.plan_steps(healthy + hanging)
+        await asyncio.sleep(25)
+        assert list(await reports.steps()) == sorted(after_s for after_s, _ in healthy)
+
+    run(scenario)
+
+
+def test_paused_timers_add_no_entries_and_let_others_pass_however_many_they_are():
+    async def scenario(node, reports, _, runs):
+        await reports.plan_steps([(0, HANGS_MS)] * 2 + [(0, 0)] * 5_000)
+        await asyncio.sleep(2.5)
+        first_index = node.status().last_index
+        await reports.plan(1, 1)
+        await asyncio.sleep(1)
+        assert [duration_ms for _, duration_ms in runs] == [HANGS_MS, HANGS_MS, 1]
+        assert node.status().last_index - first_index < 10
+        assert node.status().timers_set_aside == 0
+
+    run(scenario)
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("count", [2, 30])
+def test_hanging_repeating_timers_block_a_small_share_of_the_time(count):
+    async def scenario(node, reports, _, runs):
+        await reports.repeat(3, 0)
+        for number in range(count):
+            await reports.repeat(10, HANGS_MS + number)
+        await asyncio.sleep(200)
+        before = len(runs)
+        await asyncio.sleep(260)
+        assert 0 < sum(duration_ms > 0 for _, duration_ms in runs[before:]) <= 8
+
+    run(scenario)
+
+
+@pytest.mark.parametrize("count", [1, 2, 13, 100, 2_000])
+@pytest.mark.parametrize("spacing", [1, 6, 20])
+def test_share_of_hanging_timers_is_small_for_any_number_and_spacing(count, spacing):
+    """The time limit is 1. A healthy timer of the same command runs whenever it may."""
+    pauses = TimerPauses(1)
+    dues = {REPEATING_IDS + number: number * spacing for number in range(count)}
+    blocked = 0
+    for now in range(2_000):
+        paused = pauses.ends_ns(now)
+        if "A.b" in paused:
+            continue
+        pauses.ended(1, "A.b", now)
+        id = min(dues.keys() - paused.keys(), key=dues.get, default=None)
+        if id is not None and dues[id] <= now:
+            blocked += 1
+            pauses.interrupted(id, "A.b", now + 1)
+            dues[id] = now + count * spacing
+    assert blocked < 2_000 * 0.05
+
+
 def test_cancelling_a_timer_by_id_ends_the_pause_of_its_command():
     async def scenario(node, reports, operator, runs):
         await reports.plan(3, HANGS_MS)
@@ -212,13 +293,27 @@ def test_slow_checks_that_reach_the_limit_together_fail_no_timer():
     run(scenario)
 
 
+@pytest.mark.parametrize("durations_ms", [[400, 700], [200, 950], [490, 990, 10, 990]])
+def test_check_within_the_limit_does_not_fail_because_of_its_neighbours(durations_ms):
+    async def scenario(node, reports, operator, runs):
+        await reports.plan_imports(durations_ms)
+        Source.is_slow = True
+        await asyncio.sleep(15)
+        assert await operator.page(0) == []
+        assert sum(duration_ms == 0 for _, duration_ms in runs) == len(durations_ms)
+
+    run(scenario)
+
+
 def test_successes_between_interruptions_end_no_back_off():
     pauses = TimerPauses(1)
     pauses.interrupted(1, "A.b", 100)
     pauses.ended(2, "A.b", 101)
     pauses.interrupted(3, "A.b", 102)
-    assert [pauses.postponed_to_ns(4, name, 102) for name in ("A.b", "A.c")] == [106, None]
-    pauses.ended(4, "A.b", 106 + 8)
+    assert pauses.ends_ns(102) == {"A.b": 106}
+    pauses.ended(4, "A.b", 106 + 63)
+    assert pauses.records
+    pauses.ended(4, "A.b", 106 + 64)
     assert not pauses.records
 
 
@@ -229,4 +324,4 @@ def test_pauses_of_many_timers_are_bounded(is_repeating, monkeypatch):
     for id in range(20):
         pauses.interrupted(id + REPEATING_IDS * is_repeating, "A.b", 0)
     assert len(pauses.records) <= 4
-    assert [pauses.postponed_to_ns(99, "A.b", now_ns) for now_ns in (0, 62, 64)] == [4, 64, None]
+    assert [pauses.ends_ns(now_ns) for now_ns in (0, 63, 64)] == [{"A.b": 64}, {"A.b": 64}, {}]

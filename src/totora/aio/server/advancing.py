@@ -36,7 +36,7 @@ async def advance(runner: TimerRunner | None, duration_ns: int, check_open: Call
         await next_entry()
     end_ns = now_ns + duration_ns
     for _ in range(ROUNDS_MAX):
-        due_ns = runner.timers.earliest_of_finite()  # An endless chain must not keep the time from passing.
+        due_ns = _next_stop_ns(runner)
         if due_ns is None or due_ns > end_ns:
             break
         _skip_to(runner, due_ns)
@@ -49,6 +49,12 @@ async def advance(runner: TimerRunner | None, duration_ns: int, check_open: Call
     while local.time.age_ns < age_ns:  # Keys and leases expire at the next entry.
         context.guard(engine.keep_time)
         await next_entry()
+
+
+def _next_stop_ns(runner: TimerRunner) -> int | None:
+    """The time of the next timer, or the end of its pause. An endless chain must not keep the time from passing."""
+    times_ns = runner.timers.earliest_of_finite(), runner.held.first_end_ns()
+    return min((each for each in times_ns if each is not None), default=None)
 
 
 def _skip_to(runner: TimerRunner, time_ns: int) -> None:

@@ -36,18 +36,23 @@ class _Timer(NamedTuple):
 class _Check:
     """One task. Its thread writes the attributes, and the event loop may read them at any time.
 
+    begin_ns: it begins further timers only for this time, so that each has the whole time limit.
     verdicts: for each timer that it has checked, why that must be set aside; None: it may run.
     """
 
-    def __init__(self, timers: list[_Timer], clock: Clock) -> None:
+    def __init__(self, timers: list[_Timer], clock: Clock, begin_ns: int) -> None:
         self._timers: Final = timers
         self._clock: Final = clock
         self._current = timers[0], clock.awake_ns()
+        self._last_begin_ns: Final = clock.awake_ns() + begin_ns
         self.verdicts: Final[dict[_Timer, str | None]] = {}
 
     def run(self, problem_in: Callable[[int, str, bytes], str | None]) -> None:
         for timer in self._timers:
-            self._current = timer, self._clock.awake_ns()
+            now_ns = self._clock.awake_ns()
+            if self.verdicts and now_ns > self._last_begin_ns:
+                return
+            self._current = timer, now_ns
             problem = None
             # If memory is short, the command fails when it decodes the same arguments.
             with suppress(MemoryError):
@@ -64,7 +69,7 @@ class _Check:
 
 
 class TimerArguments:
-    """A check has the time limit of a command. A timer that reaches it fails without an execution, and counts in `pauses`.
+    """Each timer's check has the time limit of a command. One that reaches it fails without an execution, and counts in `pauses`.
 
     on_end: a check has ended after `checked` had returned.
     problems: of the timers that `checked` has returned last, by ID.
@@ -96,24 +101,23 @@ class TimerArguments:
         stuck = (check.stuck_at(self._stuck_ns) for check in self._running)
         return {timer.command for timer in stuck if timer is not None}
 
-    def checked(self, due: Due, now_ns: int) -> Due:
+    def checked(self, due: Due) -> Due:
         """The first of these timers, as far as they are checked. Empty: call this again after `on_end`."""
-        timers = self._to_check(due, now_ns)
+        timers = self._to_check(due)
         verdicts = self._verdicts
         self._verdicts = {}
         # More timers have become due during a long check. If it waited for those, steady load would let none fire.
         if verdicts and (first := self._covered_by(verdicts, timers, due)):
             return first
         if timers:
-            check = _Check(timers, self._context.clock)
+            check = _Check(timers, self._context.clock, self._stuck_ns)
             if not self._run(check, timers[0].command):
                 self._running.append(check)
                 return []
             verdicts = check.verdicts
         return self._covered_by(verdicts, timers, due)
 
-    def _to_check(self, due: Due, now_ns: int) -> list[_Timer]:
-        """Also tells `pauses` which timers are left out."""
+    def _to_check(self, due: Due) -> list[_Timer]:
         executor = self._context.engine.executor
         if executor is None or not executor.is_active:  # If every node executes timers, none is set aside.
             return []
@@ -123,17 +127,12 @@ class TimerArguments:
         pauses.timed_out = {id: due_ns for id, due_ns in pauses.timed_out.items() if dues.get(id) == due_ns}
         commands = set(filter(self._values.checks_timers_of, {command for _, command in due}))
         timers: list[_Timer] = []
-        unchecked: set[int] = set()
         for id, command in due:
             if command not in commands or id in pauses.timed_out:
-                continue
-            if pauses.is_paused(id, command, now_ns):
-                unchecked.add(id)
                 continue
             with suppress(Mismatch):  # Its types set it aside.
                 call, _ = program.timer_types.read(id, program.timers.calls[id], program.interface)
                 timers.append(_Timer(id, dues[id], command, call))
-        pauses.unchecked = unchecked
         return timers
 
     def _covered_by(self, verdicts: dict[_Timer, str | None], timers: list[_Timer], due: Due) -> Due:
@@ -148,13 +147,12 @@ class TimerArguments:
         run = partial(check.run, self._values.problem_in_timer)
         task = Task(f"the check of the timers of {command}", message, run)
         index = self._context.progress.applied_index
-        return self._tasks.run(task, index, partial(self._end, check), self._limit_ns)
+        return self._tasks.run(task, index, partial(self._end, check), self._stuck_ns + self._limit_ns)
 
     def _end(self, check: _Check) -> None:
         self._running.remove(check)
         self._verdicts.update(check.verdicts)
-        # If the timers before it have used most of the time limit, it is not at fault, and is checked again.
-        if (timer := check.stuck_at(self._limit_ns // 2)) is not None:
+        if (timer := check.stuck_at(self._limit_ns)) is not None:
             self._pauses.timed_out[timer.id] = timer.due_ns
             self._verdicts[timer] = None
         self._on_end()

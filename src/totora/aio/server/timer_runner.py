@@ -19,11 +19,12 @@ from ...ports import Timer
 from ...session.groups import LENGTH_BYTES, Appended
 from ...types import LogIndex
 from .apply.progress import ignore
+from .held_timers import HeldTimers
 from .observers import Observer
 from .replica.context import Context
 from .requests.releases import Releases
 from .requests.requests import Requests
-from .timer_arguments import Due, TimerArguments
+from .timer_arguments import TimerArguments
 
 ENTRIES_MAX: Final = 512
 """So many entries are appended at once. The next ones follow when these are executed, so other commands go in between."""
@@ -44,9 +45,6 @@ REFUSED_PAUSE_NS: Final = 60_000_000_000
 """Refused repeating timers are tried again after this time."""
 
 PAUSES_SHOWN_MAX: Final = 20
-
-PASSED_MAX: Final = 4_096
-"""A timer can pass so many that wait for a stuck check. The event loop looks at them for each round."""
 
 
 class _Round(NamedTuple):
@@ -83,6 +81,7 @@ class TimerRunner(Observer):
         self._rejected: Final[set[int]] = set()
         """Those whose arguments a validator has rejected. Interfaces do not show whether another release accepts them."""
         self._arguments: Final = TimerArguments(context, program, pauses, self.check)
+        self.held: Final = HeldTimers(program.timers, pauses)
         self._is_stopped = False
         self._wake_up: Timer | None = None
         self._awaited_ns: int | None = None
@@ -174,15 +173,22 @@ class TimerRunner(Observer):
         if not has_state or not is_current or raft.log.summary.rules < Rule.TIMERS:
             self._wait(RETRY_NS)
             return
-        due_ns, now_ns = self.timers.earliest(), self.now_ns()
-        if due_ns is None or now_ns is None:
+        now_ns = self.now_ns()
+        if now_ns is None:
             return
-        if due_ns <= now_ns:
+        if not self.held.review(now_ns, self._arguments.stuck_commands()):
+            self._wait(WAIT_MIN_NS)
+            return
+        due_ns = self.timers.earliest()
+        if due_ns is not None and due_ns <= now_ns:
             self._send_due(now_ns)
-        else:
-            self._full_round = None
+            return
+        self._full_round = None
+        self._awaited_ns = due_ns
+        if self.held.has_hidden:  # An operator may end a pause at any time.
+            self._wait(RETRY_NS if due_ns is None else max(WAIT_MIN_NS, min(due_ns - now_ns, RETRY_NS)))
+        elif due_ns is not None:
             self._wait(max(WAIT_MIN_NS, min(due_ns - now_ns, WAIT_MAX_NS)))
-            self._awaited_ns = due_ns
 
     def _wait(self, duration_ns: int) -> None:
         clock = self.context.clock
@@ -192,14 +198,6 @@ class TimerRunner(Observer):
         """Its end leads to `check` at once. But it may get stuck, and other timers may become due."""
         self._wait(RETRY_NS)
         self._awaited_ns = self.timers.earliest()
-
-    def _due(self, now_ns: int, count_max: int) -> Due:
-        """The first timers that are due, without those that wait for a stuck check."""
-        stuck = self._arguments.stuck_commands()
-        if not stuck:
-            return self.timers.due(now_ns, count_max)
-        due = self.timers.due(now_ns, count_max + PASSED_MAX)
-        return [(id, command) for id, command in due if command not in stuck][:count_max]
 
     def _count_max(self) -> int:
         """The size of the next round. Rounds wait behind all other commands, so they must grow with the number of those."""
@@ -225,8 +223,11 @@ class TimerRunner(Observer):
     def _send_due(self, now_ns: int) -> None:
         self._review_last_round()
         count = min(self._count_max(), self._turn_entries)
-        all_due = self._due(now_ns, count + 1)
-        due = self._arguments.checked(all_due, now_ns)
+        all_due = self.held.due(now_ns, count + 1)
+        if not all_due:
+            self._wait(WAIT_MIN_NS)
+            return
+        due = self._arguments.checked(all_due)
         if not due:
             self._wait_for_check()
             return

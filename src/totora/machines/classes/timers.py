@@ -54,6 +54,9 @@ Every node executes those, so a leader does not know them when it gives out the 
 REPEATING_IDS: Final = OWN_IDS + (1 << 61)
 """Where the IDs of repeating timers begin. Each follows from its call, so that no call can have two."""
 
+_SET_ASIDE: Final = object()
+"""The reason for which `set_aside` hides a timer."""
+
 
 class _Changes:
     """The timers that a transaction has set or cancelled. Those that it has cancelled count for the limits until it commits."""
@@ -245,10 +248,17 @@ class Timers(Replicated):
 
     def set_aside(self, id: int) -> None:
         """Leave a timer out of `earliest` and `due` in this process, whose release does not understand it."""
-        self._deadlines.hide(id)
+        self._deadlines.hide(id, _SET_ASIDE)
+
+    def hold(self, id: int, reason: int | str) -> None:
+        """Like `set_aside`, for a timer that only has to wait. It keeps its time."""
+        self._deadlines.hide(id, reason)
+
+    def held_for(self, reason: int | str) -> Collection[int]:
+        return self._deadlines.hidden_for(reason)
 
     def try_again(self, id: int) -> None:
-        """Undo `set_aside`."""
+        """Undo `set_aside` or `hold`."""
         self._deadlines.put(id, self.dues[id])
 
     def end_set_aside(self) -> None:
@@ -256,7 +266,7 @@ class Timers(Replicated):
 
     @property
     def ids_set_aside(self) -> Collection[int]:
-        return self._deadlines.hidden
+        return self._deadlines.hidden_for(_SET_ASIDE)
 
     def earliest(self) -> int | None:
         """The time of the next timer; None: there is none."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from heapq import heappop, heappush
 from typing import Final
 
@@ -91,10 +91,12 @@ class LeaderTimers:
         period_ns = self._periods.get(id) or self._program.schedules.periods.get(id)
         return next_run(id, due_ns, call, period_ns, now_ns) if period_ns else None
 
-    def earliest(self, id: int, due_ns: int) -> int:
+    def earliest(self, id: int, due_ns: int, is_held: Callable[[int, bytes], bool]) -> int:
         """The timer to fire for an entry of this one. Entries come in the order of the applied timers.
 
         A command may have set an earlier one since. This one then remains a candidate for the following entries.
+
+        is_held: gets the ID and the call of a candidate. One that is held gets an entry of its own in a later round.
         """
         heappush(self._candidates, (due_ns, id))
         while True:
@@ -103,7 +105,7 @@ class LeaderTimers:
                 return earliest
             # A candidate stays in the heap when its timer is removed or set again.
             pending = self.pending(earliest)
-            if pending is not None and pending[0] == earliest_ns:
+            if pending is not None and pending[0] == earliest_ns and not is_held(earliest, pending[1]):
                 return earliest
 
     def remove(self, id: int) -> None:

@@ -418,19 +418,20 @@ class Recorder:
         due_ns, call = pending
         if self._now_ns is None:
             self._now_ns = self._read_time()
-        if due_ns > self._now_ns:
+        if due_ns > self._now_ns or self._is_held(id, call):
             return None
-        earliest = timers.earliest(id, due_ns)
+        earliest = timers.earliest(id, due_ns, self._is_held)
         if earliest != id:
             due_ns, call = timers.pending(earliest) or pending
-        pauses = self._pauses
-        if earliest in pauses.unchecked and not pauses.is_paused(earliest, name_of_call(call), self._now_ns):
-            return None  # Its pause has ended since this entry was made. It stays due, and is checked first.
         try:
             converted, self.state.caller = timers.read(earliest, call)
         except Mismatch:  # A former leader has sent this entry. `TimerRunner` sets the timer aside.
             return None
         return _DueTimer(earliest, due_ns, call, converted, self._now_ns)
+
+    def _is_held(self, id: int, call: bytes) -> bool:
+        pauses = self._pauses
+        return bool(pauses.held) and pauses.reason_to_hold(id, name_of_call(call)) is not None
 
     def _run_timer(self, timer: _DueTimer) -> None:
         """Remove it, set its next run if it repeats, and execute its command."""
@@ -442,11 +443,10 @@ class Recorder:
         self._count_job(role)
         state.timers.remove(timer.id)
         state.changes.append(TimerFired(timer.id, is_executed=is_executed_here))
-        planned_ns = self._pauses.planned_ns(timer.id, timer.due_ns)
-        next_run = state.timers.next_run(timer.id, planned_ns, timer.call, timer.now_ns)
+        next_run = state.timers.next_run(timer.id, timer.due_ns, timer.call, timer.now_ns)
         if next_run is not None:
             state.keep([next_run], [], {})
-        if not is_executed_here or (self._pauses.records and self._postpone_if_paused(timer)):
+        if not is_executed_here:
             return
         try:
             self._execute_timer(timer.id, timer.due_ns, timer.call, timer.converted)
@@ -458,20 +458,6 @@ class Recorder:
             raise
         if self._pauses.records:
             self._pauses.ended(timer.id, self._name, timer.now_ns)
-
-    def _postpone_if_paused(self, timer: _DueTimer) -> bool:
-        """Like `_postpone`. Returns whether the timer is paused."""
-        due_ns = self._pauses.postponed_to_ns(timer.id, self._name, timer.now_ns)
-        if due_ns is None:
-            return False
-        next_run = self.state.timers.pending(timer.id)
-        if next_run is not None:  # It repeats.
-            next_ns, _ = next_run
-            if next_ns <= due_ns:
-                return True  # This run is skipped, like any missed period.
-            self._pauses.note_postponed(timer.id, timer.due_ns, due_ns)
-        self.state.commit([TimerSet(timer.id, due_ns, timer.call, 0)], [], {})
-        return True
 
     def _read_time(self) -> int:
         """The time of commands. Reading it is a transaction, because no later command may get an earlier one."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, MutableMapping
+from collections.abc import Collection, Hashable, Iterator, MutableMapping
 from heapq import merge
 from typing import Generic, Self, TypeVar
 
@@ -15,12 +15,13 @@ class Deadlines(Generic[K]):
     """A priority queue of deadlines by key. Times are ages of the log (`Replicated.log_age_ns`).
 
     ends: the deadlines by key. This mapping may be part of the caller's state, and is changed in place.
-    hidden: the keys that are left out of the order.
     """
 
     def __init__(self, ends: MutableMapping[K, int]) -> None:
         self._ends: MutableMapping[K, int] = ends
-        self.hidden: dict[K, None] = {}
+        self._hidden: dict[K, Hashable] = {}
+        """The keys that are left out of the order, each with the reason."""
+        self._by_reason: dict[Hashable, dict[K, None]] = {}
         self._hidden_order: SortedKeys[tuple[int, K]] = SortedKeys()
         self._order: SortedKeys[tuple[int, K]] = SortedKeys((end_ns, key) for key, end_ns in ends.items())
 
@@ -44,19 +45,27 @@ class Deadlines(Generic[K]):
             self._unlist(key, end_ns)
 
     def _unlist(self, key: K, end_ns: int) -> None:
-        if key in self.hidden:
-            del self.hidden[key]
+        if key in self._hidden:
+            reason = self._hidden.pop(key)
+            del self._by_reason[reason][key]
+            if not self._by_reason[reason]:
+                del self._by_reason[reason]
             self._hidden_order.remove((end_ns, key))
         else:
             self._order.remove((end_ns, key))
 
-    def hide(self, key: K) -> None:
+    def hide(self, key: K, reason: Hashable) -> None:
+        """Leave a key out of the order until it is put again."""
         self._unlist(key, self._ends[key])
-        self.hidden[key] = None
+        self._hidden[key] = reason
+        self._by_reason.setdefault(reason, {})[key] = None
         self._hidden_order.add((self._ends[key], key))
 
+    def hidden_for(self, reason: Hashable) -> Collection[K]:
+        return self._by_reason.get(reason, ())
+
     def show_all(self) -> None:
-        for key in list(self.hidden):
+        for key in list(self._hidden):
             self.put(key, self._ends[key])
 
     def take_due(self, age_ns: int) -> Iterator[K]:
