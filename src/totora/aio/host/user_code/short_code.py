@@ -158,6 +158,8 @@ class _ShortCode:
                 self._add_attribute(attribute)
             case ast.Call(ast.Name(name), arguments, keywords):
                 if (called := _global(function, name)) is not_yet:
+                    # Only here may the object itself be a value. Any other expression could run code.
+                    require(arguments and isinstance(arguments[0], ast.Name) and arguments[0].id == own)
                     return (*arguments[1:], *keywords)
                 require(any(called is each for each in _FUNCTIONS) or self._is_class(called))
                 require(called is not str or len(arguments) + len(keywords) < 2)  # The second is a codec.
@@ -175,7 +177,9 @@ class _ShortCode:
                 raise Unproven
             case ast.List() | ast.Set() | ast.Dict() if self._writes:
                 raise Unproven
-            case ast.AnnAssign(target, _, value):
+            case ast.ExceptHandler(name=name) if name == own:  # The name would no longer mean the object.
+                raise Unproven
+            case ast.AnnAssign(target, _, value):  # A function does not evaluate the annotation.
                 return (target,) if value is None else (target, value)
             case _:
                 require(isinstance(node, _STATEMENTS + _EXPRESSIONS))
