@@ -16,7 +16,7 @@ from pydantic_core import core_schema
 from typing_extensions import TypeAliasType, TypedDict
 
 from totora import Context, Events, NotYet, Table, Transactional, command, not_yet, query, wake
-from totora.objects import Dict, Queue
+from totora.objects import Dict, Queue, Set
 
 LIMIT = 1_000
 """A deploy edits this, and so the code that checks stored values."""
@@ -406,4 +406,5 @@ full_shelves = {kind: shelves[kind] for kind in STORED}
 desk = Desk()
 jobs = Queue(PostInit, "jobs")
 values = Dict(PostInit, "values")
-objects = [*shelves.values(), desk, jobs, values]
+members = Set(PostInit, "members")
+objects = [*shelves.values(), desk, jobs, values, members]

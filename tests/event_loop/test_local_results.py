@@ -11,9 +11,10 @@ import pytest
 from support.ports import free_addresses
 from support.waiting import HANG_S
 from tests.nodes import QUICK
-from totora import Node, OutcomeUnknown, Transactional, command, query
+from totora import DecodeFailed, Node, OutcomeUnknown, Transactional, Unavailable, command, query
 from totora.aio.server.apply.calls import KeptResults
 from totora.errors import CommandFailed
+from totora.objects import Dict
 from totora.wire.results import encode_results
 
 BEGAN = threading.Event()
@@ -118,6 +119,37 @@ def test_stop_answers_the_callers_that_wait():
                 await sold
 
     asyncio.run(main())
+
+
+@dataclass
+class Price:
+    cents: int
+
+    def __post_init__(self):
+        if BEGAN.is_set():
+            assert self.cents >= 0
+            assert self.cents or MAY_END.wait(HANG_S)
+
+
+def test_value_that_hangs_or_fails_affects_only_its_caller():
+    async def main():
+        prices = Dict(Price, "prices")
+        async with asyncio.timeout(HANG_S), Node(1, free_addresses(1), objects=[prices], settings=QUICK):
+            for cents in -1, 0, 1:
+                await prices.put(str(cents), Price(cents))
+            BEGAN.set()
+            with pytest.raises(Unavailable, match="decoding of a value of 'prices'"):
+                await prices.get.using(timeout_s=0.3)("0")
+            with pytest.raises(DecodeFailed):
+                await prices.get("-1")
+            assert (await prices.get("1")).cents == 1
+
+    BEGAN.clear()
+    MAY_END.clear()
+    try:
+        asyncio.run(main())
+    finally:
+        MAY_END.set()
 
 
 def test_kept_error_is_created_only_for_its_caller():

@@ -8,6 +8,7 @@ from collections import defaultdict
 from concurrent.futures import Future
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -16,7 +17,8 @@ from support.settling import agreed_leader
 from support.waiting import HANG_S, eventually_in_thread
 from tests.nodes import QUICK
 from tests.records.shop import Running, saved
-from totora import Client, Node, NotYet, Unavailable
+from totora import Client, InvalidRequest, Node, NotYet, Unavailable
+from totora.objects import Dict, Queue, Set
 
 SOURCE = Path(__file__).with_name("program.py").read_text()
 EDITED = SOURCE.replace("LIMIT = 1_000", "LIMIT = 2_000").replace("# ADDED", "added: Record | None = None")
@@ -205,6 +207,38 @@ def use_ready_made_objects(program):
         with next(iter(program.jobs)) as task:
             assert task.value.number == 0
     program.values.put.wait("a", program.PostInit())
+    program.members.add.wait(program.PostInit())
+
+
+def put_with_other_types(id, address):
+    """The node must find out whether its own types can read the values of such a client."""
+    for hint in dict[str, Any], Any:
+        values = Dict(hint, "values")
+        jobs = Queue(hint, "jobs")
+        members = Set(hint, "members")
+        with Client({id: address}, objects=[values, jobs, members], settings=QUICK):
+            values.put.wait("b", {"number": 0})
+            jobs.put.wait({"number": 0})
+            members.add.wait({"number": 0})
+            for wrong in {"number": "one"}, {"unknown": 1}:
+                with pytest.raises(InvalidRequest, match="cannot be stored"):
+                    values.put.wait("b", wrong)
+
+
+def read_values_on_node(cluster, id):
+    """A caller in the process of a node gets the values of ready-made objects in each way."""
+    program = cluster.programs[id]
+    values = program.values
+    jobs = program.jobs
+    found = [values.get.wait("a"), values.versioned.wait("a").value, values.mirror()["a"]]
+    found += (value for _, value in (*values.items(), *jobs.items()))
+    found += (next(values.watch(revision=0)).value, *program.members.all.wait(), *program.members.items())
+    with next(iter(jobs)) as task:
+        found.append(task.value)
+    task = jobs.try_take.wait()
+    task.reject.wait()
+    found += (letter.value for letter in jobs.dead_letters)
+    assert all(each == program.PostInit() for each in found)
 
 
 def export_and_import(id, address, file):
@@ -242,6 +276,9 @@ def test_event_loops_run_only_code_that_is_proven_short(tmp_path, monkeypatch):
         read(cluster.client(2, first))
         call_on_node(cluster, 1)
         call_on_node(cluster, 2)
+        for id, address in cluster.addresses.items():
+            put_with_other_types(id, address)
+            read_values_on_node(cluster, id)
         for id, address in cluster.addresses.items():
             load(first)  # The command line takes the objects of the latest program.
             export_and_import(id, address, tmp_path / f"records-{id}.jsonl")

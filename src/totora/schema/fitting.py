@@ -4,10 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Container
 from contextlib import suppress
+from datetime import date, datetime, time, timedelta
+from decimal import Decimal
 from functools import cache, reduce
 from itertools import cycle
 from operator import or_
 from typing import Annotated, Any, Final
+from uuid import UUID
 
 import msgspec
 from msgspec.structs import replace
@@ -27,6 +30,13 @@ _SCALARS: Final[dict[str, Any]] = {"None": None, "Ext": msgspec.msgpack.Ext, "an
     each.__name__: each for each in (bool, int, float, str, bytes)
 }
 """All other types without parameters are stored as text or as a timestamp. A union has at most one of them."""
+
+_PARSED: Final[dict[str, Any]] = {
+    each.__name__: each for each in (date, datetime, time, timedelta, Decimal, UUID)
+}
+"""Those of them that msgspec parses itself."""
+
+_COLLECTIONS: Final = ("list", "set", "tuple", "dict")
 
 
 class Unfit(Exception):
@@ -185,6 +195,61 @@ def has_default(field: Field, value: bytes) -> bool:
     return is_default(field, value) or (not is_ambiguous and are_equal(value, field.default))
 
 
+def has_type(schema: Schema, kind: Kind, data: bytes) -> bool:
+    """Whether a stored value has this type. Unlike a decoder, it creates no record, and so runs no code of the user.
+
+    It ignores unknown fields, and takes any text for a class that is stored as text, such as `Path`.
+    """
+    members = members_of(kind)
+    if "any" in members:
+        return True
+    if data[0] not in ARRAYS and data[0] not in MAPS:
+        return any(_is_scalar_of(_compound(each), data) for each in members if not isinstance(each, int))
+    member = member_for(schema, kind, data)
+    if isinstance(member, Compound):
+        return _is_collection_of(schema, member, data)
+    is_one_of_several = sum(isinstance(each, int) for each in members) > 1
+    return member is not None and _is_record_of(schema, member, data, needs_tag=is_one_of_several)
+
+
+def _is_scalar_of(kind: Compound, data: bytes) -> bool:
+    if kind.kind in _COLLECTIONS:
+        return False
+    try:
+        if kind.kind == "values":
+            return _is_one_of(kind, _DECODE(data))
+        _decoder_of(kind).decode(data)
+    except ValueError:
+        return False
+    return True
+
+
+def _is_collection_of(schema: Schema, kind: Compound, data: bytes) -> bool:
+    items = _parts_read(schema, kind, data)
+    count = len(items) // 2 if kind.kind == "dict" else len(items)
+    limits = _limits_of(kind)
+    if kind.kind == "tuple" and count != len(kind.of):
+        return False
+    if not limits.get("min_length", 0) <= count <= limits.get("max_length", count):
+        return False
+    return all(has_type(schema, *each) for each in zip(cycle(kind.of), items))
+
+
+def _is_record_of(schema: Schema, record: Record, data: bytes, *, needs_tag: bool) -> bool:
+    if record.in_order:
+        items = _ITEMS(data)
+        names = [field.name for field in record.fields]
+        values = dict(zip(names, items[int(record.tag is not None) :], strict=False))
+        lacks_tag = record.tag is not None and not items
+    else:
+        values = _FIELDS(data)
+        lacks_tag = record.tag is not None and needs_tag and record.tag_field not in values
+    return not lacks_tag and all(
+        has_type(schema, field.kind, bytes(values[field.name])) if field.name in values else field.optional
+        for field in record.fields
+    )
+
+
 def is_read_alike(schema: Schema, kind: Kind, one: bytes, other: bytes) -> bool:
     """Whether a type reads the same value from both. It ignores the fields that it lacks, and fills in constant defaults."""
     if one == other or not (one and other):
@@ -326,7 +391,7 @@ def _fit_scalar(source: Kind, target: Kind, data: bytes) -> bytes:
 def _accepts(kind: Kind, data: bytes, source: Kind) -> bool:
     """source: the type with which the value was written."""
     for member in members_of(kind):
-        if isinstance(member, int) or (scalar := _compound(member)).kind in ("list", "set", "tuple", "dict"):
+        if isinstance(member, int) or (scalar := _compound(member)).kind in _COLLECTIONS:
             continue
         with suppress(ValueError):
             value = _DECODE(data)
@@ -354,5 +419,5 @@ def _limits_of(kind: Compound) -> dict[str, Any]:
 
 @cache
 def _decoder_of(kind: Compound) -> msgspec.msgpack.Decoder[Any]:
-    hint = _SCALARS[kind.kind]
+    hint = (_SCALARS | _PARSED).get(kind.kind, str)
     return msgspec.msgpack.Decoder(Annotated[hint, msgspec.Meta(**_limits_of(kind))] if kind.limits else hint)

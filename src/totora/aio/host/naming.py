@@ -26,6 +26,7 @@ Kind = Literal[
     "hook",
     "check",
     "result",
+    "value",
 ]
 
 _REMEDIES: Final[dict[Kind, str]] = {
@@ -52,6 +53,8 @@ _REMEDIES: Final[dict[Kind, str]] = {
     "that never ends, correct the code that runs when such a value is created, and restart the node",
     "result": "The command was executed, and its result or error is being decoded for a caller in this process. Later "
     "results for such callers wait meanwhile, at most until their timeouts. Correct the code that runs when it is created",
+    "value": "A stored value is being decoded for a caller in this process. Later values for such callers wait meanwhile, "
+    "at most until their timeouts. Correct the code that runs when it is created",
     "hook": "This node answers nothing meanwhile. If that never ends, stop the node with two signals, and start it with "
     "corrected code",
 }

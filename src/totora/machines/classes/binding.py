@@ -58,6 +58,19 @@ def own_io_of(caller: Caller | None) -> OwnIo | None:
     return getattr(caller, "_own_io", None)
 
 
+class ValueThread(Protocol):
+    """Keeps the decoding of stored values from the event loop of a node (`aio.host.local_results`)."""
+
+    def run(self, owner: str, decode: Callable[[], R], timeout_s: float | None) -> Awaitable[R]:
+        """Call `decode` in a thread. Raises its error, or Unavailable at the timeout. owner: the name of the object."""
+        ...
+
+
+def value_thread_of(caller: Caller | None) -> ValueThread | None:
+    """None: it is a client, or a node without threads."""
+    return getattr(caller, "_value_thread", None)
+
+
 class Relay(Protocol):
     """Passes calls from other event loops to that of a node or client (`aio.api.portal`)."""
 

@@ -28,12 +28,12 @@ from ....machines.program.program import Program
 from ....machines.values.parts import Parts
 from ....schema.catalog import VALUE_TYPES_MAX, VALUES, Catalog
 from ....schema.compatibility import SchemaComparison, Use
-from ....schema.fitting import Unfit, is_read_alike
+from ....schema.fitting import Unfit, has_type, is_read_alike
 from ....schema.interface import Interface, owner_of
 from ....schema.matching import Matching, Purpose, reads
 from ....schema.schema import Schema
 from ....wire.entries import EntryCodec
-from ...api.execution import marked
+from ...host.user_code.passive import is_passive
 from ..peers import Peers
 from ..replica.context import Context
 from .releases import Releases
@@ -283,12 +283,19 @@ class Puts:
 
     def _reads(self, owner: str, value: bytes) -> bool:
         """Whether this release decodes all of a value. A client may describe it in another way, such as `dict` for a record."""
+        return self._has_own_type(owner, value) and reads(own := msgpack.encode(self._own[owner]), own, value)
+
+    def _has_own_type(self, owner: str, value: bytes) -> bool:
+        """This is the event loop, so the schema decides if a decoder may run code of the user."""
+        hint = value_types_of(self._program.objects[owner]).hint
+        schema = self._own[owner]
         try:
-            with marked():
-                self._codec(owner).decode(value)
-        except ValueError:
+            if not is_passive(hint):
+                return has_type(schema, schema.kind, value)
+            self._codec(owner).decode(value)
+        except (ValueError, RecursionError):
             return False
-        return reads(own := msgpack.encode(self._own[owner]), own, value)
+        return True
 
     def _new_codec(self, owner: str) -> EntryCodec[Any]:
         return EntryCodec(value_types_of(self._program.objects[owner]).hint)
