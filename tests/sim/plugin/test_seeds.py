@@ -250,6 +250,26 @@ def test_it(cluster):
 
 
 @pytest.mark.ci
+def test_second_process_keeps_the_temporary_files_of_the_first(run: Run, pytester: pytest.Pytester) -> None:
+    pytester.makeini("[pytest]\naddopts = --basetemp=basetemp")
+    result = run("""
+files = []
+
+def test_before(tmp_path):
+    files.append(tmp_path / "file")
+    files[0].touch()
+
+@pytest.mark.simulate(seeds=1)
+def test_it(cluster, tmp_path):
+    pass
+
+def test_after():
+    assert files[0].exists()
+""")
+    result.assert_outcomes(passed=3)
+
+
+@pytest.mark.ci
 def test_command_of_the_leader_may_use_sets_and_random_ids(run: Run) -> None:
     result = run("""
 from uuid import uuid4

@@ -355,7 +355,7 @@ def _compare_with_another_process(
     config, digests = item.config, item.stash[_DIGESTS]
     file: str | None = config.getoption("simulate_digests")
     if file is not None:
-        Path(file).write_text("".join(f"{seed} {digest}\n" for seed, digest in digests.items()))
+        Path(file).write_bytes("".join(f"{seed} {digest}\n" for seed, digest in digests.items()).encode())
         return
     if not marked.hash_seeds or not digests:
         return
@@ -380,6 +380,8 @@ def _differs(item: pytest.Item, digests: dict[int, str]) -> str | None:
             *_inherited_options(config),
             which,
             f"--simulate-digests={file}",
+            # pytest empties a configured directory, and removes earlier runs from the default one.
+            f"--basetemp={Path(folder, 'tmp')}",
             item.nodeid,
         ]
         ended = subprocess.run(
