@@ -1,6 +1,7 @@
 """The command line on Windows."""
 
 import json
+import os
 import socket
 import subprocess
 import sys
@@ -20,8 +21,6 @@ ADD = 'from shop import inventory; print(inventory.add.wait("pear", 5))'
 @pytest.fixture(autouse=True)
 def shop(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    # A process that a test kills cannot remove its temporary files.
-    monkeypatch.setenv("TMPDIR", str(tmp_path))
     monkeypatch.setattr(sys, "path", [*sys.path])
     (tmp_path / "shop.py").write_text(SHOP)
     yield
@@ -46,10 +45,12 @@ def in_process(*words, code=0):
 
 @contextmanager
 def running(log, *words):
+    # A killed process cannot remove its temporary files, so they belong in the directory of the test.
+    variables = os.environ | {"TMPDIR": str(log.parent)}
     with (
         log.open("wb") as output,
         subprocess.Popen(
-            [*TOTORA, *words], stdin=subprocess.DEVNULL, stdout=output, stderr=output
+            [*TOTORA, *words], stdin=subprocess.DEVNULL, stdout=output, stderr=output, env=variables
         ) as process,
     ):
         try:
