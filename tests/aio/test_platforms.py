@@ -1,7 +1,9 @@
 """The parts of the support for Windows that Linux can run. `make test-windows` tests the rest."""
 
+import ast
 import asyncio
 import json
+import re
 import shlex
 import socket
 import subprocess
@@ -15,6 +17,8 @@ import pytest
 from support.ports import free_addresses
 from support.waiting import HANG_S, eventually, run
 from tests.nodes import QUICK
+from tests.pages import ROOT
+from tests.records.shop import Account, running
 from totora import Node
 from totora.aio.host.user_code.program import fingerprint_of
 from totora.aio.system.clock import LoopClock
@@ -92,6 +96,43 @@ def test_json_is_ascii_only_on_windows(monkeypatch):
     assert "数据" in to_json(value)
     monkeypatch.setattr("totora.cli.support.text.IS_JSON_ASCII", True)
     assert json.loads(to_json(value).encode("ascii")) == value
+
+
+def test_export_on_windows_prints_ascii_but_writes_the_file_of_linux(tmp_path, monkeypatch):
+    with running() as cluster:
+        cluster.objects[0].open.wait("Äpfel", Account(5))
+        cluster.run("export", tmp_path / "linux")
+        monkeypatch.setattr("totora.cli.support.text.IS_JSON_ASCII", True)
+        cluster.run("export", tmp_path / "windows")
+        printed = cluster.run("export").stdout
+    written = (tmp_path / "windows").read_bytes()
+    assert written == (tmp_path / "linux").read_bytes()
+    assert "Äpfel".encode() in written
+    assert printed.isascii()
+    assert list(map(json.loads, printed.splitlines())) == list(map(json.loads, written.splitlines()))
+
+
+def writes_text_file(call):
+    name = ast.unparse(call.func).rpartition(".")[2]
+    if name not in ("open", "fdopen"):
+        return name == "write_text"
+    keywords = {each.arg: each.value for each in call.keywords}
+    if "closefd" in keywords:  # This is a standard stream.
+        return False
+    constants = [each.value for each in (*call.args, keywords.get("mode")) if isinstance(each, ast.Constant)]
+    return any(re.fullmatch(r"([wxa]|r\+)[t+]*", str(each)) for each in constants)
+
+
+@pytest.mark.ci
+def test_files_are_written_as_bytes():
+    """In text mode, Windows would end their lines with CR LF."""
+    found = [
+        f"{file.relative_to(ROOT)}:{node.lineno}"
+        for file in (ROOT / "src").rglob("*.py")
+        for node in ast.walk(ast.parse(file.read_bytes()))
+        if isinstance(node, ast.Call) and writes_text_file(node)
+    ]
+    assert found == []
 
 
 def test_only_windows_forbids_characters_in_names(monkeypatch):

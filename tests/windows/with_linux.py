@@ -7,6 +7,7 @@ import subprocess
 import sys
 from contextlib import suppress
 from functools import partial
+from hashlib import sha256
 
 import pytest
 
@@ -93,9 +94,9 @@ def test_windows_calls_linux_nodes_with_tls(tmp_path, monkeypatch):
         output_of(*TOTORA, "export", "--objects", "shop:service", "linux.jsonl")
         on_windows("backup", "windows.backup")
 
-    exported = [(tmp_path / f"{name}.jsonl").read_bytes() for name in ("windows", "linux")]
-    assert [each.count("Äpfel".encode()) for each in exported] == [1, 1]
-    assert b"\r" not in exported[0]
+    exported = (tmp_path / "windows.jsonl").read_bytes()
+    assert exported == (tmp_path / "linux.jsonl").read_bytes()
+    assert "Äpfel".encode() in exported
     output_of(*TOTORA, "backup", "--verify", "windows.backup")
 
 
@@ -148,10 +149,17 @@ def test_dev_survives_a_server_that_sends_ctrl_c_to_its_console(tmp_path):
     assert process.returncode == 15, shown
 
 
-def test_seed_gives_the_same_run_on_both_systems(tmp_path):
-    words = ("simulate", "--replay", "7", "--seconds", "5", "--workload", "kv", "--history")
-    output_of(*WINDOWS_TOTORA, *words, "windows.jsonl")
-    output_of(*TOTORA, *words, "linux.jsonl")
-    windows, linux = ((tmp_path / f"{name}.jsonl").read_bytes() for name in ("windows", "linux"))
-    assert json.loads(linux.splitlines()[0])
-    assert windows == linux
+def test_seed_gives_the_same_files_on_both_systems(tmp_path, monkeypatch):
+    def files_of(system, totora):
+        folder = tmp_path / system
+        folder.mkdir()
+        monkeypatch.chdir(folder)
+        plan = ("--replay", "7", "--seconds", "5", "--workload", "kv")
+        output_of(*totora, "simulate", *plan, "--history", "history.jsonl", "--trace", "trace.jsonl")
+        output_of(*totora, "replay", "trace.jsonl")
+        return {file.name: sha256(file.read_bytes()).hexdigest() for file in folder.iterdir()}
+
+    on_linux = files_of("linux", TOTORA)
+    assert on_linux.keys() == {"history.jsonl", "trace.jsonl", "trace.html"}
+    assert json.loads((tmp_path / "linux/history.jsonl").read_bytes().splitlines()[0])
+    assert files_of("windows", WINDOWS_TOTORA) == on_linux

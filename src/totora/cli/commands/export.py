@@ -33,7 +33,7 @@ from ..support.options import OutputPath
 from ..support.points import NO_SOURCE, point_option, source_option, source_with
 from ..support.progress import Progress
 from ..support.running import run
-from ..support.text import count, escape
+from ..support.text import count, escape, printable_json
 from ..support.user_code import import_named, objects_in, objects_option
 
 _Page: TypeAlias = Sequence[tuple[Source, Record]]
@@ -87,7 +87,11 @@ def export(
     async def write(output: IO[bytes], formats: Formats, total: int, pages: AsyncIterator[_Page]) -> int:
         progress, step, done = Progress(), f"exporting {count(total, 'record')}", 0
         progress(step, 0)
-        with sqlite_file(output.name, formats) if sqlite else _lines(output, formats, notes) as write_page:
+        if sqlite:
+            writer = sqlite_file(output.name, formats)
+        else:
+            writer = _lines(output, formats, notes, is_printed=file == "-")
+        with writer as write_page:
             async for page in pages:
                 write_page(page)
                 done += len(page)
@@ -159,12 +163,16 @@ def _require_known(labels: Sequence[str], sources: Sequence[Source]) -> None:
 
 
 @contextmanager
-def _lines(output: IO[bytes], formats: Formats, notes: list[str]) -> Generator[Callable[[_Page], object]]:
+def _lines(
+    output: IO[bytes], formats: Formats, notes: list[str], *, is_printed: bool
+) -> Generator[Callable[[_Page], object]]:
     need_mib = 0
 
     def write(page: _Page) -> None:
         nonlocal need_mib
         lines = [f"{formats[source].write(record)}\n" for source, record in page]
+        if is_printed:
+            lines = [printable_json(line) for line in lines]
         if excess_mib(text := "".join(lines), LINE_MEMORY_MIB):
             need_mib = max(need_mib, *(excess_mib(each, LINE_MEMORY_MIB) for each in lines))
         output.write(text.encode())

@@ -39,7 +39,7 @@ def replay(trace: Path, output: Path | None, as_json: bool) -> None:
             f"{trace} is not a trace: {error}: make one with totora simulate --replay SEED --trace FILE"
         ) from error
     failures = failures_of(verdict)
-    output.write_text(make_page(lines, title=trace.stem, failures=failures), "utf-8")
+    output.write_bytes(make_page(lines, title=trace.stem, failures=failures).encode())
     if as_json:
         violation = failures[0].text if failures else None
         print(to_json({"page": str(output), "steps": verdict.steps, "violation": violation}))

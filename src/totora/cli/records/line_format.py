@@ -26,7 +26,7 @@ from ...schema.json_scalars import parse
 from ...schema.models import encode
 from ...schema.type_info import has_models
 from ..support.exits import Failed
-from ..support.text import escape, to_json
+from ..support.text import escape, to_json, to_portable_json
 from .line_memory import COPIES, require_memory
 
 _STAMP: Final = re.compile(r"([0-9a-f]{8})([0-9a-f]{8})([0-9a-f]{16})")
@@ -117,7 +117,7 @@ class LineFormat:
         data["exported"] = (
             self._cluster + _hashed(self._place + key) + source.form.digest(value, data["value"])
         )
-        return to_json(data)
+        return to_portable_json(data)
 
     def _encoded_or_none(self, value: Any) -> bytes | None:
         try:

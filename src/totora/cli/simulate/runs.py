@@ -226,8 +226,8 @@ def replay(plan: Plan, case: Case | None, *, trace: Path | None, history: Path |
         page = trace.with_suffix(".html")
         lines = trace.read_bytes().splitlines()
         labels = contents(simulation.world)
-        page.write_text(
-            make_page(lines, title=trace.stem, failures=_failures(report), labels=labels), "utf-8"
+        page.write_bytes(
+            make_page(lines, title=trace.stem, failures=_failures(report), labels=labels).encode()
         )
     if case is not None and case.source != source_hash():
         print("note: another version of the source found this run", file=sys.stderr)

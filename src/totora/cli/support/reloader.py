@@ -70,7 +70,7 @@ class DevDirectory:
                 if name.partition(".")[0] not in LIBRARIES:
                     files.append(getattr(module, "__dict__", {}).get("__file__"))
             own = [file for file in files if isinstance(file, str) and "site-packages" not in file]
-            (self.path / "sources").write_text(json.dumps(own))
+            (self.path / "sources").write_bytes(json.dumps(own).encode())
 
     def sources(self) -> list[str]:
         return list(json.loads(self._read("sources") or "[]"))
@@ -85,7 +85,7 @@ class DevDirectory:
             raise
 
     def set_status(self, status: str) -> None:
-        (self.path / "status").write_text(status)
+        (self.path / "status").write_bytes(status.encode())
 
     def status(self) -> str:
         return self._read("status")

@@ -49,11 +49,20 @@ def escape(text: str) -> str:
 
 
 def to_json(value: object) -> str:
-    """Encode a value as one line of JSON.
+    """Encode a value as one line of JSON for the standard output. Files need `to_portable_json`."""
+    return printable_json(to_portable_json(value))
+
+
+def to_portable_json(value: object) -> str:
+    """Encode a value as one line of JSON that is the same on all systems.
 
     Characters that control a terminal or that some programs treat as line ends are escaped.
     """
-    text = dump(value).decode().translate(_JSON_ESCAPES)
+    return dump(value).decode().translate(_JSON_ESCAPES)
+
+
+def printable_json(text: str) -> str:
+    """Escape the characters of JSON that the reader of the standard output might decode wrongly."""
     if IS_JSON_ASCII:
         return _NOT_ASCII.sub(lambda found: json.dumps(found[0]).strip('"'), text)
     return text
