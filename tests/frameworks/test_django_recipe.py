@@ -1,6 +1,8 @@
 """The Django recipe as the manual shows it, and the errors of commands that use Django in a node."""
 
 import shutil
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -30,7 +32,7 @@ def test_page_works(tmp_path):
     with Terminal(tmp_path, PYTHONDONTWRITEBYTECODE="1", PYTHONPATH=str(ROOT)) as terminal:
         _install, create = block(PAGE, "sh", "startproject").split("\n", 1)
         terminal.run(create)
-        terminal.run("echo 'TIME_ZONE = \"Europe/Berlin\"' >> shop/settings.py; mkdir shop/templates")
+        terminal.run("echo 'TIME_ZONE = \"Europe/Berlin\"' >> shop/settings.py")
         for name, language in FILES.items():
             text = block(PAGE, language, f"# {name}")
             (tmp_path / name).write_text(text.replace("        self.last_id += 1\n", USES_SETTINGS))
@@ -38,6 +40,34 @@ def test_page_works(tmp_path):
         output = terminal.run(command.replace("manage.py runserver", "browse.py"))
     assert "the page works" in output
     assert "lost a change" not in output
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize(
+    ("settings", "printed"),
+    [("TIME_ZONE = 'Asia/Tokyo'", "9:00:00"), ("raise KeyError('SECRET')", "0:00:00")],
+)
+def test_node_has_the_time_zone_of_django_from_its_start(tmp_path, settings, printed):
+    """A node whose commands need no settings may run without their secrets."""
+    (tmp_path / "zone_settings.py").write_text(settings)
+    (tmp_path / "zone_state.py").write_text(
+        "import os, totora.objects\n"
+        "os.environ['DJANGO_SETTINGS_MODULE'] = 'zone_settings'\n"
+        "service = totora.Service(totora.objects.Queue(int))\n"
+    )
+    program = (
+        "import datetime, os, time\n"
+        "os.environ['TZ'] = 'UTC'\n"
+        "time.tzset()\n"
+        "from totora.cli.support.user_code import import_service\n"
+        "import_service('zone_state:service')\n"
+        "print(datetime.datetime.now().astimezone().utcoffset())\n"
+    )
+    ended = subprocess.run(
+        [sys.executable, "-c", program], cwd=tmp_path, capture_output=True, text=True, check=True
+    )
+    assert ended.stdout.strip() == printed
+    assert ("SECRET" in ended.stderr) == ("SECRET" in settings)
 
 
 @pytest.mark.parametrize(

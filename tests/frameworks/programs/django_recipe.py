@@ -47,6 +47,9 @@ def check_form(ann):
     refused = ann.post("/", form | {"starts": "2030-01-02 12:00"}).text
     assert "already sent" in refused
     (key,) = re.findall(r'name="key" value="(.*?)"', refused)
+    refused = ann.post("/", {"key": key, "starts": "2030-01-01 12:00"}).text
+    assert "already booked" in refused
+    (key,) = re.findall(r'name="key" value="(.*?)"', refused)
     assert ann.post("/", {"key": key, "starts": "2030-01-02 12:00"}).url == "/2"
     for starts in "0001-01-01 00:00", "9999-12-31 23:59-12:00":
         assert "Check the year" in ann.post("/", filled_form(ann, starts)).text
@@ -66,6 +69,7 @@ def check_pages(ann):
         pages.append(ann.get(url).text)
     first, second, third = list(range(1, 11)), list(range(11, 21)), [21, 22, 23]
     assert list(map(ids_on, pages)) == [first, second, third, second, first]
+    assert ids_on(ann.get(link(pages[2], "first")).text) == first
 
 
 def check_worker():

@@ -55,7 +55,21 @@ def import_service(name: str) -> Service:
     found = import_named(name)
     if not isinstance(found, Service):
         raise Failed(f"{name} is not a Service: {_advice(name.partition(':')[0])}")
+    _read_django_settings()
     return found
+
+
+def _read_django_settings() -> None:
+    """Django sets the time zone of the process when it first reads its settings. No command must run before that."""
+    if not os.environ.get("DJANGO_SETTINGS_MODULE"):
+        return
+    try:
+        _ = import_module("django.conf").settings.TIME_ZONE
+    except Exception as error:  # A node whose commands need no settings may lack their secrets, or Django.
+        click.echo(
+            f"totora run: cannot read Django's settings, so commands do not get TIME_ZONE: {_describe(error)}",
+            err=True,
+        )
 
 
 def import_objects(name: str) -> list[Any]:
