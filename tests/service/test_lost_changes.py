@@ -3,7 +3,7 @@
 import importlib.util
 import sys
 import warnings
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from itertools import count
 
 import pytest
@@ -11,7 +11,7 @@ import pytest
 from support.ports import free_addresses
 from support.waiting import run
 from tests.nodes import QUICK
-from totora import Node, Service
+from totora import Node, Service, command
 from totora.aio.remote.diagnosis import describe_calls, diagnose
 
 PROGRAM = """
@@ -56,6 +56,7 @@ RECORDS = {
 }
 PLACES = {"row": "self.orders[1]", "nested": 'self.boxes[1].orders["a"][0]', "attribute": "self.last"}
 DATACLASS = RECORDS["dataclass"]
+LINE = "@dataclasses.dataclass\nclass Line:\n    count: int\n"
 SLIP = "  # The slip."
 
 _numbers = count()
@@ -126,24 +127,72 @@ def test_list_without_annotation(load):
     require_report(*load(DATACLASS + "    notes = []\n", 'order.notes.append("a")'), "Order.notes", "annotat")
 
 
-def test_derived_attribute_is_examined_once(load):
-    """The object assigns an attribute of the same name, and the command makes the derived value outdated."""
-    record = DATACLASS + (
-        "    built = [0]\n    def __post_init__(self):\n        self.built[0] += 1\n        self.last = self.status\n"
+OUTSIDE_OF_FIELDS = {
+    "text": ("'new'", "order.extra = 'paid'"),
+    "list": ("['new']", "order.extra.append('paid')"),
+    "dict": ("{'paid': False}", "order.extra.update(paid=True)"),
+    "nested": ("{'tags': set()}", "order.extra['tags'].add(1)"),
+    "record": ("Line(0)", "order.extra.count = 1"),
+}
+
+
+@pytest.mark.parametrize(("mark", "place"), [("command", "row"), ("command", "nested"), ("query", "row")])
+@pytest.mark.parametrize(
+    "member", ["    extra = {}\n", "    def __post_init__(self):\n        self.extra = {}\n"]
+)
+@pytest.mark.parametrize("case", OUTSIDE_OF_FIELDS)
+def test_attribute_of_the_class_or_of_post_init(load, case, member, mark, place):
+    value, change = OUTSIDE_OF_FIELDS[case]
+    require_report(
+        *load(LINE + DATACLASS + member.format(value), change, mark=mark, place=place), "Order.extra"
     )
-    shop, _ = load(record, 'self.last = None; order.status += "!"')
-    built = sys.modules[type(shop).__module__].Order.built
 
-    def records_built():
-        before = built[0]
+
+def test_unit_test_warns_of_an_attribute_of_post_init(load):
+    shop, _ = load(DATACLASS + "    def __post_init__(self):\n        self.note = ''\n", "order.note = 'a'")
+    shop.add.direct()
+    with pytest.warns(RuntimeWarning, match="Order.note"):
         shop.change.direct()
-        return built[0] - before
 
-    with recorded() as caught:
-        shop.add.direct()
-        first = records_built()
-        assert records_built() == first <= 3
+
+@pytest.mark.parametrize("change_of_lines", ["append(Line(1))", "clear()", "insert(0, Line(5))"])
+def test_outdated_derived_value_is_not_reported(load, change_of_lines):
+    """The object assigns an attribute of the same name. The index has a record that changes."""
+    record = (
+        LINE
+        + DATACLASS
+        + "    lines: list[Line] = dataclasses.field(default_factory=lambda: [Line(1)])\n"
+        + "    def __post_init__(self):\n        self.last = self.status\n"
+        + "        self.index = dict(enumerate(self.lines))\n"
+    )
+    change = (
+        'self.last = None; order.status += "!"; order.lines[0].count += 1; order.lines.' + change_of_lines
+    )
+    shop, _ = load(record, change)
+    with recorded() as caught, Service(shop).testing():
+        shop.add.wait()
+        shop.change.wait()
     assert not caught
+
+
+def test_node_examines_a_derived_attribute_once(load):
+    """Afterwards, a command decodes no more records than with a private attribute."""
+
+    async def records_built(name):
+        hook = (
+            f"    def __post_init__(self):\n        self.built[0] += 1\n        self.{name} = self.status\n"
+        )
+        shop, _ = load(DATACLASS + "    built = [0]\n" + hook, 'self.last = None; order.status += "!"')
+        built = sys.modules[type(shop).__module__].Order.built
+        async with Node(1, free_addresses(1), objects=[shop], settings=QUICK) as node:
+            await shop.add()
+            await shop.change()
+            before = built[0]
+            await shop.change()
+            assert not node.status().lost_changes
+            return built[0] - before
+
+    assert run(records_built("last")) == run(records_built("_last"))
 
 
 @pytest.mark.parametrize("kind", ["dataclass", "slots", "frozen", "named tuple"])
@@ -178,6 +227,12 @@ HARMLESS = {
     "private": ("", "order._seen = True"),
     "cached": ("    @functools.cached_property\n    def size(self):\n        return 1\n", "order.size"),
     "derived": ("    def __post_init__(self):\n        self.lock = object()\n", "order.lock"),
+    "random": (
+        "    def __post_init__(self):\n        self.token = __import__('os').urandom(9)\n",
+        "order.token",
+    ),
+    "class variable": ("    seen: typing.ClassVar[list[int]] = [0]\n", "order.seen.append(1)"),
+    "read in the class": ("    tags = ['new']\n", "order.tags"),
     "recomputed": (
         "    def __post_init__(self):\n        self.count()\n    def count(self):\n        self.size = len(self.status)\n",
         "order.count()",
@@ -197,6 +252,32 @@ def test_harmless_change_is_not_reported(load, case, mark):
         shop.add.wait()
         shop.change.wait()
     assert not caught
+
+
+@pytest.mark.parametrize("way", ["wait", "direct"])
+def test_query_that_raises_is_checked(load, way):
+    shop, line = load(DATACLASS, 'order.status = "paid"; raise KeyError', mark="query")
+    with recorded() as caught, Service(shop).testing() if way == "wait" else nullcontext():
+        getattr(shop.add, way)()
+        with pytest.raises(KeyError):
+            getattr(shop.change, way)()
+    assert [each.lineno for each in caught] == [line]
+
+
+def test_test_checks_a_late_row_of_a_query(load):
+    shop, _ = load(DATACLASS, 'list(self.orders.values())[1500].status = "paid"', mark="query")
+
+    class Large(type(shop)):
+        @command
+        def fill(self) -> None:
+            for key in range(2, 2000):
+                self.orders[key] = type(self.orders[1])("held")
+
+    with recorded() as caught, Service(large := Large()).testing():
+        large.add.wait()
+        large.fill.wait()
+        large.change.wait()
+    assert len(caught) == 1
 
 
 def test_test_checks_each_query(load):

@@ -50,7 +50,12 @@ def in_transaction(function: Callable[..., Any], method: object, *, writes: bool
     def run_query(*values: Any) -> Any:
         """It is no entry, so the latest rules apply, and it has nothing to commit."""
         transaction = Transaction(values[0].__totora__, APPLIED, False)
-        result = transaction.execute(function, values)
+        try:
+            result = transaction.execute(function, values)
+        except Exception:
+            if transaction.group is not None and transaction.group.lost_changes.is_thorough:
+                check_query(transaction.drafts.values(), method, transaction.group)
+            raise
         group = transaction.group
         number = next(queries)
         if group is not None and (number < FIRST_QUERIES or not number % group.lost_changes.query_interval):

@@ -180,10 +180,11 @@ class Transactional(Replicated):
         # Within a plain command, this one succeeds or fails by itself.
         transaction = local_transaction(self, changes)
         transaction.method = getattr(method, "func", method)
-        result = transaction.run(method)
-        if not changes and running is None:
-            check_query(transaction.drafts.values(), transaction.method, None)
-        return result
+        try:
+            return transaction.run(method)
+        finally:
+            if not changes and running is None:
+                check_query(transaction.drafts.values(), transaction.method, None)
 
     if not TYPE_CHECKING:  # Type checkers would accept any name.
 

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import re
 import warnings
-from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from itertools import chain, islice
 from typing import Any, Final, NamedTuple, Protocol, TypeAlias
 
-from ..values.unknown_attributes import is_annotated
+from ..values.unknown_attributes import contents_outside_of_fields, is_annotated
 from ..values.written.check import failure_of
 from .assignments import Line, line_of_change
 from .draft import Codec, Draft
@@ -26,7 +26,7 @@ It is a prime, so that calls which repeat in a cycle all get their turn.
 """
 
 QUERY_ROWS_MAX: Final = 1_000
-"""Of each table, the check of a query compares only so many rows."""
+"""Of each table, the check of a query compares only so many rows, unless it is thorough."""
 
 SEARCH_ERRORS: Final = (TypeError, AttributeError, LookupError, RuntimeError)
 """They end a search, but must not fail the call. Earlier rules accept values of other types, and the stack may be too small."""
@@ -49,14 +49,21 @@ class LostChanges:
     """The reports about one state machine. Each is made once.
 
     log, warn: get each new report, in the thread of the call. The first belongs to the node, and the second to a test.
-    query_interval: see `QUERY_INTERVAL`. A test checks each query.
+    query_interval: see `QUERY_INTERVAL`.
+    is_thorough: whether it also makes the checks that are too slow for production.
     """
 
     def __init__(self) -> None:
         self.log: Callable[[LostChange], None] = lambda _: None
         self.warn: Callable[[LostChange], None] = lambda _: None
         self.query_interval = QUERY_INTERVAL
+        self.is_thorough = False
         self._found: Final[dict[Hashable, LostChange]] = {}
+
+    def check_thoroughly(self) -> None:
+        """For tests and `--dev`."""
+        self.query_interval = 1
+        self.is_thorough = True
 
     def wants(self, key: Hashable) -> bool:
         return key not in self._found and len(self._found) < REPORTS_MAX
@@ -87,8 +94,13 @@ class _Call:
         self._reports = LostChanges()
         if running_here() is None:  # No node runs it, as in a unit test.
             self._reports.warn = _warn
+            self._reports.check_thoroughly()
         elif group is not None:
             self._reports = group.lost_changes
+
+    @property
+    def is_thorough(self) -> bool:
+        return self._reports.is_thorough
 
     def check_attributes(self, draft: Draft, values: Mapping[Any, Any]) -> None:
         """Report the attributes that are no fields."""
@@ -97,6 +109,18 @@ class _Call:
             for kind, name in lost_attributes(value, store.codec, store.records_in, self._reports):
                 self._report(draft, (kind, name), kind, name, no_field(kind, name))
         for kind, name, _ in store.codec.unknown_attributes.filled_in_classes():
+            if self._reports.wants((kind, name)):
+                self._report(draft, (kind, name), kind, name, no_field(kind, name))
+
+    def check_initial_attributes(self, draft: Draft) -> None:
+        """Report changes of the attributes that are no fields, but that a class or its `__post_init__` provides."""
+        store = draft.store
+        unknown = store.codec.unknown_attributes
+        changed = unknown.changed_in_classes()
+        for key, value in draft.values.items() if store.codec.has_hooks else ():
+            if row := draft.rows.get(key):
+                changed += _changed_since_decoding(value, row, store.codec, store.records_in)
+        for kind, name in changed:
             if self._reports.wants((kind, name)):
                 self._report(draft, (kind, name), kind, name, no_field(kind, name))
 
@@ -129,26 +153,32 @@ class _Call:
         self._reports.add(key, LostChange(cause, line))
 
 
-def check_command(drafts: Iterable[Draft], method: object, group: Reporting | None) -> None:
+def check_command(drafts: Collection[Draft], method: object, group: Reporting | None) -> None:
     """Call this when the rows of a command, a migration or a constructor have been encoded."""
     try:
         for draft in drafts:
             unknown = draft.store.codec.unknown_attributes
             if unknown.is_possible and not unknown.are_absent_from(draft.values.values()):
                 _Call(method, group).check_attributes(draft, draft.values)
+        if group is None or group.lost_changes.is_thorough:
+            call = _Call(method, group)
+            for draft in drafts if call.is_thorough else ():
+                call.check_initial_attributes(draft)
     except SEARCH_ERRORS:
         pass
 
 
 def check_query(drafts: Iterable[Draft], method: object, group: Reporting | None) -> None:
-    """Call this when a query has returned."""
+    """Call this when a query has ended."""
     call = _Call(method, group)
     with suppress(*SEARCH_ERRORS):
         for draft in drafts:
-            values = dict(islice(draft.values.items(), QUERY_ROWS_MAX))
+            values = dict(islice(draft.values.items(), None if call.is_thorough else QUERY_ROWS_MAX))
             # A changed value may have any type, or contain itself, so no search could rely on it.
             if call.check_unchanged(draft, values):
                 call.check_attributes(draft, values)
+                if call.is_thorough:
+                    call.check_initial_attributes(draft)
 
 
 def lost_attributes(
@@ -165,6 +195,38 @@ def lost_attributes(
             codec.unknown_attributes.exempt(kind, name)
         else:
             yield kind, name
+
+
+def _changed_since_decoding(
+    value: Any, row: bytes, codec: Codec, records_in: RecordFinder
+) -> list[tuple[type, str]]:
+    """The attributes from `__post_init__` whose content is neither that in the stored row, nor that of the next reader.
+
+    So a derived value may become outdated, and may be computed again.
+    """
+    now = contents_outside_of_fields(_records(value, records_in))
+    if not now:
+        return []
+    loaded = contents_outside_of_fields(_decoded(row, codec, records_in))
+    # A new record has had no content before, so an outdated value would look like a change.
+    suspects = [key for key in now if len(now[key]) == len(loaded.get(key, ())) and now[key] != loaded[key]]
+    if not suspects:
+        return []
+    loaded_again = contents_outside_of_fields(_decoded(row, codec, records_in))
+    read_back = contents_outside_of_fields(_read_back(value, codec, records_in))
+    return [
+        key
+        for key in suspects
+        if loaded[key] == loaded_again.get(key)  # Otherwise it is random, or a time.
+        and set(now[key]).difference(loaded[key], read_back.get(key, ()))
+    ]
+
+
+def _decoded(row: bytes, codec: Codec, records_in: RecordFinder) -> list[Any]:
+    """The records in a row."""
+    read: list[Any] = []
+    failure_of(lambda: read.extend(_records(codec.decode(row), records_in)))
+    return read
 
 
 def _read_back(value: Any, codec: Codec, records_in: RecordFinder) -> list[Any]:

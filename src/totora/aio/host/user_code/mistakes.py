@@ -99,7 +99,7 @@ def warning_of_mistakes(objects: Objects, execute_on: str | None) -> Generator[N
     objects.wrap_calls(_Checks(objects, warn, execute_on).wrap)
     objects.program.stored.on_timer_error = timer_failed
     objects.group.lost_changes.warn = lambda change: warn(_Mistake(change.cause, *change.line))
-    objects.group.lost_changes.query_interval = 1
+    objects.group.lost_changes.check_thoroughly()
     dropped_calls = warning_of_dropped_calls(lambda cause, line: warn(_Mistake(cause, *line)))
     with watching(objects.group.lost_changes), dropped_calls:
         yield
@@ -118,7 +118,7 @@ def checked_objects(
 
     objects = Objects(replicas, needs_marks=False)
     objects.wrap_calls(_Checks(objects, log, execute_on).wrap)
-    objects.group.lost_changes.query_interval = 1  # Any node logs what it finds.
+    objects.group.lost_changes.check_thoroughly()  # Any node logs what it finds.
     WATCHERS.append(objects.group.lost_changes)  # The process ends with its node.
     return objects
 
