@@ -3,13 +3,17 @@
 import asyncio
 import gc
 import inspect
+import threading
 import warnings
 from contextlib import asynccontextmanager, suppress
-from types import SimpleNamespace
+from functools import partial
+from types import MethodType
+from unittest.mock import create_autospec
 
 import pytest
 
-from support.waiting import HANG_S, run
+from support.ports import free_addresses
+from support.waiting import HANG_S, eventually_in_thread, run
 from tests.aio.test_calls import (
     COMMANDS,
     ITERATORS,
@@ -20,7 +24,9 @@ from tests.aio.test_calls import (
     method_of,
     running,
 )
-from totora import ConfigurationError, Service, Settings, Transactional, command, query
+from tests.nodes import QUICK
+from totora import Client, ConfigurationError, Node, Service, Settings, Transactional, command, query
+from totora.aio.api.members import Members
 from totora.objects import Once, Queue
 
 
@@ -50,6 +56,11 @@ entrances = pytest.mark.parametrize("entrance", ["node", "client", "service"])
 def test_every_public_method_has_a_case():
     """`test_tables_list_every_public_method` compares the imported tables with the classes."""
     assert CALLS.keys() | IMMEDIATE >= OTHERS
+
+
+def test_no_method_has_the_name_of_a_function_in_c_that_collects_calls():
+    """Otherwise `pending.extend(map(items.extend, ...))` would count as a discarded call."""
+    assert not {name.partition(".")[2] for name in CALLS} & {"extend", "extendleft", "update"}
 
 
 @asynccontextmanager
@@ -188,17 +199,65 @@ def test_function_in_c_can_collect_calls():
         pending.extend(map(jobs.put, [1, 2]))
         (pending if jobs else jobs).extend(map(jobs.put, [3]))
         getattr(pending, "extend")(map(jobs.put, [4]))  # noqa: B009
-        assert sorted(asyncio.run(gathered(pending))) == [1, 2, 3, 4]
+        calls = map(jobs.put, [5])
+        extend = pending.extend
+        extend(calls)
+        {"put": pending}["put"].extend(map(jobs.put, [6] if jobs else []))
+        assert sorted(asyncio.run(gathered(pending))) == [1, 2, 3, 4, 5, 6]
 
 
-@pytest.mark.parametrize(
-    "statement", ["jobs.put(1)", "jobs.put(value=int('1'))", "app.jobs.put(*[1])", "put = jobs.put; put(1)"]
-)
-@pytest.mark.parametrize("program", ["{}", "def slip():\n    {}\nslip()"])
-def test_statement_raises(statement, program):
+FUNCTIONS = [
+    "jobs.put",
+    "jobs.put.run",
+    "jobs.put.using(key=app.name or 'k')",
+    "app.jobs.put",
+    "app.computed.put",
+    "app.send",
+    "{'a': jobs}['a'].put",
+    "{'a': jobs}['a'].put.run",
+    "(lambda: jobs)().put",
+    "(jobs if app else None).put",
+    "getattr(jobs, 'put')",
+    "partial(jobs.put)",
+    "put",
+]
+ARGUMENTS = [
+    "1",
+    "value=int('1')",
+    "*[1], **{}",
+    "app.name or 1",
+    "1 if app.name else 2",
+    "(app.name and 1) if 0 < len(app.name) < 9 else 2, delay_s=app.name or 0",
+    "len([each for each in 'ab' if each])",
+]
+STATEMENTS = [
+    "CALL",
+    "put = jobs.put; CALL",
+    "app and CALL",
+    "CALL if app else print()",
+    "for _ in 'a': CALL",
+]
+
+
+@pytest.mark.parametrize("function", FUNCTIONS)
+@pytest.mark.parametrize("program", ["{}", "def slip():\n    {}\n    return app.name, app.name\nslip()"])
+def test_statement_raises(function, program):
     jobs = Queue(int)
-    with Service(jobs).testing(), pytest.raises(ConfigurationError, match="would do nothing"):
-        exec(program.format(statement), {"jobs": jobs, "app": SimpleNamespace(jobs=jobs)})  # noqa: S102
+
+    class App:
+        name = ""
+        computed = property(lambda _: jobs)
+
+    app = App()
+    app.jobs = jobs
+    app.send = jobs.put
+    names = {"jobs": jobs, "app": app, "put": jobs.put, "partial": partial}
+    with Service(jobs).testing():
+        for statement in STATEMENTS:
+            for arguments in ARGUMENTS:
+                source = program.format(statement.replace("CALL", f"{function}({arguments})"))
+                with pytest.raises(ConfigurationError, match="would do nothing"):
+                    exec(source, names)  # noqa: S102
 
 
 @pytest.mark.parametrize("is_kept", [True, False])
@@ -278,3 +337,143 @@ def test_repeated_query_of_a_service_is_no_condition():
                 assert await result is False
 
     run(scenario())
+
+
+@pytest.mark.parametrize("earlier_calls", [0, 30], ids=["portal", "own I/O"])
+@pytest.mark.parametrize("is_closed_first", [True, False])
+def test_error_is_logged_if_the_loop_of_its_caller_has_ended(earlier_calls, is_closed_first, caplog):
+    """Under WSGI, each asynchronous view has an event loop of its own."""
+    may_fail = threading.Event()
+
+    class Bank(Transactional):
+        @command
+        def open(self) -> None: ...
+
+        @command
+        def pay(self, account: str) -> None:
+            may_fail.wait(HANG_S)
+            raise KeyError(account)
+
+    async def view():
+        for _ in range(earlier_calls):
+            await bank.open()
+        bank.pay("forgotten")
+        bank.pay("cancelled").cancel()
+
+    with Service(bank := Bank()).testing():
+        loop = asyncio.new_event_loop()
+        loop.run_until_complete(view())
+        if is_closed_first:
+            loop.close()
+        may_fail.set()
+        bank.open.wait()
+        loop.close()
+    gc.collect()
+    assert [each.exc_info[1].args for each in caplog.records if each.exc_info] == [("forgotten",)]
+
+
+def test_iterator_warns_as_a_condition():
+    async def scenario():
+        async with opened("node") as objects:
+            iterators = [objects["Queue"].dead_letters, objects["Queue"].items(), objects["Dict"].items()]
+            for iterator in iterators:
+                with pytest.warns(RuntimeWarning, match="always true"):
+                    assert iterator
+
+    run(scenario())
+
+
+# -- the methods of nodes and clients
+
+
+def pending_methods(kind):
+    """The names of the public methods that return a coroutine or a future."""
+    return [
+        name
+        for name, member in inspect.getmembers(kind, inspect.isfunction)
+        if not name.startswith("_")
+        and (inspect.iscoroutinefunction(member) or "Future" in member.__annotations__["return"])
+    ]
+
+
+def node_cases(node, client):
+    for owner in node, client, node.members, client.members:
+        for name in pending_methods(type(owner)):
+            method = getattr(owner, name)
+            parameters = inspect.signature(method).parameters.values()
+            needed = [each for each in parameters if each.default is each.empty]
+            arguments = [1 for each in needed if each.kind not in (each.VAR_POSITIONAL, each.VAR_KEYWORD)]
+            yield f"{type(owner).__name__}.{name}", method, arguments
+
+
+@pytest.fixture
+def node_and_client():
+    nodes = free_addresses(1)
+    with (
+        Node(1, nodes, entry_type=int, settings=QUICK) as node,
+        Client(nodes, entry_type=int, settings=QUICK) as client,
+    ):
+        yield node, client
+
+
+def test_call_of_a_node_in_synchronous_code_raises(node_and_client):
+    silent = []
+    for name, method, arguments in node_cases(*node_and_client):
+        with suppress(ConfigurationError):
+            as_statement(method, arguments)
+            silent.append(name)
+    assert silent == ["Node.propose", "Client.propose"], "only these send their request"
+
+
+def test_pending_result_of_a_node_is_no_condition():
+    async def scenario():
+        silent = []
+        nodes = free_addresses(1)
+        async with Node(1, nodes, entry_type=int) as node, Client(nodes, entry_type=int) as client:
+            for name, method, arguments in node_cases(node, client):
+                result = method(*arguments)
+                with suppress(ConfigurationError):
+                    bool(result)
+                    silent.append(name)
+                if inspect.iscoroutine(result):
+                    result.close()
+                elif not result.cancel():
+                    result.exception()
+        assert not silent
+
+    run(scenario())
+
+
+def test_coroutine_methods_of_a_node_keep_their_types(node_and_client):
+    node, client = node_and_client
+    for method in node.read_index, node.members.remove, client.finalize, client.stop:
+        assert type(method) is MethodType
+        assert inspect.iscoroutinefunction(method)
+        assert "self" not in inspect.signature(method).parameters
+        assert method == getattr(method.__self__, method.__name__)
+    asyncio.run(create_autospec(Members, instance=True).remove(2))
+
+
+@pytest.mark.parametrize("position", [0, 1], ids=["node", "client"])
+def test_thread_proposes_through_the_event_loop(node_and_client, position):
+    """The event loop has an open group meanwhile, which the thread must leave alone."""
+    caller = node_and_client[position]
+    futures = []
+
+    def in_thread():
+        futures.extend(map(caller.propose, [2, 3]))
+
+    def on_loop():
+        futures.append(caller.propose(1))
+        thread = threading.Thread(target=in_thread)
+        thread.start()
+        thread.join()
+        futures.append(caller.propose(4))
+
+    caller.wait(on_loop)
+    futures.append(caller.propose(5))
+    with pytest.raises(ConfigurationError, match="pending"):
+        bool(futures[-1])
+    eventually_in_thread("all are committed", lambda: all(each.done() for each in futures))
+    entries = sorted((each.result() for each in futures), key=lambda entry: entry.index)
+    assert [entry.value for entry in entries] == [1, 4, 2, 3, 5]

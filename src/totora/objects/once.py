@@ -18,6 +18,7 @@ from functools import partial
 from inspect import isawaitable, iscoroutine
 from typing import Final
 
+from ..aio.api.pending import must_be_awaited
 from ..aio.api.portal import Abandonable
 from ..deferred import require_finished
 from ..errors import ConfigurationError, InvalidRequest, LeaseLost, NotAppended, NotYet, RaftError
@@ -25,7 +26,7 @@ from ..session.requests import timeout_ns_of
 from .collections import Dict
 from .holding import OUTAGE_S, PAUSE_NS, TTL_S, Held, pause
 from .locks import Locks
-from .requests import must_be_awaited, on_loop, wait_for
+from .requests import on_loop, wait_for
 
 PREFIX: Final = "once/"
 
@@ -99,7 +100,7 @@ class Once:
     def __repr__(self) -> str:
         return f"<Once {self.name!r} per {self._per_s} s>"
 
-    @must_be_awaited(instead="once.wait(job)")
+    @must_be_awaited(instead="`once.wait(job)`")
     async def run(self, job: Callable[[Run], Awaitable[object]], *, timeout_s: float | None = None) -> bool:
         """Await the job, unless it has succeeded in this period. Returns whether it ran here.
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from contextlib import suppress
 from copy import copy
 from functools import partial
 from typing import Any, TypeAlias, TypeVar
@@ -69,6 +70,35 @@ def settle(future: asyncio.Future[R], outcome: R | Exception) -> None:
         future.set_exception(own_copy(outcome))
     else:
         future.set_result(outcome)
+
+
+class _Handover:
+    """Calls a function once: when it is called, or else when it is dropped."""
+
+    _deliver: Callable[[], None] | None = None
+
+    def __init__(self, deliver: Callable[[], None]) -> None:
+        self._deliver = deliver
+
+    def __call__(self) -> None:
+        deliver = self._deliver
+        self._deliver = None
+        if deliver is not None:
+            deliver()
+
+    def __del__(self) -> None:
+        with suppress(RuntimeError):  # A closed event loop refuses the callbacks of the future.
+            self()
+
+
+def hand_over(loop: asyncio.AbstractEventLoop, deliver: Callable[[], None]) -> None:
+    """From another thread, call a function that settles a future of this event loop.
+
+    It is also called if the loop is closed, now or before its turn, as that of an asynchronous view under WSGI is. So asyncio
+    logs an error that nobody has retrieved, unless the future was cancelled.
+    """
+    with suppress(RuntimeError):  # The loop is closed, and has dropped the callback.
+        loop.call_soon_threadsafe(_Handover(deliver))
 
 
 def asked(ask: Ask, settle: Callable[[asyncio.Future[Any], Any], None] = settle) -> asyncio.Future[Any]:

@@ -10,6 +10,7 @@ from ...core.configuration import Change, Configuration, Wanted
 from ...errors import AlreadyInEffect, ChangeFailed, ConfigurationError, InvalidRequest
 from ...types import NUMBER_MAX, Address, MemberRole, Membership, MemberStatus, NodeId
 from .backend import Backend
+from .pending import must_be_awaited
 
 
 class Members:
@@ -29,10 +30,12 @@ class Members:
     def __init__(self, backend: Callable[[], Backend]) -> None:
         self._backend = backend
 
+    @must_be_awaited()
     async def list(self, *, timeout_s: float | None = None) -> Membership:
         """The current members, and whether a change is in progress. The read is linearizable."""
         return await self._backend().members(timeout_s)
 
+    @must_be_awaited()
     async def add(
         self,
         id: NodeId,
@@ -51,24 +54,28 @@ class Members:
         wanted = Wanted(id, *_pair(address), voter)
         return await self.change([wanted], if_needed=if_needed, timeout_s=timeout_s)
 
+    @must_be_awaited()
     async def promote(
         self, id: NodeId, *, if_needed: bool = False, timeout_s: float | None = None
     ) -> Membership:
         """Turn a learner into a voter, once it has caught up."""
         return await self.change([Wanted(id)], if_needed=if_needed, timeout_s=timeout_s)
 
+    @must_be_awaited()
     async def demote(
         self, id: NodeId, *, if_needed: bool = False, timeout_s: float | None = None
     ) -> Membership:
         """Turn a voter into a learner, which keeps its data and receives the log. A leader then transfers leadership."""
         return await self.change([Wanted(id, voter=False)], if_needed=if_needed, timeout_s=timeout_s)
 
+    @must_be_awaited()
     async def remove(
         self, id: NodeId, *, if_needed: bool = False, timeout_s: float | None = None
     ) -> Membership:
         """Remove a member. A leader first transfers leadership."""
         return await self.change(remove=[id], if_needed=if_needed, timeout_s=timeout_s)
 
+    @must_be_awaited()
     async def replace(
         self,
         old: NodeId,
@@ -82,6 +89,7 @@ class Members:
         wanted = Wanted(new, *_pair(address), voter=True)
         return await self.change([wanted], [old], if_needed=if_needed, timeout_s=timeout_s)
 
+    @must_be_awaited()
     async def move(
         self, addresses: Mapping[NodeId, Address], *, if_needed: bool = False, timeout_s: float | None = None
     ) -> Membership:
@@ -94,6 +102,7 @@ class Members:
         _refuse_new_octal_hosts(requested, known)
         return await self._send(Change(_moves(requested, known), basis=known.version), if_needed, timeout_s)
 
+    @must_be_awaited()
     async def lease(
         self, seconds: float | None, *, if_needed: bool = False, timeout_s: float | None = None
     ) -> Membership:
@@ -106,6 +115,7 @@ class Members:
         known = await self.list(timeout_s=timeout_s)
         return await self._send(Change(basis=known.version, lease_ns=lease_ns), if_needed, timeout_s)
 
+    @must_be_awaited()
     async def change(
         self,
         add: Iterable[Wanted] = (),

@@ -10,7 +10,7 @@ from collections.abc import Callable, Coroutine, Generator
 from contextlib import contextmanager
 from enum import Enum
 from numbers import Number
-from types import CoroutineType, FrameType
+from types import CoroutineType, FrameType, FunctionType, MethodType
 from typing import Any, Final, TypeVar, cast
 
 from ...errors import ConfigurationError
@@ -21,6 +21,7 @@ from ...machines.transactions.sent_records import users_line
 from ..system.log_messages import log_event, message_of
 from ..system.running_loop import current_loop
 
+F = TypeVar("F", bound=Callable[..., Any])
 R = TypeVar("R")
 
 _PLAIN_VALUES: Final = (str, bytes, Number, Enum, list, tuple, dict, set, frozenset)
@@ -81,6 +82,17 @@ def _warn_of_comparison(pending: object, other: object) -> Any:
                 stacklevel=2,
             )
     return True if pending is other else NotImplemented
+
+
+def warn_of_iterator_as_condition(_: object) -> bool:
+    """It is no error, because a correct program may test whether a variable has an iterator."""
+    warnings.warn(
+        "this iterator has read nothing yet, so it is always true: iterate over it; to test for an "
+        "iterator, write `is not None`",
+        RuntimeWarning,
+        stacklevel=2,
+    )
+    return True
 
 
 class CallFuture(asyncio.Future[R]):
@@ -155,7 +167,7 @@ class CallCoroutine:
 
 
 def checked_coroutine(
-    coroutine: Coroutine[Any, Any, R], name: str, instead: str = ".wait(...)"
+    coroutine: Coroutine[Any, Any, R], name: str, instead: str = "`.wait(...)`"
 ) -> Coroutine[Any, Any, R]:
     """The result of a call for its caller. Raises ConfigurationError if synchronous code discards it.
 
@@ -163,19 +175,53 @@ def checked_coroutine(
 
     instead: how synchronous code makes this call.
     """
-    if current_loop() is None and _is_discarded(sys._getframe(1)):
+    if current_loop() is None and _is_discarded(sys._getframe(1), name):
         coroutine.close()
         raise ConfigurationError(
-            f"no event loop runs in this thread, so {name} would do nothing: call it with `{instead}`"
+            f"no event loop runs in this thread, so {name} would do nothing: call it with {instead}"
         )
     return cast("Coroutine[Any, Any, R]", CallCoroutine(coroutine, name))
 
 
-def _is_discarded(frame: FrameType | None) -> bool:
+class _CheckedMethod:
+    """A proxy for a coroutine function in a class, whose results reveal a forgotten `await`."""
+
+    # So that `inspect` and `unittest.mock` treat it as the coroutine function.
+    __class__: Any = FunctionType
+
+    def __init__(self, function: Callable[..., Any], instead: str) -> None:
+        self._function: Final = function
+        self._instead: Final = instead
+        self.__doc__ = function.__doc__
+        self.__module__ = function.__module__
+        self.__wrapped__ = function
+
+    def __get__(self, owner: object, kind: type | None = None) -> Callable[..., Any]:
+        return self._function if owner is None else MethodType(self, owner)
+
+    def __call__(self, owner: object, /, *args: Any, **kwargs: Any) -> Coroutine[Any, Any, Any]:
+        function = self._function
+        name = f"{type(owner).__name__}.{function.__name__}"
+        return checked_coroutine(function(owner, *args, **kwargs), name, self._instead)
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._function, name)
+
+
+def must_be_awaited(instead: str = "`.wait(method, ...)` of the node or client") -> Callable[[F], F]:
+    """Mark a public coroutine method that is no `Wrapper`. instead: how synchronous code does the same."""
+
+    def mark(function: F) -> F:
+        return cast(F, _CheckedMethod(function, instead))
+
+    return mark
+
+
+def _is_discarded(frame: FrameType | None, name: str) -> bool:
     """Whether the call that has reached this frame of totora is a statement of its own."""
     while frame is not None and _is_call_of_wrapper(frame):
         frame = frame.f_back
-    return frame is not None and discards_call(frame)
+    return frame is not None and discards_call(frame, name.rpartition(".")[2])
 
 
 def _is_call_of_wrapper(frame: FrameType) -> bool:

@@ -9,6 +9,8 @@ import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Iterator
 from typing import Final, Generic, Self, TypeVar
 
+from .pending import warn_of_iterator_as_condition
+
 T = TypeVar("T")
 
 RUN_MAX: Final = 256
@@ -21,6 +23,8 @@ class Steps(Generic[T]):
     read: returns the next values, possibly none yet; None: there are no more. It is called again after it was cancelled or raised
         an error, and must not lose anything then. Tasks that share the iterator get each value once between them.
     """
+
+    __bool__ = warn_of_iterator_as_condition
 
     def __init__(self, read: Callable[[], Awaitable[Iterable[T] | None]]) -> None:
         self._read: Final = read

@@ -17,7 +17,7 @@ from ...errors import InvalidRequest, NodeStopped, RaftError
 from ...machines.classes.binding import NOT_SENT
 from ...session.requests import LINEARIZABLE, level_of, timeout_ns_of
 from ...types import FAR_NS
-from ..api.futures import own_copy, settle
+from ..api.futures import hand_over, own_copy, settle
 from ..api.interrupts import raise_interrupt
 from ..api.pending import CallFuture
 from ..api.portal import Portal
@@ -242,8 +242,7 @@ def _due_ns(request: OwnRequest) -> int:
 
 
 def _pass_on(loop: asyncio.AbstractEventLoop, finish: Callable[[object], None], outcome: object) -> None:
-    with suppress(RuntimeError):  # The caller's loop is closed.
-        loop.call_soon_threadsafe(finish, outcome)
+    hand_over(loop, partial(finish, outcome))
 
 
 def _wait_for(later: SimpleQueue[object], portal: Portal) -> object:

@@ -14,23 +14,26 @@ from ..transactions.bytecode import discarded_calls
 F = TypeVar("F", bound=Callable[..., Any])
 
 
-def discards_call(frame: FrameType) -> bool:
-    """Whether this frame is calling a method of totora as a statement of its own.
+def discards_call(frame: FrameType, name: str) -> bool:
+    """Whether this frame is calling the method of totora with this name as a statement of its own.
 
     A function in C has no frame. So in `pending.extend(map(jobs.put, values))` the frame looks the same, and only the
-    function that the statement names tells the difference.
+    function that the statement names tells the difference. It must have the name of the method, or be an alias.
     """
     running = (call for call in discarded_calls(frame.f_code) if frame.f_lasti in call.calling)
-    return any(type(_named(frame, call.names)).__module__.startswith("totora.") for call in running)
+    return any(name in call.names or _is_alias(frame, call.dotted_name) for call in running)
 
 
-def _named(frame: FrameType, names: Sequence[str]) -> object:
-    """The object or descriptor with this dotted name; None: it is unknown. This runs no code of the user."""
-    variable, *attributes = names
+def _is_alias(frame: FrameType, dotted_name: Sequence[str]) -> bool:
+    """Whether this variable or attribute holds a method of totora. This runs no code of the user."""
+    if not dotted_name:
+        return False
+    variable, *attributes = dotted_name
     found = frame.f_locals.get(variable, frame.f_globals.get(variable))
     for attribute in attributes:
         found = getattr_static(found, attribute, None)
-    return found
+    function: object = found.__func__ if type(found) is MethodType else found
+    return type(function).__module__.startswith("totora.")
 
 
 class _NoStatement:

@@ -62,25 +62,44 @@ def is_comparison(code: CodeType, offset: int) -> bool:
 class DiscardedCall(NamedTuple):
     """A statement such as `self.jobs.put(job)`, whose result nothing uses.
 
-    names: the variable and the attributes that give the function.
-    loading, calling: the offsets at which it reads the last of these names, and calls the function.
+    function: the instructions that give the function, in their order.
+    loading, calling: the offsets at which it executes the last of these, and calls the function.
     """
 
-    names: tuple[str, ...]
+    function: Sequence[dis.Instruction]
     loading: range
     calling: range
 
+    @property
+    def names(self) -> list[object]:
+        """What the statement calls the function: its last attribute, or else any name or constant in its expression."""
+        last = self.function[-1]
+        return [last.argval] if last.opname in _ATTRIBUTES else [step.argval for step in self.function]
+
+    @property
+    def dotted_name(self) -> list[str]:
+        """The variable and the attributes that give the function. Empty: it is computed in another way."""
+        attributes: list[str] = []
+        for step in reversed(self.function):
+            if step.opname in _ATTRIBUTES:
+                attributes.insert(0, step.argval)
+            elif step.opname.startswith(_VARIABLES):
+                return [step.argval, *attributes]
+            elif step.opname == _STORE_AND_LOAD:
+                return [step.argval[1], *attributes]
+            else:
+                break
+        return []
+
 
 _CALLS: Final = ("CALL", "CALL_KW", "CALL_FUNCTION_EX")
-_VARIABLES: Final = (
-    "LOAD_NAME",
-    "LOAD_GLOBAL",
-    "LOAD_DEREF",
-    "LOAD_FAST",
-    "LOAD_FAST_CHECK",
-    "LOAD_FAST_BORROW",
-)
+_VARIABLES: Final = ("LOAD_NAME", "LOAD_GLOBAL", "LOAD_DEREF", "LOAD_FAST")
 _ATTRIBUTES: Final = ("LOAD_ATTR", "LOAD_METHOD")
+_STORE_AND_LOAD: Final = "STORE_FAST_LOAD_FAST"
+"""From Python 3.13 on, this can end one statement and begin the next one of its line."""
+
+_VALUES: Final = ("LOAD_", "CALL", "BINARY_", _STORE_AND_LOAD)
+"""The beginnings of the names of the instructions whose result may be a function."""
 
 _FUNCTION_SLOTS: Final = 2
 """Below the arguments of a call, the stack has the function, and its object or a placeholder."""
@@ -88,55 +107,63 @@ _FUNCTION_SLOTS: Final = 2
 
 @lru_cache(maxsize=256)
 def discarded_calls(code: CodeType) -> tuple[DiscardedCall, ...]:
-    """Those that are certain. A statement with a branch, or with a computed function, is left out."""
-    steps = [step for step in instructions(code) if step.opname != "EXTENDED_ARG" or step.is_jump_target]
-    ends = (
-        end for end, step in enumerate(steps) if step.opname == "POP_TOP" and steps[end - 1].opname in _CALLS
-    )
-    return tuple(filter(None, (_discarded_call(steps, end) for end in ends)))
-
-
-def _discarded_call(steps: Sequence[dis.Instruction], end: int) -> DiscardedCall | None:
-    """end: the position of the instruction that discards the result."""
-    start = _start_of_expression(steps, end)
-    if start is None:
-        return None
-
-    # Python 3.11 removes the arguments with an instruction of its own before the call.
-    call = end - 2 if steps[end - 2].opname == "PRECALL" else end - 1
-    arguments = call
-    depth = 0
-    for position in range(start, call):
-        depth += _stack_effect(steps[position])
-        if depth <= _FUNCTION_SLOTS:
-            arguments = position + 1
-
-    loads = [position for position in range(start, arguments) if steps[position].opname != "PUSH_NULL"]
-    if not loads or steps[loads[0]].opname not in _VARIABLES:
-        return None
-    if any(steps[position].opname not in _ATTRIBUTES for position in loads[1:]):
-        return None
-    return DiscardedCall(
-        names=tuple(steps[position].argval for position in loads),
-        loading=range(steps[loads[-1]].offset, steps[loads[-1] + 1].offset),
-        calling=range(steps[call].offset, steps[end].offset),
+    """The calls whose result is removed from the stack at once."""
+    flow = _Flow(code)
+    return tuple(
+        DiscardedCall(function, loading=flow.offsets(function[-1]), calling=flow.offsets(step))
+        for position, step in enumerate(flow.steps)
+        if step.opname in _CALLS
+        and flow.after(position).opname == "POP_TOP"
+        and (function := flow.function_of(position))
     )
 
 
-def _start_of_expression(steps: Sequence[dis.Instruction], end: int) -> int | None:
-    """The position from which the instructions before `end` leave one value on the stack. None: they have a branch."""
-    values = 0
-    for position in reversed(range(end)):
-        values += _stack_effect(steps[position])
-        if values == 1:
-            return position
-        if steps[position].is_jump_target:
-            break
-    return None
+class _Flow:
+    """The instructions of a function, with the jumps that go forward."""
+
+    def __init__(self, code: CodeType) -> None:
+        self.steps: Final = list(instructions(code))
+        self._positions: Final = {step.offset: position for position, step in enumerate(self.steps)}
+        self._first_jumps: Final[dict[int, int]] = {}
+        """By the position of an instruction: that of the first jump to it."""
+        for position, step in enumerate(self.steps):
+            if step.opcode in dis.hasjrel and step.argval > step.offset:
+                self._first_jumps.setdefault(self._positions[step.argval], position)
+
+    def offsets(self, step: dis.Instruction) -> range:
+        """Those that a frame may have while it executes this instruction."""
+        return range(step.offset, self.steps[self._positions[step.offset] + 1].offset)
+
+    def after(self, position: int) -> dis.Instruction:
+        """The next instruction that does something."""
+        step = self.steps[position + 1]
+        if step.opname == "JUMP_FORWARD":
+            return self.after(self._positions[step.argval] - 1)
+        return self.after(position + 1) if step.opname in ("EXTENDED_ARG", "NOP") else step
+
+    def function_of(self, call: int) -> list[dis.Instruction]:
+        """The instructions that give the function of a call.
+
+        This goes back from the call until the stack is empty. Any path will do, because all have the same depths.
+        """
+        found: list[dis.Instruction] = []
+        position = call
+        depth = 1 - _stack_effect(self.steps[call], jump=False)
+        while depth > 0 and position > 0:
+            jump = self._first_jumps.get(position)
+            position = position - 1 if jump is None else jump
+            step = self.steps[position]
+            is_before_arguments = bool(found) or depth <= _FUNCTION_SLOTS
+            if is_before_arguments and step.opname.startswith(_VALUES):
+                found.append(step)
+            if depth == 1 and step.opname == _STORE_AND_LOAD:
+                break
+            depth -= _stack_effect(step, jump=jump is not None)
+        return found[::-1]
 
 
-def _stack_effect(step: dis.Instruction) -> int:
-    return dis.stack_effect(step.opcode, step.arg)
+def _stack_effect(step: dis.Instruction, *, jump: bool) -> int:
+    return dis.stack_effect(step.opcode, step.arg, jump=jump)
 
 
 def _reads_attributes(a: Any) -> object:

@@ -54,7 +54,7 @@ from ....wire.client import (
 from ....wire.results import encode_for_client
 from ...api.backend import RENEWAL_RESULT_NS, Deliver
 from ...api.commits import Watchers
-from ...api.futures import new_future, settle
+from ...api.futures import new_call_future, new_future, settle
 from ...api.members import membership_of
 from ...api.ranges import RangeGroup, ResolveRanges
 from ...links.interface import Client, PeerLinks
@@ -308,7 +308,7 @@ class Requests:
 
     def transfer(self, target: NodeId | None, timeout_s: float | None) -> asyncio.Future[NodeId]:
         """Transfer leadership. The result is the new leader."""
-        future: asyncio.Future[NodeId] = new_future()
+        future: asyncio.Future[NodeId] = new_call_future()
         self.hand_over(target, timeout_s, partial(settle, future))
         return future
 
@@ -383,7 +383,7 @@ class Requests:
 
     def snapshot(self, timeout_s: float | None) -> asyncio.Future[SnapshotStatus]:
         """Take a snapshot now. The result is the newest snapshot."""
-        future: asyncio.Future[SnapshotStatus] = new_future()
+        future: asyncio.Future[SnapshotStatus] = new_call_future()
         self.take_snapshot(timeout_s, partial(settle, future))
         return future
 
