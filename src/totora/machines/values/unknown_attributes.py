@@ -4,13 +4,10 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Collection, Hashable, Iterable, Iterator
-from datetime import date, time, timedelta
-from decimal import Decimal
 from enum import Enum
 from inspect import getattr_static
 from types import FunctionType
 from typing import Any, Final, NamedTuple, cast
-from uuid import UUID
 
 from ...schema.models import is_model
 from ...schema.type_info import fields_of
@@ -23,7 +20,9 @@ _CONTENT_DEPTH_MAX: Final = 6
 """Deeper parts of an attribute are not compared. It may be a graph with very many paths."""
 
 _COLLECTIONS: Final = (list, dict, set, deque)
-_SCALARS: Final = (str, bytes, int, UUID, date, time, timedelta, type(None))
+_SCALARS: Final = (str, bytes, int, type(None))
+_MODULES_OF_SCALARS: Final = ("datetime", "decimal", "uuid")
+"""By name, because state machines must import no clock and no randomness."""
 
 
 class Shared(NamedTuple):
@@ -132,7 +131,7 @@ def _content_of(value: Any, skipped: set[int], depth: int = 0) -> Hashable:
         return kind, value.name
     if issubclass(kind, _SCALARS):
         return cast(Hashable, value)
-    if issubclass(kind, (float, Decimal)):
+    if issubclass(kind, float) or kind.__module__ in _MODULES_OF_SCALARS:
         return repr(value)  # Unlike NaN, it is equal to itself.
     if id(value) in skipped or depth >= _CONTENT_DEPTH_MAX:
         return kind
