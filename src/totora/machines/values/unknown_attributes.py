@@ -134,7 +134,7 @@ def _content_of(value: Any, skipped: set[int], depth: int = 0) -> Hashable:
     if issubclass(kind, float) or kind.__module__ in _MODULES_OF_SCALARS:
         return repr(value)  # Unlike NaN, it is equal to itself.
     if id(value) in skipped or depth >= _CONTENT_DEPTH_MAX:
-        return kind
+        return kind, None
     parts: Iterable[Any]
     if issubclass(kind, dict):
         parts = list(value.items())
