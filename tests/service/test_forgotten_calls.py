@@ -25,9 +25,20 @@ from tests.aio.test_calls import (
     running,
 )
 from tests.nodes import QUICK
-from totora import Client, ConfigurationError, Node, Service, Settings, Transactional, command, query
+from totora import (
+    Client,
+    ConfigurationError,
+    Node,
+    RaftError,
+    Service,
+    Settings,
+    Transactional,
+    command,
+    query,
+)
 from totora.aio.api.members import Members
 from totora.objects import Once, Queue
+from totora.sim.workloads.key_value import Command, KeyValue, Put
 
 
 async def job(run): ...
@@ -477,3 +488,24 @@ def test_thread_proposes_through_the_event_loop(node_and_client, position):
     eventually_in_thread("all are committed", lambda: all(each.done() for each in futures))
     entries = sorted((each.result() for each in futures), key=lambda entry: entry.index)
     assert [entry.value for entry in entries] == [1, 4, 2, 3, 5]
+
+
+def test_thread_cannot_add_a_command_to_the_group_of_the_event_loop():
+    errors = []
+
+    def in_thread():
+        with pytest.raises(RaftError) as raised:
+            node.apply(Put("b", "2"))
+        errors.append(raised.value)
+
+    async def on_loop():
+        first = node.apply(Put("a", "1"))
+        thread = threading.Thread(target=in_thread)
+        thread.start()
+        thread.join()
+        await first
+
+    with Node(1, free_addresses(1), machine=KeyValue(), entry_type=Command) as node:
+        node.wait(node.apply, Put("first", "0"))
+        node.wait(on_loop)
+    assert len(errors) == 1
