@@ -11,11 +11,13 @@ from support.ports import free_addresses
 from support.waiting import HANG_S, eventually, run
 from tests.cli.shell import totora
 from tests.nodes import QUICK
+from tests.sqlite.shop import Ledger
 from totora import (
     Client,
     ConfigurationError,
     Node,
     NodeStopped,
+    RaftError,
     Replicated,
     StorageError,
     command,
@@ -67,10 +69,13 @@ class Cluster(AsyncExitStack):
         listed = ",".join(f"{id}={host}:{port}" for id, (host, port) in self.addresses.items())
         return await asyncio.to_thread(totora, "backup", self.folder / "backup", "--nodes", listed, *options)
 
-    async def restore(self, replica):
+    async def restore_directory(self):
         words = "restore", self.folder / "backup", "--data", self.folder / "new", "--id", "1", "--write"
         ended = await asyncio.to_thread(totora, *words)
         assert ended.code == 0, ended
+
+    async def restore(self, replica):
+        await self.restore_directory()
         await self.run(1, free_addresses(1), "new", replica)
 
     async def restored(self):
@@ -181,6 +186,31 @@ def test_write_that_fails_before_the_check_keeps_the_data(tmp_path, monkeypatch)
             assert (await cluster.backup()).code == 0
             assert (await cluster.backup("--force")).code == 1, "it replaces no other backup"
             assert await cluster.restored() == content
+
+    run(scenario())
+
+
+def test_deletion_that_a_stored_machine_notices_first_allows_a_backup(tmp_path, monkeypatch):
+    monkeypatch.setattr(directory_watch, "CHECK_NS", 10**12)
+    monkeypatch.setattr(directory_watch, "DELETION_NS", 10**12)
+
+    async def scenario():
+        async with AsyncExitStack() as stack:
+            cluster = stack.push_async_exit(Cluster(tmp_path, 1))
+            node = Node(1, cluster.addresses, machine=Ledger(), data_dir=tmp_path / "1", settings=SETTINGS)
+            await cluster.enter_async_context(node)
+            await node.apply("acknowledged")
+            delete_directory(tmp_path / "1/machine")
+            with pytest.raises(RaftError):
+                await node.apply("late")
+            await asyncio.sleep(0.05)  # A deletion takes a while.
+            delete_directory(tmp_path / "1")
+            await eventually("it notices", lambda: node.status().directory_lost)
+            assert (await cluster.backup()).code == 0
+            await cluster.restore_directory()
+            new = Node(1, free_addresses(1), machine=Ledger(), data_dir=tmp_path / "new", settings=SETTINGS)
+            await cluster.enter_async_context(new)
+            assert await new.query("SELECT name FROM rows WHERE id = 1") == [("acknowledged",)]
 
     run(scenario())
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable
 from typing import Final
 
@@ -10,6 +11,9 @@ from ...ports import Ports, Timer
 from ..system.worker import on_worker
 
 CHECK_NS: Final = 500_000_000
+DELETION_NS: Final = 250_000_000
+"""How long a deletion may take to get from the files of a stored machine to those of the log."""
+DELETION_CHECK_S: Final = 0.02
 
 
 class DirectoryWatch:
@@ -39,6 +43,16 @@ class DirectoryWatch:
     async def check_now(self) -> StorageError | None:
         """Return the error that describes a deletion. None: there was none."""
         return None if self._ports.missing_file is None else await on_worker(self._ports.writer, self._check)
+
+    async def check_for_a_while(self, ended: asyncio.Event) -> StorageError | None:
+        """Like `check_now`, for a deletion that may be under way. ended: ends the wait early."""
+        clock = self._ports.clock
+        until_ns = clock.now_ns() + DELETION_NS
+        while (deletion := await self.check_now()) is None:
+            if ended.is_set() or clock.now_ns() >= until_ns:
+                return None
+            await asyncio.sleep(DELETION_CHECK_S)
+        return deletion
 
     def _check(self) -> StorageError | None:
         disk, missing_file = self._ports.disk, self._ports.missing_file
