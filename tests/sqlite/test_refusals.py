@@ -91,6 +91,8 @@ REFUSED = [
     "DROP TABLE totora_results",
     "ALTER TABLE totora_state ADD COLUMN more",
     "CREATE INDEX more ON totora_results (data)",
+    "CREATE TABLE more (a REFERENCES totora_state (applied_index))",
+    "ALTER TABLE items ADD COLUMN more REFERENCES 'Totora_Results' (data)",
     "CREATE TRIGGER more AFTER UPDATE ON totora_state BEGIN SELECT 1; END",
 ]
 

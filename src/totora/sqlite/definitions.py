@@ -15,7 +15,7 @@ from typing import Final, TypeAlias
 
 from .failures import is_local_to_command
 from .layouts import SEQUENCES
-from .own_tables import OWN
+from .own_tables import OWN, OWN_TABLES
 from .sql_text import names_in, with_backticks
 
 Definitions: TypeAlias = dict[str, list[str]]
@@ -45,6 +45,9 @@ def refusal_of_definitions(connection: sqlite3.Connection, before: Definitions) 
         # SQLite creates the table of the counters by itself.
         if statements == before.get(table) or table == SEQUENCES:
             continue
+        # With such a foreign key, the statements of totora that change that table could fail on every replica.
+        if own_parents := _parents_of(connection, table) & OWN_TABLES:
+            return f"the table {min(own_parents)} belongs to totora, so no foreign key may refer to it"
         try:
             refusal = _refusal_of_change(table, before.get(table, []), statements)
         except sqlite3.Error as error:
@@ -54,6 +57,12 @@ def refusal_of_definitions(connection: sqlite3.Connection, before: Definitions) 
         if refusal is not None:
             return refusal
     return None
+
+
+def _parents_of(connection: sqlite3.Connection, table: str) -> set[str]:
+    """The tables that its foreign keys refer to, in lower case."""
+    rows = connection.execute(f'{OWN}SELECT lower("table") FROM pragma_foreign_key_list(?)', (table,))
+    return {name for (name,) in rows}
 
 
 def _refusal_of_change(table: str, earlier: list[str], statements: list[str]) -> str | None:
