@@ -98,6 +98,7 @@ def test_replacing_a_table_keeps_the_rows_that_refer_to_it(start):
 )
 def test_script_that_has_run_cannot_change(start, edited):
     machine = start(machine_with(migrations=PRICES))
+    run_all(machine, add("a"))
     machine.use_version(3)
     machine.close()
     with pytest.raises(ConfigurationError, match=r"put a change into migrations\[4\]"):
@@ -105,7 +106,9 @@ def test_script_that_has_run_cannot_change(start, edited):
 
 
 def test_script_may_be_formatted_again(start):
-    start(machine_with()).close()
+    machine = start(machine_with())
+    run_all(machine, add("a"))
+    machine.close()
     assert start(machine_with(TABLES.lower().replace("(", " (  -- what we sell\n"))).version == 1
 
 

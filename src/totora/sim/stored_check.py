@@ -18,8 +18,9 @@ from typing import Any, Final, NamedTuple, TypeVar, cast
 
 import msgspec
 
-from ..aio.server.stored.data import Commands, Executed, Run, StoredData
+from ..aio.server.stored.data import Commands, Run, StoredData
 from ..aio.server.stored.hooks import require_usable
+from ..aio.server.stored.outcomes import Executed
 from ..aio.system.files import temporary_directory
 from ..core.rules import RULES
 from ..errors import CommandFailed, ConfigurationError

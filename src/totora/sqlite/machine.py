@@ -21,10 +21,10 @@ from . import snapshots
 from .database import Database
 from .failures import describe_failure, is_damage, stopping_at_errors
 from .files import DatabaseFile
-from .own_tables import OwnTables
+from .own_tables import OwnTables, Position
 from .reading import content_of
 from .scripts import Scripts
-from .store import Store
+from .store import Store, UnusedTables
 
 _EXTENSIBLE: Final = frozenset(("tables", "migrations", "open", "close", "transaction"))
 """The public names of `SqliteMachine` that a subclass may define."""
@@ -176,9 +176,17 @@ class SqliteMachine:
 
     def __open(self, file: DatabaseFile) -> None:
         try:
-            self.__store = Store(file, self.__scripts(), self.db)
+            self.__store = self.__new_store(file)
         except (sqlite3.Error, OSError, LocalFailure) as error:
             raise StorageError(str(file.path), None, describe_failure(error.__cause__ or error)) from error
+
+    def __new_store(self, file: DatabaseFile) -> Store:
+        try:
+            return Store(file, self.__scripts(), self.db)
+        except UnusedTables:
+            with file.replacement() as connection:
+                OwnTables(connection).create(Position(), owner=None)
+        return Store(file, self.__scripts(), self.db)
 
     def close(self) -> None:
         store = self.__store

@@ -56,9 +56,13 @@ class Scripts:
         scripts = [f"{number} {normalized(script)}" for number, script in self.between(0, version)]
         return sha256("\n".join(scripts).encode()).hexdigest()
 
+    def have_built(self, position: Position) -> bool:
+        """Whether the scripts that have run are the first ones of these."""
+        return not position.version or position.scripts_checksum == self.checksum(position.version)
+
     def require_unchanged(self, position: Position) -> None:
         """A node that starts without data would build other tables from changed scripts, and then differ from the others."""
-        if position.version and position.scripts_checksum != self.checksum(position.version):
+        if not self.have_built(position):
             raise ConfigurationError(
                 f"the stored tables have version {position.version}, and were built by other `tables` or `migrations` "
                 f"than those of {self._class_name}: keep the scripts of earlier releases as they were, and put a change "

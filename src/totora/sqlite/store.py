@@ -23,12 +23,16 @@ from .scripts import Scripts
 T = TypeVar("T")
 
 
+class UnusedTables(Exception):
+    """Other scripts have built the tables, but no command has used them. A start that was refused later leaves such a file."""
+
+
 class Store:
     """Opens the file, and creates the first tables in a new one. Only the thread that has opened it may use it.
 
     version: the one that the tables are for.
 
-    Raises ConfigurationError, LocalFailure, OSError and sqlite3.Error.
+    Raises ConfigurationError, LocalFailure, UnusedTables, OSError and sqlite3.Error.
     """
 
     def __init__(self, file: DatabaseFile, scripts: Scripts, database: Database) -> None:
@@ -62,6 +66,8 @@ class Store:
                 self._require_empty()
                 self.own_tables.create(Position(), owner=None)
             position = self.own_tables.position()
+            if not position.applied_index and not self._scripts.have_built(position):
+                raise UnusedTables
             self._scripts.require_unchanged(position)
             self.own_tables.set_last_rowid(position.last_rowid)
         return position

@@ -11,13 +11,14 @@ from .closing import CLOSED
 from .etcd_files import refuse_etcd_directory
 from .identity import IDENTITY, LOCK
 from .reserve import RESERVE
+from .scripts import SCRIPTS
 
 ATTEMPTS: Final = "ATTEMPTS"
 """See `aio.host.attempts`."""
 
 _STATES: Final = "snapshot|checkpoint|replaced"
 _OF_A_NODE: Final = re.compile(
-    rf"({IDENTITY}|{LOCK}|{CLOSED}|{AUDIT}|{ATTEMPTS}|{RESERVE}|({_STATES}|incoming)\.tmp|[0-9]{{12,}}\.(log|{_STATES}))\b"
+    rf"({IDENTITY}|{LOCK}|{CLOSED}|{AUDIT}|{SCRIPTS}|{ATTEMPTS}|{RESERVE}|({_STATES}|incoming)\.tmp|[0-9]{{12,}}\.(log|{_STATES}))\b"
 )
 
 

@@ -108,7 +108,7 @@ class StoredRuntime(MachineRuntime):
     def _new_context(self, local: LocalMachine, around: Surroundings) -> Context:
         assert isinstance(local, LocalStored), "`runtime_of` has chosen by its type"
         node = self._node
-        self._engines = EngineCheck(node, local.data.engine, local.scripts)
+        self._engines = EngineCheck(node, local.data.engine, local.data.scripts)
         self._failures = FailureRecorder(node, local.stored_state)
         self._applier = StoredApplier(local, around, node.settings, self._engines.passed)
         return Context(node, self._applier, StoredSaver(node, self._applier, local))

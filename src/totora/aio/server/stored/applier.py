@@ -23,9 +23,10 @@ from ..apply.batches import SKIPPED, payloads_of
 from ..apply.progress import Surroundings, ignore
 from ..apply.stages import BETWEEN_BATCHES, InThread
 from ..apply.threaded_queries import Host
-from .data import Commands, Executed, Run
+from .data import Commands, Run
 from .jobs import Jobs
 from .local import LocalStored
+from .outcomes import Executed
 from .queries import StoredQueries
 from .results import StoredGate
 

@@ -17,13 +17,17 @@ from ....errors import CommandFailed, ConfigurationError, LocalFailure, NotYet, 
 from ....machines.transactions.local_failures import causes_of, is_of_the_disk
 from ....ports import VersionedMachine
 from ....storage.audit import FailedCommands
+from ....storage.scripts import ScriptsFile
 from ....types import LogIndex
 from ....wire.results import RecordedFailure, Results, decode_results
-from ..apply.batches import encode_outcomes
 from .failures import may_be_of_storage
+from .outcomes import KEPT_BYTES_MAX, BatchOutcomes, Executed
 
 RUN_NS: Final = 50_000_000
 """A transaction ends with the batch that reaches this time, because callers and queries wait for it."""
+
+STORED_BYTES_MAX: Final = 4 * KEPT_BYTES_MAX
+"""The maximum for `keep_results`, because a database limits its values. Only very many small results exceed it."""
 
 ENGINE_CHARACTERS_MAX: Final = 200
 
@@ -52,14 +56,6 @@ class Run(NamedTuple):
     now_ns: Callable[[], int] = lambda: 0
 
 
-class Executed(NamedTuple):
-    """The outcomes of `Commands`, also encoded, and their digests."""
-
-    outcomes: list[object]
-    results: Results
-    digests: bytes
-
-
 class Answer(NamedTuple):
     """The outcome of a query. error: None: it has returned `value`."""
 
@@ -79,6 +75,8 @@ class StoredData:
     failed: the last commands since then, if they have left no index in the data.
     current_index: the command that was begun last, for messages.
     engine: see `stored.DescribesEngine`; empty: the machine does not say.
+    scripts: the checksums of the scripts with which a `SqliteMachine` builds its tables, by version.
+    scripts_file: records those that have run; None: there are no scripts, or there is no data directory.
     """
 
     def __init__(self, machine: Any) -> None:
@@ -99,6 +97,8 @@ class StoredData:
         self.failed: FailedCommands | None = None
         self.current_index: LogIndex = 0
         self.engine = ""
+        self.scripts: Final[dict[int, str]] = getattr(machine, "__totora_scripts__", {})
+        self.scripts_file: ScriptsFile | None = None
         self.takes_directory: Final = isinstance(machine, stored.Openable)
         self.recalls_results: Final = isinstance(machine, stored.KeepsResults | stored.RecallsResults)
         self.is_comparable: Final = isinstance(machine, stored.Comparable)
@@ -150,6 +150,8 @@ class StoredData:
     def use_version(self, version: int) -> None:
         if version != self._version and isinstance(self._machine, VersionedMachine):
             self._call("use_version", version)
+            if self.scripts_file is not None and self.applied_index():
+                self.scripts_file.record(self.applied_version())
         self._version = version
 
     # -- commands and queries
@@ -160,10 +162,15 @@ class StoredData:
         is_complete = False
         until_ns = run.now_ns() + RUN_NS
         self.current_index = run.batches[0].first_index
+        # Until the first command, the tables may be those of a wrong release, which must not lock out the right one.
+        if self.scripts_file is not None:
+            self.scripts_file.record(self.applied_version())
+        large_bytes = 0
         with self._transaction():
             for batch in run.batches:
                 executed.append(self._execute_batch(batch, run.rules))
-                if run.now_ns() >= until_ns:
+                large_bytes += executed[-1].large_bytes
+                if run.now_ns() >= until_ns or large_bytes >= KEPT_BYTES_MAX:
                     break
             if self._forgets_results and run.forget_index > self._forgotten_index:
                 self._call("forget_results", run.forget_index)
@@ -192,24 +199,27 @@ class StoredData:
 
     def _execute_batch(self, batch: Commands, rules: int) -> Executed:
         apply = self._machine.apply
-        outcomes: list[object] = []
+        outcomes = BatchOutcomes(batch.first_index, rules)
         for index, command in enumerate(batch.commands, batch.first_index):
             self.current_index = index
             try:
                 if isinstance(command, RaftError):
-                    outcomes.append(command)
+                    outcome: object = command
                 else:
                     result = apply(command, index)
-                    outcomes.append(evaluated("apply", result) if type(result) in DEFERRED else result)
+                    outcome = evaluated("apply", result) if type(result) in DEFERRED else result
                     self._succeeded_index = index
             except Exception as error:
                 if self._stops_command(error):
                     raise
-                outcomes.append(CommandFailed(index, error))
-        results, digests = encode_outcomes(outcomes, rules)
+                outcome = CommandFailed(index, error)
+            outcomes.add(outcome)
+        executed = outcomes.finish()
         if self._keeps_results and batch.is_whole:
-            self._call("keep_results", batch.first_index, _ENCODE(results))
-        return Executed(outcomes, results, digests)
+            data = _ENCODE(executed.results)
+            if len(data) <= STORED_BYTES_MAX:
+                self._call("keep_results", batch.first_index, data)
+        return executed
 
     def _stops_command(self, error: Exception) -> bool:
         """Whether an error of a command stops the node."""

@@ -27,7 +27,7 @@ _DECODE: Final = msgspec.msgpack.Decoder(_Announcement).decode
 
 
 class EngineCheck:
-    """engine: empty: the machine describes none. scripts: see `LocalStored`. difference: a sentence; None: none is known."""
+    """engine: empty: the machine describes none. scripts: see `StoredData`. difference: a sentence; None: none is known."""
 
     def __init__(self, node: NodeContext, engine: str, scripts: dict[int, str]) -> None:
         self._scripts = scripts

@@ -12,23 +12,18 @@ from .state import StoredState
 
 
 class LocalStored(LocalMachine):
-    """data: calls the machine. stored_state: the same object as `state`. Raises ConfigurationError.
-
-    scripts: the checksums of the scripts with which a `SqliteMachine` builds its tables, by version.
-    """
+    """data: calls the machine. stored_state: the same object as `state`. Raises ConfigurationError."""
 
     is_in_memory = False
 
     def _set_up(self) -> tuple[MachineTime, MachineState]:
         require_usable(self.machine)
-        self.scripts: dict[int, str] = getattr(self.machine, "__totora_scripts__", {})
-        if self.scripts:  # A version does not come into force while the members declare it differently.
-            self.declarations = Declarations.of(
-                Fact(version, (each,)) for version, each in self.scripts.items()
-            )
+        self.data = StoredData(self.machine)
+        scripts = self.data.scripts
+        if scripts:  # A version does not come into force while the members declare it differently.
+            self.declarations = Declarations.of(Fact(version, (each,)) for version, each in scripts.items())
         # This runs on the event loop, so it must not call the machine. Each job for the thread has the version instead.
         time = MachineTime(None)
-        self.data = StoredData(self.machine)
         self.stored_state = StoredState(
             self.machine, self.data, self.codec, self.signature, time, self.program
         )

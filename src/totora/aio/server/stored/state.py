@@ -21,6 +21,7 @@ from ....errors import ConfigurationError, SnapshotFailed
 from ....machines.program.signature import Signature
 from ....ports import MachineThread, Ports, SnapshotMachine
 from ....storage.audit import AuditFile, FailedCommands
+from ....storage.scripts import ScriptsFile
 from ....storage.store import LogStore
 from ....types import LogIndex
 from ....wire.entries import EntryCodec
@@ -59,6 +60,8 @@ class StoredState(MachineState):
         if ports.machine_thread is None or ports.machine_directory is None:
             raise ConfigurationError("a stored machine needs ports with machine_thread and machine_directory")
         self.thread = thread = ports.machine_thread
+        if data.scripts and ports.disk is not None:
+            data.scripts_file = ScriptsFile(ports.disk, data.scripts)
         if data.takes_directory:
             directory = Path(stack.enter_context(ports.machine_directory()))
             thread.call(partial(data.open, directory))
