@@ -611,7 +611,7 @@ def test_mistake_on_both_sides_of_a_backup_is_replayed_once(site):
     assert site.visits.get.wait() == 100
 
 
-def test_calls_of_one_batch_are_told_apart(site):
+def test_calls_of_one_batch_are_distinguished(site):
     async def together():
         await asyncio.gather(*(site.book.do([("put", "numbers", 97 + each // 2, each)]) for each in range(6)))
 

@@ -105,3 +105,16 @@ def test_refused_join_does_not_lock_out_the_right_release(tmp_path):
                 assert await node.query("SELECT count(*) FROM rows") == [(4,)]
 
     run(scenario())
+
+
+def test_earlier_release_is_advised_to_run_the_later_one(tmp_path):
+    addresses = free_addresses(1)
+
+    async def scenario():
+        async with node_of(PricedLedger, addresses, tmp_path) as node:
+            await eventually("version 2", lambda: node.status().upgrade.version_in_force == 2)
+            await node.apply("a")
+        with pytest.raises(ConfigurationError, match=r"lacks migrations\[2\]: run the release that has it"):
+            await run_until_it_stops(node_of(Ledger, addresses, tmp_path))
+
+    run(scenario())

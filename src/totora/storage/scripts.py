@@ -36,6 +36,11 @@ class ScriptsFile:
         self._disk = disk
         self._checksums = checksums
         stored = self._read()
+        if checksums.items() < stored.checksums.items():
+            raise ConfigurationError(
+                f"the tables of {disk.path} have version {stored.version}, but this program lacks "
+                f"migrations[{min(stored.checksums.keys() - checksums.keys())}]: run the release that has it"
+            )
         if stored != self._record_of(stored.version):
             raise ConfigurationError(
                 f"the tables of {disk.path} have version {stored.version}, and were built by other `tables` or "
