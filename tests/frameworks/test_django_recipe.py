@@ -40,34 +40,41 @@ def test_page_works(tmp_path):
         output = terminal.run(command.replace("manage.py runserver", "browse.py"))
     assert "the page works" in output
     assert "lost a change" not in output
+    assert "TIME_ZONE" not in output
 
 
 @pytest.mark.ci
 @pytest.mark.parametrize(
-    ("settings", "printed"),
-    [("TIME_ZONE = 'Asia/Tokyo'", "9:00:00"), ("raise KeyError('SECRET')", "0:00:00")],
+    ("line", "offset", "warns"),
+    [
+        ("from django.conf import settings; settings.TIME_ZONE", "9:00:00", False),
+        ("os.environ['TZ'] = 'UTC'", "0:00:00", False),
+        ("from django.conf import settings", "0:00:00", True),
+        ("", "0:00:00", True),
+    ],
 )
-def test_node_has_the_time_zone_of_django_from_its_start(tmp_path, settings, printed):
-    """A node whose commands need no settings may run without their secrets."""
-    (tmp_path / "zone_settings.py").write_text(settings)
+def test_node_has_the_time_zone_of_django_or_warns(tmp_path, line, offset, warns):
+    (tmp_path / "zone_settings.py").write_text("TIME_ZONE = 'Asia/Tokyo'")
     (tmp_path / "zone_state.py").write_text(
         "import os, totora.objects\n"
         "os.environ['DJANGO_SETTINGS_MODULE'] = 'zone_settings'\n"
+        f"{line}\n"
         "service = totora.Service(totora.objects.Queue(int))\n"
     )
     program = (
         "import datetime, os, time\n"
         "os.environ['TZ'] = 'UTC'\n"
         "time.tzset()\n"
+        "del os.environ['TZ']\n"
         "from totora.cli.support.user_code import import_service\n"
         "import_service('zone_state:service')\n"
-        "print(datetime.datetime.now().astimezone().utcoffset())\n"
+        "print(datetime.timedelta(seconds=-time.timezone))\n"
     )
     ended = subprocess.run(
         [sys.executable, "-c", program], cwd=tmp_path, capture_output=True, text=True, check=True
     )
-    assert ended.stdout.strip() == printed
-    assert ("SECRET" in ended.stderr) == ("SECRET" in settings)
+    assert ended.stdout.strip() == offset
+    assert ("TIME_ZONE" in ended.stderr) == warns
 
 
 @pytest.mark.parametrize(

@@ -55,19 +55,22 @@ def import_service(name: str) -> Service:
     found = import_named(name)
     if not isinstance(found, Service):
         raise Failed(f"{name} is not a Service: {_advice(name.partition(':')[0])}")
-    _read_django_settings()
+    _warn_of_djangos_time_zone()
     return found
 
 
-def _read_django_settings() -> None:
-    """Django sets the time zone of the process when it first reads its settings. No command must run before that."""
-    if not os.environ.get("DJANGO_SETTINGS_MODULE"):
+def _warn_of_djangos_time_zone() -> None:
+    """Django sets the time zone of the process when it first reads its settings, which tests do before any command.
+
+    The node does not read them itself: that would change the effect of entries that it executes again.
+    """
+    if not os.environ.get("DJANGO_SETTINGS_MODULE") or os.environ.get("TZ"):
         return
-    try:
-        _ = import_module("django.conf").settings.TIME_ZONE
-    except Exception as error:  # A node whose commands need no settings may lack their secrets, or Django.
+    conf = sys.modules.get("django.conf")
+    if conf is None or not conf.settings.configured:
         click.echo(
-            f"totora run: cannot read Django's settings, so commands do not get TIME_ZONE: {_describe(error)}",
+            "totora run: warning: commands use the time zone of this host until one reads Django's settings: "
+            "read `settings.TIME_ZONE` in the module of the service, or set TZ",
             err=True,
         )
 
