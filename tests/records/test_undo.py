@@ -444,6 +444,7 @@ def test_import_returns_rows_that_were_only_fetched(site, monkeypatch, fetched_m
     said = site.undo(at, f"--until={bad}").stderr
     assert site.book.all.wait()[:2] == [("records", 1, 1), ("records", 2, 1)]
     assert "later commands have fetched 2 rows" in said
+    assert "Book.do has possibly written rows of this import" in said
     assert "totora undo" in said
 
 

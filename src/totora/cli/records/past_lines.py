@@ -23,6 +23,7 @@ class PastLines:
         self._checked_index: Final = later.index
         self._deleted: Final = Tally()
         self._fetched_rows = 0
+        self._fetches: Final = Tally()
 
     def outcome(self, line: Line, *, exists: bool) -> Outcome | None:
         """For a line that differs from the cluster. None: the usual rules apply."""
@@ -34,7 +35,7 @@ class PastLines:
         if exists and not self._has_end:
             return None
         if exists:
-            self._fetched_rows += self._was_fetched(line)
+            self._note_fetches(line)
             return Outcome.CHANGE
         for first in touches[-1:]:
             self._deleted.add(first.command, first.entry)
@@ -45,8 +46,12 @@ class PastLines:
         touches = self._plan.touches.in_effect(line.source, line.record[0])
         return [each for each in touches if not each.is_fetch]
 
-    def _was_fetched(self, line: Line) -> bool:
-        return any(each.is_fetch for each in self._plan.touches.in_effect(line.source, line.record[0]))
+    def _note_fetches(self, line: Line) -> None:
+        touches = self._plan.touches.in_effect(line.source, line.record[0])
+        fetches = [each.calls for each in touches if each.is_fetch]
+        self._fetched_rows += bool(fetches)
+        for calls in fetches:
+            self._fetches.add_calls(calls)
 
     def _obstacle(self, touches: list[Touch]) -> Touch | None:
         return next(
@@ -79,6 +84,8 @@ class PastLines:
                 f"warning: those entries have added {count(number, 'record')}, or the file lacks them: nothing is deleted "
                 "by an import, so use totora undo"
             )
+        for each in self._fetches.values():
+            yield f"warning: {escape(each.command)} has possibly written rows of this import, in {entries_text(each)}"
         if self._fetched_rows:
             yield (
                 f"warning: later commands have fetched {count(self._fetched_rows, 'row')} that this import changes: if one "
