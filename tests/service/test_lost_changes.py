@@ -175,6 +175,24 @@ def test_outdated_derived_value_is_not_reported(load, change_of_lines):
     assert not caught
 
 
+@pytest.mark.parametrize("before", ["pass", "del self.orders[1]", "self.orders.clear()"])
+def test_derived_value_of_another_record_is_not_reported(load, before):
+    record = DATACLASS + "    def __post_init__(self):\n        self.first = self.status\n"
+    change = (
+        f'copy = dataclasses.replace(order, status="a"); copy.status = "b"; {before}; self.orders[1] = copy'
+    )
+    shop, _ = load(record, change)
+    with recorded() as caught, Service(shop).testing():
+        shop.add.wait()
+        shop.change.wait()
+    assert not caught
+
+
+def test_record_that_is_assigned_to_its_own_key_is_checked(load):
+    record = DATACLASS + "    def __post_init__(self):\n        self.note = ''\n"
+    require_report(*load(record, "order.note = 'a'; self.orders[1] = order"), "Order.note")
+
+
 def test_node_examines_a_derived_attribute_once(load):
     """Afterwards, a command decodes no more records than with a private attribute."""
 

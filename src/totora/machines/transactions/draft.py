@@ -128,7 +128,8 @@ class Draft:
     keeps_all: False under earlier rules, which keep only mutable values, and none of a scan.
     values: each value that was read or assigned.
     written: those to be stored. Values that can be changed in place always are.
-    assigned: the keys that got a value while they existed. missed: those that it tried to delete while they did not.
+    assigned: the keys that got a value while they existed, and whether that is still the object that was read.
+    missed: the keys that it tried to delete while they did not exist.
     removed: each key that was deleted, even if it was added again. is_cleared: all were.
     count: the number of rows.
     observer: is removed when all values or rows are replaced.
@@ -170,7 +171,7 @@ class Draft:
         self._former: dict[Any, bytes | None] = {}
         """The row of each key that was read, and None for each that was added. This saves a second search."""
         self.scanned: Scanned | None = None
-        self.assigned: dict[Any, None] = {}
+        self.assigned: dict[Any, bool] = {}
         self.missed: dict[Any, None] | None = None
         self.removed: list[Any] = []
         self.is_cleared = False
@@ -283,8 +284,8 @@ class Draft:
 
     def put(self, key: Any, value: Any) -> None:
         """Assign a row that exists."""
+        self.assigned[key] = self.values.get(key) is value and self.assigned.get(key, True)
         self.values[key] = self.written[key] = value
-        self.assigned[key] = None
         if self.observer is not None:
             self.observer.touched.append(key)
 

@@ -117,8 +117,11 @@ class _Call:
         store = draft.store
         unknown = store.codec.unknown_attributes
         changed = unknown.changed_in_classes()
+        removed = set(draft.removed)
         for key, value in draft.values.items() if store.codec.has_hooks else ():
-            if row := draft.rows.get(key):
+            # Only the object that was decoded from a row can be compared with that row.
+            was_decoded = draft.assigned.get(key, True) and key not in removed and not draft.is_cleared
+            if was_decoded and (row := draft.rows.get(key)):
                 changed += _changed_since_decoding(value, row, store.codec, store.records_in)
         for kind, name in changed:
             if self._reports.wants((kind, name)):
