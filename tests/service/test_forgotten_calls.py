@@ -483,8 +483,9 @@ def test_thread_proposes_through_the_event_loop(node_and_client, position):
 
     caller.wait(on_loop)
     futures.append(caller.propose(5))
-    with pytest.raises(ConfigurationError, match="pending"):
-        bool(futures[-1])
+    for future in futures:
+        with pytest.raises(ConfigurationError, match="pending"):
+            bool(future)
     eventually_in_thread("all are committed", lambda: all(each.done() for each in futures))
     entries = sorted((each.result() for each in futures), key=lambda entry: entry.index)
     assert [entry.value for entry in entries] == [1, 4, 2, 3, 5]
@@ -509,3 +510,19 @@ def test_thread_cannot_add_a_command_to_the_group_of_the_event_loop():
         node.wait(node.apply, Put("first", "0"))
         node.wait(on_loop)
     assert len(errors) == 1
+
+
+def test_override_of_propose_runs_once_in_a_thread():
+    class Prefixing(Node):
+        def propose(self, entry):
+            return super().propose(f"eu:{entry}")
+
+    with Prefixing(1, free_addresses(1), entry_type=str) as node:
+        future = node.propose("a")
+        eventually_in_thread("it is committed", future.done)
+    assert future.result().value == "eu:a"
+
+
+def test_checked_method_has_its_annotations():
+    node = Node(1, free_addresses(1), entry_type=str)
+    assert node.stop.__annotations__ == Node.stop.__annotations__ == {"return": "None"}

@@ -87,7 +87,7 @@ def _warn_of_comparison(pending: object, other: object) -> Any:
 def warn_of_iterator_as_condition(_: object) -> bool:
     """It is no error, because a correct program may test whether a variable has an iterator."""
     warnings.warn(
-        "this iterator has read nothing yet, so it is always true: iterate over it; to test for an "
+        "an iterator is always true, even if it has no items: iterate over it; to test for an "
         "iterator, write `is not None`",
         RuntimeWarning,
         stacklevel=2,
@@ -192,6 +192,7 @@ class _CheckedMethod:
     def __init__(self, function: Callable[..., Any], instead: str) -> None:
         self._function: Final = function
         self._instead: Final = instead
+        self.__annotations__ = function.__annotations__
         self.__doc__ = function.__doc__
         self.__module__ = function.__module__
         self.__wrapped__ = function
