@@ -74,6 +74,7 @@ LARGEST_ROWIDS = {
     "first of two rows": f"INSERT INTO items (id) VALUES ({LARGEST}), (NULL)",
     "autoincrement": f"INSERT INTO counted VALUES ({LARGEST}), (NULL)",
     "counter": f"UPDATE sqlite_sequence SET seq = {LARGEST}",
+    "rowid of a counter": f"INSERT INTO sqlite_sequence (rowid, name, seq) VALUES ({LARGEST - 1}, 'a', 1)",
     "trigger": f"INSERT INTO entrance VALUES ({LARGEST})",
     "new table": f"CREATE TABLE more (a); INSERT INTO more (rowid) VALUES ({LARGEST}), (1)",
     "renamed key": f"ALTER TABLE counted RENAME id TO number; UPDATE counted SET number = {LARGEST}",

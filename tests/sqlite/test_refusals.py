@@ -91,6 +91,7 @@ REFUSED = [
     "DROP TABLE totora_results",
     "ALTER TABLE totora_state ADD COLUMN more",
     "CREATE INDEX more ON totora_results (data)",
+    "CREATE TRIGGER more AFTER INSERT ON items BEGIN UPDATE sqlite_sequence SET seq = new.id; END",
     "CREATE TABLE more (a REFERENCES totora_state (applied_index))",
     "ALTER TABLE items ADD COLUMN more REFERENCES 'Totora_Results' (data)",
     "CREATE TRIGGER more AFTER UPDATE ON totora_state BEGIN SELECT 1; END",

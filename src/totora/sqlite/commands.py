@@ -66,6 +66,9 @@ class CommandConnection(CheckedConnection):
         self._require_no_late_refusal()
         statement = statement_of(sql)
         refusal = statement.refusal_in_command or self._refusal_of_hidden_tables(statement, sql, parameters)
+        # The counters are checked only after statements that name them, which the cause of a trigger does not.
+        if statement.first_word == "create" and {"trigger", SEQUENCES} <= statement.names:
+            refusal = refusal or f"a trigger cannot use {SEQUENCES}: change it in the command instead"
         if self._cursors and statement.may_change:
             self._finish_statements()
         try:

@@ -54,9 +54,11 @@ class RowidChecks:
 
     def is_stored_without_trigger(self, inner_tables: InnerTables) -> bool:
         """Whether it is in a virtual table or in a counter of AUTOINCREMENT, for which SQLite has no triggers."""
-        searches = [f"{quoted(table)} WHERE rowid" for table in inner_tables.with_rowids]
-        searches.append(f"{SEQUENCES} WHERE CAST(seq AS INTEGER)")
-        return any(self._all(f"SELECT 1 FROM {search} = {LARGEST_ROWID}") for search in searches)
+        searches = [f"{quoted(table)} WHERE rowid = {LARGEST_ROWID}" for table in inner_tables.with_rowids]
+        searches.append(f"{SEQUENCES} WHERE CAST(seq AS INTEGER) = {LARGEST_ROWID}")
+        # SQLite adds counters without any check, so their own rowids must stay far from the largest.
+        searches.append(f"{SEQUENCES} WHERE rowid > {LARGEST_ROWID // 2}")
+        return any(self._all(f"SELECT 1 FROM {search}") for search in searches)
 
     def _add_triggers_to(self, table: str) -> None:
         names = [quoted(name) for name in layout_of(self._connection, table).rowid_names]
