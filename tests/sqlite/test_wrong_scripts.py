@@ -118,3 +118,16 @@ def test_earlier_release_is_advised_to_run_the_later_one(tmp_path):
             await run_until_it_stops(node_of(Ledger, addresses, tmp_path))
 
     run(scenario())
+
+
+def test_edited_script_is_refused_before_the_first_command(tmp_path):
+    addresses = free_addresses(1)
+
+    async def scenario():
+        async with node_of(Ledger, addresses, tmp_path) as node:
+            assert await node.query(NAMES) == []
+        with pytest.raises(ConfigurationError, match=REFUSAL):
+            async with node_of(UniqueLedger, addresses, tmp_path):
+                pass
+
+    run(scenario())

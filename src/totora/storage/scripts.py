@@ -1,7 +1,7 @@
 """The checksums of the scripts that have built the tables of a `SqliteMachine`, in the file `SCRIPTS`.
 
 The database has them too, but an operator may remove it. The commands of the log could then have other effects on other
-tables. The file has the format of `IDENTITY`, and exists only if the tables have got commands.
+tables. The file has the format of `IDENTITY`, and is written once the node has joined its cluster.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ class ScriptsFile:
                 f"the tables of {disk.path} have version {stored.version}, and were built by other `tables` or "
                 "`migrations` than those of this program: keep the scripts of earlier releases as they were, and put a "
                 f"change into migrations[{stored.version + 1}]. If only this member has run wrong scripts, remove "
-                f"{SCRIPTS} and machine/ from that directory"
+                f"{SCRIPTS} and machine/ from that directory, or replace the member if it has a snapshot"
             )
         self._version = stored.version
 

@@ -150,7 +150,7 @@ class StoredData:
     def use_version(self, version: int) -> None:
         if version != self._version and isinstance(self._machine, VersionedMachine):
             self._call("use_version", version)
-            if self.scripts_file is not None and self.applied_index():
+            if self.scripts_file is not None:
                 self.scripts_file.record(self.applied_version())
         self._version = version
 
@@ -162,7 +162,7 @@ class StoredData:
         is_complete = False
         until_ns = run.now_ns() + RUN_NS
         self.current_index = run.batches[0].first_index
-        # Until the first command, the tables may be those of a wrong release, which must not lock out the right one.
+        # `open` records nothing, because a start with a wrong release may still be refused for its snapshot.
         if self.scripts_file is not None:
             self.scripts_file.record(self.applied_version())
         large_bytes = 0
