@@ -201,7 +201,7 @@ def encode_datagram(hello: Hello, hears: bool, content: Message | Refusal | None
         message = msgspec.Raw(_ENCODER.encode(_FORMS[type(content)](*values)))
         if commands is not None:
             # Messages are sent only after the types were compared, so these digests are not needed.
-            commands = msgspec.structs.replace(commands, short=b"", migrations=())
+            commands = msgspec.structs.replace(commands, short=b"", migrations=None)
     assert hello.to is not None, "a datagram is for one node"
     text = _ENCODER.encode(
         _Envelope(
