@@ -1,4 +1,4 @@
-"""Parses JSON that a person wrote, and converts the single values that JSON lacks. `json_values` does the rest.
+"""Parses JSON that a person wrote, and converts the single values that JSON lacks. `json_places` does the rest.
 
 {"$float": "NaN"}                       also "Infinity" and "-Infinity"
 {"$base64": "/w=="}                     bytes that are no UTF-8, or whose place allows any type

@@ -146,17 +146,22 @@ class LineFormat:
             else encode(_converted("key", self._keys.from_json, _taken(data, "key")))
         )
         # The parsed value is freed before the decoded one exists, because each may need many times the size of the line.
-        packed = _converted("value", form.packed, _taken(data, "value"))
+        given = _taken(data, "value")
+        packed = _converted("value", form.packed, given)
+        is_unedited = self._is_unedited(given, data.get("exported"))
+        del given
         value = _converted("value", form.unpacked, packed)
         stored, digest = source.encode(key, value, self._version), form.digest(value)
-        written = form.to_json(value)
+        written = None if is_unedited else form.to_json(value)
         del value  # The text is parsed again for the same reason.
-        _converted("value", partial(form.require_same, parse(text)["value"]), written)
+        if not is_unedited:  # An export is always accepted, even if each decoding changes its value.
+            _converted("value", partial(form.require_same, parse(text)["value"]), written)
         del written
         if self._is_set:
             key = stored = self._member(data.get("encoded"), digest) or stored
         exported, is_from_here = self._stamp(data.get("exported"), key)
-        if self._has_models and digest != exported:
+        was_stored = exported is not None and (is_unedited or digest == exported)
+        if self._has_models and not was_stored:
             # Only as a check: a validator may change a value each time, and stored models have passed it already.
             _converted("value", form.check_models, packed)
         at, version = _number(data, "at"), _number(data, "version")
@@ -170,6 +175,14 @@ class LineFormat:
             ttl_ns = max(end_ns - time.time_ns(), 0)
         record, is_expired = (key, stored, ttl_ns), bool(end_ns and not ttl_ns)
         return Line(number, source, record, digest, exported, is_from_here, at, is_expired, version, lacks)
+
+    def _is_unedited(self, given: Any, stamp: Any) -> bool:
+        """Whether the data of a value is what the export wrote. `_stamp` reports a damaged stamp."""
+        if not isinstance(stamp, str) or not (found := _STAMP.fullmatch(stamp)):
+            return False
+        _, _, digest = found.groups()
+        given_digest: str = _converted("value", self.source.form.digest_of_json, given)
+        return given_digest == digest
 
     def _member(self, text: Any, digest: str) -> bytes | None:
         """The bytes of a member as it was exported; None: there are none, or its value was edited."""

@@ -133,11 +133,21 @@ def _value_of(text: str, form: JsonForm) -> Any:
         return form.from_json(parse(text), validate=True)
     except ValueError as error:
         if _is_meant_as_json(text.strip(), form):
+            if _NUMBER.fullmatch(text.strip().removeprefix("-")) and _is_valid_as_text(text, form):
+                raise ValueError(f"{error}; double quotes make it text: '\"{text:.60}\"'") from None
             raise
         try:
             return form.from_json(text, validate=True)
         except ValueError as as_text:
             raise (as_text if "is not JSON" in str(error) else error) from None
+
+
+def _is_valid_as_text(text: str, form: JsonForm) -> bool:
+    try:
+        form.from_json(text, validate=True)
+    except ValueError:
+        return False
+    return True
 
 
 def _is_meant_as_json(word: str, form: JsonForm) -> bool:
