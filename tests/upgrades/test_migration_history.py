@@ -153,6 +153,7 @@ def member(id, history, in_force):
         0,
         machine_version=types.version,
         version_in_force=in_force,
+        settled_version=in_force,
         history=directory_of(history).history,
     )
 
@@ -219,16 +220,46 @@ def test_every_entrance_gives_the_verdict_of_the_model(name):
     assert {agrees(history, each) for each in candidates(history)} == {True, False}
 
 
-@pytest.mark.ci
-@pytest.mark.parametrize("name", HISTORIES)
-def test_host_that_was_admitted_accepts_the_members(name):
-    """Its history is only that of its own release."""
-    history = HISTORIES[name]
-    in_force = history[-1].version
-    first = member(1, history, in_force)
-    admitted = [each for each in candidates(history) if accepts(first, new_host(each))]
-    assert admitted
-    assert [each for each in admitted if not accepts(member(2, [each], in_force), first)] == []
+@pytest.mark.parametrize("migrations", [(A,), (B,), (A, C), (A, ("corrected", 3))])
+def test_members_never_refuse_each_other_for_migrations(migrations):
+    first = member(1, [Release((A,)), Release((A, C))], 3)
+    second = member(2, [Release(migrations)], 2)
+    assert accepts(first, second)
+    assert accepts(second, first)
+
+
+def test_new_host_is_judged_by_the_committed_version():
+    former_leader = replace(member(1, [Release((A,)), Release((A, C))], 2), version_in_force=3)
+    assert accepts(former_leader, new_host(Release((A,))))
+    assert accepts(former_leader, new_host(Release((A, ("corrected", 3)))))
+    assert not accepts(former_leader, new_host(Release((B,))))
+
+
+# -- going back to a release that has the same baseline, and still has a migration
+
+KEEPS = Release((A,), 2)
+DELETES = Release((C,), 2)
+
+
+def test_release_from_before_the_history_returns_with_its_migration():
+    assert starts_on(directory_of([DELETES]), KEEPS, 2)
+    assert starts_on(without_names(directory_of([DELETES])), KEEPS, 2)
+    assert accepts(member(1, [DELETES], 2), new_host(KEEPS))
+
+
+@pytest.mark.parametrize("earlier", [KEEPS, Release((A,))])
+def test_later_releases_may_keep_a_migration_that_has_returned(earlier):
+    directory = types_of(earlier).catalog.after(directory_of([DELETES]), 2)
+    assert starts_on(directory, Release((A, C), 2), 2)
+    assert not starts_on(directory, Release((A, B, C), 2), 2)
+
+
+def test_refusal_has_both_remedies_only_if_the_history_may_lack_the_migration():
+    tidied = Release((), 2)
+    with pytest.raises(ConfigurationError, match=r"@migration\(3\); if it has run before, delete it instead"):
+        types_of(KEEPS).require_compatible("data", directory_of([tidied]), 2)
+    with pytest.raises(ConfigurationError, match=r"@migration\(3\)$"):
+        types_of(KEEPS).require_compatible("data", directory_of([Release(), tidied]), 2)
 
 
 # -- objects and commands that come and go
@@ -264,6 +295,17 @@ def test_members_accept_each_other_during_each_deploy(name):
         assert accepts(member(1, so_far, in_force), member(2, before, in_force))
         assert accepts(member(1, before, in_force), new_host(so_far[-1])) or so_far[-1].baseline > in_force
         assert accepts(member(1, so_far, so_far[-1].version), new_host(so_far[-1]))
+
+
+def test_version_may_return_to_before_the_removal_of_an_object():
+    """`totora restore --at` does that, and so does a leader that replaces an uncommitted entry."""
+    used, removing, deleted = LIFETIMES["an object is removed"]
+    assert starts_on(directory_of([used, removing, removing]), used, 2)
+
+    directory = directory_of([used, removing, deleted])
+    for release in removing, removing, used:
+        assert starts_on(directory, release, 2)
+        directory = types_of(release).catalog.after(directory, 2)
 
 
 def test_migrations_of_a_removed_object_are_not_compared():

@@ -200,14 +200,14 @@ def _copy(source: Path, copy: Path) -> tuple[NodeId, LogIndex]:
 
 
 def _uncertain_migration(found: Frozen, node: _Node) -> str | None:
-    """A start must accept such a migration, because its release may be the one before the `Baseline`."""
+    """A start must accept such a migration, because its release may be one from before the history."""
     former = found.identity.catalog
     if former is None or former.history is None:
         return None
     own = node._codec.types.catalog
     in_force = program_of(found.recovered.summary.machine_version)
     baseline = former.history.complete_after
-    for each in former.history.uncertain(own.migrations, own.baseline, in_force):
+    for each in former.history.uncertain(own.migrations, own.version_range, in_force):
         return (
             f"the migration `{each.name}` of {each.owner} will not run, and the data, whose records begin with "
             f"Baseline({baseline}), does not show that it has: if it is new, write @migration({in_force + 1}); if you go "

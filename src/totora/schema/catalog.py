@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from ..core.version_numbers import includes, program_of
 from ..errors import ConfigurationError
 from .compatibility import SchemaComparison, Use
-from .migration_history import Migration, MigrationHistory
+from .migration_history import Migration, MigrationHistory, VersionRange
 from .schema import Schema
 
 CATALOG_BYTES_MAX: Final = 16 << 20
@@ -182,12 +182,17 @@ class Catalog(msgspec.Struct, frozen=True, omit_defaults=True):
     def migrations(self) -> tuple[Migration, ...]:
         return tuple(each for types in self.objects.values() for each in types.named_migrations)
 
+    @property
+    def version_range(self) -> VersionRange:
+        return VersionRange(self.baseline, self.version)
+
     def history_after(self, former: MigrationHistory | None, in_force: int) -> MigrationHistory:
         """The history to store with this program. Without a former one, its migrations count as those that have run."""
         if former is None:
-            return MigrationHistory(self.migrations, complete_after=self.baseline)
+            return MigrationHistory(self.migrations, complete_after=self.baseline, first_version=self.version)
         removals = {name: types.removed for name, types in self.objects.items()}
-        return former.continued(self.migrations, in_force).of_objects(removals)
+        completed = former.completed(self.migrations, self.version_range, in_force)
+        return completed.continued(self.migrations, in_force).with_removals(removals, in_force)
 
     def objects_in(self, version: int) -> dict[str, ObjectTypes]:
         """The objects, without those that a later version adds."""

@@ -9,7 +9,7 @@ from __future__ import annotations
 import zlib
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from typing import Annotated, Final
+from typing import Annotated, Final, NamedTuple
 
 import msgspec
 from msgspec.structs import replace
@@ -22,10 +22,20 @@ GROUPS_MAX: Final = 16
 _CHECKSUM_BYTES: Final = 4
 
 
+def _is_discarded(removed: int, in_force: int) -> bool:
+    return 0 < removed <= in_force
+
+
 def _must_have_run(version: int, removed: int, in_force: int) -> bool:
     """False: it is pending, or the data of its object was discarded."""
-    is_discarded = 0 < removed <= in_force
-    return version <= in_force and not is_discarded
+    return version <= in_force and not _is_discarded(removed, in_force)
+
+
+class VersionRange(NamedTuple):
+    """The versions that a release can execute."""
+
+    baseline: int
+    latest: int
 
 
 class Migration(msgspec.Struct, frozen=True, array_like=True):
@@ -109,50 +119,68 @@ class MigrationHistory(msgspec.Struct, frozen=True):
     """migrations: each has run if its version is in force. They stay when a `Baseline` deletes their code.
 
     complete_after: the `Baseline` of the program with which this history began. Migrations up to it may be missing.
+    first_version: the version of that program.
     """
 
     migrations: tuple[Migration, ...]
     complete_after: int
+    first_version: int = 0
 
     def continued(self, migrations: Iterable[Migration], in_force: int) -> MigrationHistory:
         """With the migrations of another program for the versions that are not in force. Those may still be corrected."""
+        past = (each for each in self.migrations if each.version <= in_force)
         future = (each for each in migrations if each.version > in_force)
-        return MigrationHistory((*self._have_run(in_force), *future), self.complete_after)
+        return replace(self, migrations=(*past, *future))
 
-    def of_objects(self, removals: Mapping[str, int]) -> MigrationHistory:
-        """Without the migrations of other objects. One that is added again begins with new data, on which none has run.
+    def completed(
+        self, migrations: Iterable[Migration], release: VersionRange, in_force: int
+    ) -> MigrationHistory:
+        """With the migrations that an earlier release has brought back, so that the next release may keep them."""
+        return replace(self, migrations=(*self.migrations, *self.uncertain(migrations, release, in_force)))
 
-        removals: `Migration.removed` for each object.
-        """
-        kept = (
-            replace(each, removed=removals[each.owner]) for each in self.migrations if each.owner in removals
-        )
-        return MigrationHistory(tuple(kept), self.complete_after)
+    def with_removals(self, removals: Mapping[str, int], in_force: int) -> MigrationHistory:
+        """removals: `Migration.removed` for each object of a program."""
+        kept: list[Migration] = []
+        for each in self.migrations:
+            if _is_discarded(each.removed, in_force):
+                # A restore may return to before the removal. An object that is added again does not inherit these.
+                kept.append(each)
+            elif each.owner in removals:
+                kept.append(replace(each, removed=removals[each.owner]))
+        return replace(self, migrations=tuple(kept))
 
     def _have_run(self, in_force: int, after: int = 0) -> list[Migration]:
         return [each for each in self.migrations if each.version > after and each.must_have_run(in_force)]
 
-    def _unknown_until(self, baseline: int) -> int:
-        """A release from before the first `Baseline` may return with the migrations that this has deleted."""
-        return self.complete_after if baseline < self.complete_after else 0
+    def _unknown_until(self, release: VersionRange) -> int:
+        """A release from before this history may return with the migrations that the first `Baseline` has deleted."""
+        is_earlier = release.baseline < self.complete_after or release.latest < self.first_version
+        has_gap = self.complete_after > 1
+        return self.complete_after if is_earlier and has_gap else 0
 
-    # -- a release whose names are known. baseline: that of the release.
+    # -- a release whose names are known
 
-    def skipped(self, migrations: Iterable[Migration], baseline: int, in_force: int) -> list[Migration]:
+    def skipped(
+        self, migrations: Iterable[Migration], release: VersionRange, in_force: int
+    ) -> list[Migration]:
         """Its migrations that have not run, and never would."""
         unrecorded = self._unrecorded(migrations, in_force)
-        return [each for each in unrecorded if each.version > self._unknown_until(baseline)]
+        return [each for each in unrecorded if each.version > self._unknown_until(release)]
 
-    def lacked(self, migrations: Iterable[Migration], baseline: int, in_force: int) -> list[Migration]:
+    def lacked(
+        self, migrations: Iterable[Migration], release: VersionRange, in_force: int
+    ) -> list[Migration]:
         """The migrations that have run, and that it lacks without a `Baseline`."""
         own = {each.identity for each in migrations}
-        needed = self._have_run(in_force, after=max(baseline, self._unknown_until(baseline)))
+        needed = self._have_run(in_force, after=max(release.baseline, self._unknown_until(release)))
         return [each for each in needed if each.identity not in own]
 
-    def uncertain(self, migrations: Iterable[Migration], baseline: int, in_force: int) -> list[Migration]:
+    def uncertain(
+        self, migrations: Iterable[Migration], release: VersionRange, in_force: int
+    ) -> list[Migration]:
         """Its migrations that have either run before this history began, or never will."""
         unrecorded = self._unrecorded(migrations, in_force)
-        return [each for each in unrecorded if each.version <= self._unknown_until(baseline)]
+        return [each for each in unrecorded if each.version <= self._unknown_until(release)]
 
     def _unrecorded(self, migrations: Iterable[Migration], in_force: int) -> list[Migration]:
         have_run = {each.identity for each in self._have_run(in_force)}
@@ -170,9 +198,9 @@ class MigrationHistory(msgspec.Struct, frozen=True):
 
     # -- the release of a peer
 
-    def agrees_with(self, digests: MigrationDigests, in_force: int) -> bool:
-        """Whether `skipped` and `lacked` would find nothing, as far as the digests tell."""
-        unknown_until = self._unknown_until(digests.baseline)
+    def agrees_with(self, digests: MigrationDigests, version: int, in_force: int) -> bool:
+        """Whether `skipped` and `lacked` would find nothing, as far as the digests tell. version: that of the release."""
+        unknown_until = self._unknown_until(VersionRange(digests.baseline, version))
         has_kept = self._has_kept(digests, unknown_until, in_force)
         return has_kept and self._has_groups(digests, unknown_until, in_force)
 

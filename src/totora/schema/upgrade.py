@@ -14,6 +14,9 @@ from .compatibility import Difference, SchemaComparison, Use
 from .conflicts import Conflict, Missing
 from .migration_history import Migration, MigrationHistory
 
+_IF_IT_HAS_RUN: Final = "; if it has run before, delete it instead"
+"""The second remedy for a migration that seems new, if the data does not show all that have run."""
+
 
 def command_remedy(version: int) -> str:
     """The advice for a changed command that no declaration allows. version: 0: there is no state machine."""
@@ -244,8 +247,8 @@ class Upgrade:
 
     def _named_migrations(self, history: MigrationHistory) -> Iterator[Conflict]:
         own = self._now.migrations
-        skipped = history.skipped(own, self._now.baseline, self._in_force)
-        lacked = history.lacked(own, self._now.baseline, self._in_force)
+        skipped = history.skipped(own, self._now.version_range, self._in_force)
+        lacked = history.lacked(own, self._now.version_range, self._in_force)
         # An object that may be renamed is refused as missing, and must not be advised to run its migrations again.
         missing = self._missing_objects()
         of_missing = {each.name for each in self._former.migrations if each.owner in missing}
@@ -284,13 +287,17 @@ class Upgrade:
                 f"; if it is `{first_name}` under another name, write "
                 f"@migration({migration.number}, renamed={first_name!r}) instead"
             )
+        history = self._former.history
+        if history is not None and migration.version <= history.complete_after:
+            text += _IF_IT_HAS_RUN
         return Conflict(text, (Missing("migration", owner, "", migration.name),))
 
     def _gone_name(self, migration: Migration) -> str | None:
         """That of a migration with the same object and number which has run, and which the new program lacks."""
         kept = {each.identity for each in self._now.migrations}
         for each in self._former.history.migrations if self._former.history else ():
-            if (each.owner, each.number) == (migration.owner, migration.number) and each.identity not in kept:
+            is_same_place = (each.owner, each.number) == (migration.owner, migration.number)
+            if is_same_place and each.must_have_run(self._in_force) and each.identity not in kept:
                 return each.name
         return None
 
@@ -328,8 +335,9 @@ class Upgrade:
 
         Release 0.6.0 did not check this. So only the program that it has started last, and no other, says what is allowed.
         """
-        # A program from before a `Baseline` may return with the migrations that this has deleted.
-        if not self._is_last_program or self._now.baseline < self._former.baseline:
+        # An earlier program may return with the migrations that a later one has deleted.
+        is_earlier = self._now.baseline < self._former.baseline or self._now.version < self._former.version
+        if is_earlier or not self._is_last_program:
             return
         last = min(self._baseline, self._in_force)
         stored = Counter(each for each in former.migrations if each <= last)
@@ -338,7 +346,7 @@ class Upgrade:
         if own.total() > stored.total():
             version = max(own - stored)
             found = self._unnamed_migration(name, version, is_only_one=version not in stored)
-            yield Conflict(f"{found.text}; if it has run before, delete it instead", found.missing)
+            yield Conflict(found.text + _IF_IT_HAS_RUN, found.missing)
 
     def _unnamed_migration(self, owner: str, version: int, *, is_only_one: bool) -> Conflict:
         """No names tell a new migration from others of its version."""

@@ -104,8 +104,8 @@ BUGS: Final = (
         "A migration that has not run is refused even if a baseline covers its version.",
         (
             MigrationHistory.skipped,
-            "each.version > self._unknown_until(baseline)",
-            "each.version > baseline",
+            "each.version > self._unknown_until(release)",
+            "each.version > release.baseline",
         ),
         "test_migration_that_has_not_run_and_never_would_is_refused",
         "design/rules.md",
