@@ -172,7 +172,8 @@ def _members_without_annotation(kind: type) -> Iterator[tuple[type, str, Any]]:
         return
     fields = fields_of(kind)
     for base in kind.__mro__:
-        for name, member in vars(base).items():
+        # Reading `__annotations__` may add it to the class.
+        for name, member in vars(base).copy().items():
             if not name.startswith("_") and name not in fields and not _is_class_variable(base, name):
                 yield kind, name, member
 
