@@ -4,14 +4,16 @@ import asyncio
 import random
 from dataclasses import dataclass, replace
 from itertools import pairwise
+from types import SimpleNamespace
 
 import pytest
 
 from tests.effects.mill import client_at
 from totora import Context, Transactional, command, query
 from totora.aio.remote.diagnosis import diagnose
+from totora.core.rules import Rule
 from totora.machines import Objects
-from totora.machines.classes.timers import REPEATING_IDS
+from totora.machines.classes.timers import REPEATING_IDS, Timers
 from totora.machines.effects import timer_pauses
 from totora.machines.effects.timer_pauses import TimerPauses
 from totora.sim import World
@@ -81,9 +83,9 @@ class Reports(Transactional):
         pass
 
 
-def run(scenario):
+def run(scenario, world=None):
     """The time limit is 1 s. `scenario` gets the simulated times and the durations of all runs of timers."""
-    world = World(1, size=1)
+    world = world or World(1, size=1)
     world.sleepers = Sleepers(world.loop)
     world.settings = replace(world.settings, command_timeout_s=1, segment_bytes=1 << 20)
     runs = []
@@ -325,3 +327,35 @@ def test_pauses_of_many_timers_are_bounded(is_repeating, monkeypatch):
         pauses.interrupted(id + REPEATING_IDS * is_repeating, "A.b", 0)
     assert len(pauses.records) <= 4
     assert [pauses.ends_ns(now_ns) for now_ns in (0, 63, 64)] == [{"A.b": 64}, {"A.b": 64}, {}]
+
+
+def test_hidden_timers_run_after_their_node_has_lost_and_regained_the_leadership():
+    world = World(1, size=3)
+
+    async def scenario(node, reports, operator, runs):
+        first = (await world.elected()).id
+        await reports.plan(4, HANGS_MS)
+        await reports.plan(1, 0)
+        await asyncio.sleep(2.5)
+        assert node.status().paused_timers
+        await node.transfer(first % 3 + 1)
+        await asyncio.sleep(3)
+        await (await world.elected()).running.transfer(first)
+        await asyncio.sleep(15)
+        assert (await world.elected()).id == first
+        assert runs[-1][1] == 0
+
+    run(scenario, world)
+
+
+def test_held_timers_stay_hidden_when_those_that_are_set_aside_are_shown():
+    timers = Timers()
+    for id in 1, 2, 3:
+        timers.insert(id, id, b"", 0)
+    timers.hold(1, "A.b")
+    timers.set_aside(2)
+    timers.end_set_aside()
+    assert timers.earliest() == 2
+    moment = SimpleNamespace(batch=SimpleNamespace(rules=Rule.TIMERS_IN_ORDER))
+    assert timers.fired_by(3, moment) == 1
+    assert list(timers.held_for("A.b")) == [1]

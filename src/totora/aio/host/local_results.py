@@ -1,29 +1,25 @@
-"""`LocalResults`: decodes results and stored values for callers in the node's process (docs/design/slow-calls.md)."""
+"""`LocalResults`: decodes results for callers in the node's process (docs/design/slow-calls.md)."""
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final
 
 import msgspec
 
-from ...errors import OutcomeUnknown, Unavailable
+from ...errors import OutcomeUnknown
 from ...ports import Timer
 from ...schema.analyses import once_per_type
 from ...types import FAR_NS, LogIndex
 from ...wire.exceptions import Raised, class_on_node
 from ...wire.results import KeptOutcome, RecordedFailure, TypedResult
-from ..api.backend import Backend, Decode, Deliver
-from ..api.futures import new_future
+from ..api.backend import Decode, Deliver
 from .naming import Activity
 from .supervisor import SupervisedCall, Supervisor, Terms
 from .user_code.passive import is_passive, is_passive_value
-
-R = TypeVar("R")
 
 
 @dataclass(slots=True, eq=False)
@@ -71,20 +67,6 @@ class _Group:
         return Activity("result", type(self.commands[position]).__name__, self.first_index + position)
 
 
-class _Value(_Group):
-    """A value of a `Dict`, `Set` or `Queue`. In place of a command, it has the name of that object."""
-
-    __slots__ = ()
-
-    def _result_of_thread(self, position: int) -> object:
-        if position in self.decoded:
-            return self.decoded[position]
-        return Unavailable(f"the decoding of a value of {self.commands[0]!r} has not finished")
-
-    def activity(self) -> Activity:
-        return Activity("value", f"the decoding of a value of {self.commands[0]!r}", self.first_index)
-
-
 class LocalResults:
     """`api.backend.ResultQueue`. Groups are delivered in their order, but none later than its deadline.
 
@@ -115,9 +97,7 @@ class LocalResults:
             for position, outcome in enumerate(outcomes)
             if not self._is_passive(commands[position], outcome)
         ]
-        self.add_group(_Group(commands, outcomes, first_index, decode, deliver, needs_thread), deadline_ns)
-
-    def add_group(self, group: _Group, deadline_ns: int) -> None:
+        group = _Group(commands, outcomes, first_index, decode, deliver, needs_thread)
         self.waiting[group] = None
         self._advance()
         if group in self.waiting:
@@ -186,45 +166,6 @@ class LocalResults:
     def _stop(self) -> None:
         for group in list(self.waiting):
             self._end(group)
-
-
-class LocalValues:
-    """`binding.ValueThread`. It has a queue of its own, so that no result of a command waits for a value.
-
-    backend: raises NodeStopped once the node has stopped. applied_index: for messages.
-    """
-
-    def __init__(
-        self,
-        supervisor: Supervisor,
-        backend: Callable[[], Backend],
-        applied_index: Callable[[], LogIndex],
-    ) -> None:
-        self._queue: Final = LocalResults(supervisor, type)
-        self._backend: Final = backend
-        self._applied_index: Final = applied_index
-
-    def run(self, owner: str, decode: Callable[[], R], timeout_s: float | None) -> asyncio.Future[R]:
-        future: asyncio.Future[R] = new_future()
-
-        def outcome_of(*_: object) -> object:
-            try:
-                return (decode(),)  # The tuple tells a value from an error, which a value may be too.
-            except Exception as error:
-                return error
-
-        def deliver(outcomes: Sequence[object] | Exception) -> None:
-            outcome = outcomes if isinstance(outcomes, Exception) else outcomes[0]
-            if future.done():  # Its caller was cancelled.
-                return
-            if isinstance(outcome, Exception):
-                future.set_exception(outcome)
-            else:
-                future.set_result(cast("tuple[R]", outcome)[0])
-
-        value = _Value((owner,), (None,), self._applied_index(), outcome_of, deliver, needs_thread=[0])
-        self._queue.add_group(value, self._backend().deadline_ns(timeout_s))
-        return future
 
 
 def _is_passive_error(raised: Raised) -> bool:

@@ -101,7 +101,9 @@ class TimerRunner(Observer):
 
     def applied(self, _: LogIndex) -> None:
         """More entries are executed. A new leader gets here as soon as its first entry is."""
-        if self.timers.dues and self.timers.earliest() != self._awaited_ns:
+        # A leader with hidden timers always has a wake-up, because `earliest` leaves them out. A follower has none.
+        lacks_wake_up = self.held.has_hidden and self._wake_up is None
+        if self.timers.dues and (lacks_wake_up or self.timers.earliest() != self._awaited_ns):
             self.context.guard(self.check)
 
     def stop(self) -> None:
@@ -175,6 +177,7 @@ class TimerRunner(Observer):
             return
         now_ns = self.now_ns()
         if now_ns is None:
+            self._wait(RETRY_NS)
             return
         if not self.held.review(now_ns, self._arguments.stuck_commands()):
             self._wait(WAIT_MIN_NS)

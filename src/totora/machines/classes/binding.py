@@ -59,10 +59,21 @@ def own_io_of(caller: Caller | None) -> OwnIo | None:
 
 
 class ValueThread(Protocol):
-    """Keeps the decoding of stored values from the event loop of a node (`aio.host.local_results`)."""
+    """Keeps the decoding of stored values from the event loop of a node (`aio.host.local_values`)."""
 
     def run(self, owner: str, decode: Callable[[], R], timeout_s: float | None) -> Awaitable[R]:
         """Call `decode` in a thread. Raises its error, or Unavailable at the timeout. owner: the name of the object."""
+        ...
+
+    def check_room_for_job(self, owner: str) -> None:
+        """Raises Unavailable if the object has too many abandoned threads. Call it before a job is taken."""
+        ...
+
+    def run_job(self, owner: str, decode: Callable[[], R], limit_ns: int) -> Awaitable[R]:
+        """Like `run`. A job that is given back may count as delivered, so this waits for no thread of another decoding.
+
+        limit_ns: counts from the beginning of the decoding.
+        """
         ...
 
 

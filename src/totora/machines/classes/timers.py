@@ -262,7 +262,8 @@ class Timers(Replicated):
         self._deadlines.put(id, self.dues[id])
 
     def end_set_aside(self) -> None:
-        self._deadlines.show_all()
+        """Those that are held stay hidden, because they may be very many. `HeldTimers` shows them in steps."""
+        self._deadlines.show(_SET_ASIDE)
 
     @property
     def ids_set_aside(self) -> Collection[int]:
@@ -285,8 +286,9 @@ class Timers(Replicated):
 
     def fired_by(self, id: int, moment: Moment) -> int:
         """The timer that the entry for this pending one executes: commands may have set an earlier one since it was appended."""
-        self._deadlines.show_all()  # All replicas must choose the same one.
-        return next(self._deadlines.in_order())[1] if moment.batch.rules >= Rule.TIMERS_IN_ORDER else id
+        self.end_set_aside()
+        # All replicas must choose the same one, whichever they have hidden.
+        return self._deadlines.first_of_all() if moment.batch.rules >= Rule.TIMERS_IN_ORDER else id
 
     @command
     @in_steps

@@ -36,7 +36,8 @@ class TimerPauses:
     records: a job changes them in its thread, so other threads read a copy.
     timed_out: the times of the timers whose arguments could not be checked within the time limit, by ID. These runs fail.
     held: what the latest round has left out. It stays the same during the round, so that the end of a pause cannot let a
-        later timer run before an earlier one. No pause begins within a round, because an interruption ends that.
+        later timer run before an earlier one. A pause that begins within a round, as after a run of `timed_out`, applies
+        from the next round on.
     """
 
     def __init__(self, limit_ns: int) -> None:

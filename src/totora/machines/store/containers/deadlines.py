@@ -64,9 +64,14 @@ class Deadlines(Generic[K]):
     def hidden_for(self, reason: Hashable) -> Collection[K]:
         return self._by_reason.get(reason, ())
 
-    def show_all(self) -> None:
-        for key in list(self._hidden):
+    def show(self, reason: Hashable) -> None:
+        for key in list(self.hidden_for(reason)):
             self.put(key, self._ends[key])
+
+    def first_of_all(self) -> K:
+        """The key with the earliest deadline, including the hidden ones. There must be one."""
+        firsts = self._order.first(), self._hidden_order.first()
+        return min(each for each in firsts if each is not None)[1]
 
     def take_due(self, age_ns: int) -> Iterator[K]:
         """Remove the keys whose deadline has been reached, one at a time, and yield them in that order."""

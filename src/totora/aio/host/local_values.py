@@ -1,0 +1,162 @@
+"""`LocalValues`: decodes stored values for callers in the node's process (docs/design/slow-calls.md)."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import OrderedDict, defaultdict
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Any, Final, TypeVar
+
+from ...errors import Unavailable
+from ...types import FAR_NS, LogIndex
+from ..api.backend import Backend
+from ..api.futures import new_future
+from .naming import Activity
+from .supervisor import SupervisedCall, Supervisor, Terms
+
+R = TypeVar("R")
+
+THREADS_MAX: Final = 16
+"""For each object. Abandoned threads count until they end, and a limit for all objects would let one stop the others."""
+
+
+@dataclass(slots=True, eq=False)
+class _Decoding:
+    """owner: the name of the object.
+
+    limit_ns: counts from its beginning. is_job: it begins also if its object has `THREADS_MAX` threads.
+    outcome: the value in a tuple, because a value may be an error too. The thread writes it.
+    """
+
+    owner: str
+    decode: Callable[[], object]
+    limit_ns: int
+    is_job: bool
+    future: asyncio.Future[Any] = field(default_factory=new_future)
+    outcome: tuple[object] | BaseException | None = None
+
+    @property
+    def name(self) -> str:
+        return f"the decoding of a value of {self.owner!r}"
+
+    def run_in_thread(self) -> None:
+        try:
+            self.outcome = (self.decode(),)
+        except BaseException as error:  # A `SystemExit` of the user would end the thread.
+            self.outcome = error
+
+    def answer(self) -> None:
+        """Give the caller what is known now, unless it has an answer or was cancelled."""
+        outcome = self.outcome
+        if self.future.done():
+            return
+        if isinstance(outcome, tuple):
+            self.future.set_result(outcome[0])
+        elif isinstance(outcome, Exception):
+            self.future.set_exception(outcome)
+        else:
+            self.future.set_exception(Unavailable(f"{self.name} has not finished"))
+
+
+class LocalValues:
+    """`binding.ValueThread`. Values need no order, so each decoding is a call of its own.
+
+    backend: raises NodeStopped once the node has stopped. applied_index: for messages.
+    """
+
+    def __init__(
+        self,
+        supervisor: Supervisor,
+        backend: Callable[[], Backend],
+        applied_index: Callable[[], LogIndex],
+    ) -> None:
+        self._supervisor: Final = supervisor
+        self._clock: Final = supervisor.ports.clock
+        self._backend: Final = backend
+        self._applied_index: Final = applied_index
+        self._waiting: Final = defaultdict[str, OrderedDict[_Decoding, None]](OrderedDict)
+        """By object. The objects take turns in this order."""
+        self._running: Final = defaultdict[str, dict[_Decoding, SupervisedCall]](dict)
+        self._is_pausing = False
+        supervisor.on_stop.append(self._stop)
+
+    def run(self, owner: str, decode: Callable[[], R], timeout_s: float | None) -> asyncio.Future[R]:
+        deadline_ns = self._backend().deadline_ns(timeout_s)
+        decoding = _Decoding(owner, decode, FAR_NS, is_job=False)
+        self._add(decoding)
+        if not decoding.future.done():
+            timer = self._clock.call_at(deadline_ns, partial(self._supervisor.guard, decoding.answer))
+            decoding.future.add_done_callback(lambda _: timer.cancel())
+        return decoding.future
+
+    def check_room_for_job(self, owner: str) -> None:
+        if sum(call.is_abandoned for call in self._running[owner].values()) >= THREADS_MAX:
+            raise Unavailable(
+                f"{THREADS_MAX} abandoned threads are still decoding values of {owner!r}, so this process takes no "
+                "further job: correct the code that decodes them"
+            )
+
+    def run_job(self, owner: str, decode: Callable[[], R], limit_ns: int) -> asyncio.Future[R]:
+        self._backend()  # A node that has stopped would never answer.
+        decoding = _Decoding(owner, decode, limit_ns, is_job=True)
+        self._add(decoding)
+        return decoding.future
+
+    def _add(self, decoding: _Decoding) -> None:
+        self._waiting[decoding.owner][decoding] = None
+        self._advance()
+        if not decoding.future.done():
+            decoding.future.add_done_callback(lambda _: self._give_up(decoding))
+
+    def _give_up(self, decoding: _Decoding) -> None:
+        """Its caller has an answer, or was cancelled."""
+        self._waiting[decoding.owner].pop(decoding, None)
+        if (call := self._running[decoding.owner].get(decoding)) is not None:
+            call.abandon()
+
+    def _advance(self) -> None:
+        """The event loop waits a moment for each decoding, so it begins only one in each iteration."""
+        if self._is_pausing or (decoding := self._take_next()) is None:
+            return
+        self._is_pausing = True
+        self._clock.call_soon(partial(self._supervisor.guard, self._resume))
+        if not decoding.future.done():
+            self._begin(decoding)
+
+    def _resume(self) -> None:
+        self._is_pausing = False
+        self._advance()
+
+    def _take_next(self) -> _Decoding | None:
+        for owner, waiting in self._waiting.items():
+            first = next(iter(waiting), None)
+            if first is not None and (first.is_job or len(self._running[owner]) < THREADS_MAX):
+                del waiting[first]
+                self._waiting[owner] = self._waiting.pop(owner)  # The other objects come first next time.
+                return first
+        return None
+
+    def _begin(self, decoding: _Decoding) -> None:
+        call = SupervisedCall(self._supervisor)
+        if call.run(decoding.run_in_thread):
+            decoding.answer()
+            return
+        self._running[decoding.owner][decoding] = call
+        activity = Activity("value", decoding.name, self._applied_index())
+        ended = partial(self._end, decoding)
+        call.watch(Terms(lambda: activity, decoding.limit_ns, lambda _: decoding.answer(), ended))
+
+    def _end(self, decoding: _Decoding) -> None:
+        """Its thread has left it."""
+        del self._running[decoding.owner][decoding]
+        decoding.answer()
+        self._advance()
+
+    def _stop(self) -> None:
+        for decodings in (*self._waiting.values(), *self._running.values()):
+            for decoding in decodings:
+                decoding.answer()
+        self._waiting.clear()
+        self._running.clear()
