@@ -296,7 +296,7 @@ def test_slow_checks_that_reach_the_limit_together_fail_no_timer():
 
 
 @pytest.mark.parametrize("durations_ms", [[400, 700], [200, 950], [490, 990, 10, 990]])
-def test_check_within_the_limit_does_not_fail_because_of_its_neighbours(durations_ms):
+def test_check_within_the_limit_does_not_fail_because_of_other_checks(durations_ms):
     async def scenario(node, reports, operator, runs):
         await reports.plan_imports(durations_ms)
         Source.is_slow = True

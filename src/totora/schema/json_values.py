@@ -54,7 +54,7 @@ _SETS: Final = (mi.SetType, mi.FrozenSetType)
 _BYTES: Final = (mi.BytesType, mi.ByteArrayType, mi.MemoryViewType)
 _UNTYPED: Final = (mi.AnyType, mi.CustomType, mi.RawType)
 _INTEGER: Final = re.compile(r"0|-?[1-9][0-9]{0,19}")
-_SPELLED_TYPES: Final[dict[type, type]] = {
+_FORMATTED_TYPES: Final[dict[type, type]] = {
     mi.DateType: date,
     mi.TimeType: time,
     mi.TimeDeltaType: timedelta,
@@ -491,7 +491,7 @@ def _text_parser(info: mi.Type) -> _Convert | None:
     if isinstance(info, TextType):
         parse: _Convert = field_type(info.cls, use_enum_values=False).parse
         return lambda text: as_text(parse(text))
-    kind = _SPELLED_TYPES.get(type(info))
+    kind = _FORMATTED_TYPES.get(type(info))
     return None if kind is None else partial(msgspec.convert, type=kind)
 
 
