@@ -7,6 +7,7 @@ from collections import OrderedDict, defaultdict
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import partial
+from itertools import chain
 from typing import Any, Final, TypeVar
 
 from ...errors import Unavailable
@@ -155,8 +156,7 @@ class LocalValues:
         self._advance()
 
     def _stop(self) -> None:
-        for decodings in (*self._waiting.values(), *self._running.values()):
-            for decoding in decodings:
-                decoding.answer()
+        for decoding in chain(*self._waiting.values(), *self._running.values()):
+            decoding.answer()
         self._waiting.clear()
         self._running.clear()
