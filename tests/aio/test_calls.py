@@ -14,6 +14,7 @@ from tests.nodes import QUICK
 from totora import Client, ConfigurationError, InvalidRequest, Node, NotYet, Replicated, Stale, command
 from totora.aio.api.machine_api import MachineApi
 from totora.etcd import Etcd, PutRequest
+from totora.machines.builtin.leases import RENEWAL
 from totora.machines.objects import Objects
 from totora.objects import Barriers, Counter, Dict, Locks, Queue, Set
 
@@ -189,8 +190,10 @@ def test_options_reach_every_request(caller, monkeypatch):
         sent.clear()
         with suppress(totora.etcd.EtcdError):
             await call
-        assert sent, name
-        for _, options in sent:
+        # The leases of earlier calls may be renewed at any moment.
+        own = [options for request, options in sent if type(request).__name__ != RENEWAL]
+        assert own, name
+        for options in own:
             # The request of an acquisition outlives its caller.
             assert 300 < options["timeout_s"] <= (660 if ".try_" in name else 400), name
             assert options.get("read") == read, name
