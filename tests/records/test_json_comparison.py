@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from tests.records.samples import SAMPLES, Cat
+from tests.records.shop import running
 from tests.records.test_model_input import Person, Rows, called, called_with
 from totora import evolved
 from totora.cli.records.line_format import Formats
@@ -143,3 +144,14 @@ def test_the_refusal_of_a_number_says_that_quotes_make_it_text(hint, word):
     assert called_with(hint, f'"{word}"') == word
     with pytest.raises(ValueError, match=r"(float|bits)$"):
         called_with(int | float, word)
+
+
+def rotating():
+    return [Dict(Rotating, "values")]
+
+
+def test_unedited_export_changes_nothing_if_each_decoding_changes_the_value(tmp_path):
+    with running(rotating) as cluster:
+        cluster.objects[0].put.wait("a", Rotating([0.1, 0.2, 3], Cat(), {}))
+        cluster.run("export", tmp_path / "file")
+        assert cluster.run("import", tmp_path / "file").stdout.startswith("added 0, changed 0;")

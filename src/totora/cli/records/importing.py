@@ -171,7 +171,7 @@ class Import:
                 self._readable.add(line.source)
         except Failed as error:
             raise Failed(f"line {line.number:,}: {error}") from error
-        return not self._choices.only_edited or line.digest != line.exported
+        return not (self._choices.only_edited and line.was_stored)
 
     def _outcome(self, line: Line, current: bytes | None) -> Outcome:
         if line.is_expired:
@@ -186,7 +186,7 @@ class Import:
             return Outcome.CONFLICT if line.is_from_here and not self._choices.is_forced else Outcome.ADD
         digest_of = self.formats[line.source].digest
         digest = line.digest if current == line.record[1] else digest_of(current)
-        if digest == line.digest:
+        if digest == line.digest or (line.was_stored and digest == line.exported):
             return Outcome.UNCHANGED
         if self._choices.is_forced or (digest is not None and digest == line.exported):
             return Outcome.CHANGE

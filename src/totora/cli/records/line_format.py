@@ -43,6 +43,7 @@ class Line(NamedTuple):
     at: the entry after which it had its value; None: it is no line of the past. is_expired: its time has passed since.
     version: that of the program for which its value is meant; None: the line does not say.
     lacks: the fields whose values the release of its export has left out.
+    was_stored: it has the value of its export. `digest` may still differ, if each decoding changes that value.
     """
 
     number: int
@@ -55,6 +56,7 @@ class Line(NamedTuple):
     is_expired: bool
     version: int | None
     lacks: list[str]
+    was_stored: bool
 
 
 class LineFormat:
@@ -174,7 +176,9 @@ class LineFormat:
         if end_ns := _ns(data, "expires_at"):
             ttl_ns = max(end_ns - time.time_ns(), 0)
         record, is_expired = (key, stored, ttl_ns), bool(end_ns and not ttl_ns)
-        return Line(number, source, record, digest, exported, is_from_here, at, is_expired, version, lacks)
+        return Line(
+            number, source, record, digest, exported, is_from_here, at, is_expired, version, lacks, was_stored
+        )
 
     def _is_unedited(self, given: Any, stamp: Any) -> bool:
         """Whether the data of a value is what the export wrote. `_stamp` reports a damaged stamp."""
