@@ -204,7 +204,7 @@ BUGS: Final = (
     _bug(
         "copy_is_not_reported",
         "A command is reported if it reads and deletes a record with values that a release lacks, and creates one of its class.",
-        (HiddenFields.complete, "if part not in kept:", "if False:"),
+        (HiddenFields.complete, "if part not in kept}", "if False}"),
         "test_leader_that_lacks_or_removes_a_field_updates_and_deletes_rows",
         "design/calls.md",
     ),

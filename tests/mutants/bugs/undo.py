@@ -25,7 +25,7 @@ BUGS: Final = (
     _bug(
         "equal_assignment_is_not_noted",
         "A later assignment is a conflict, whatever its value.",
-        (Draft.put, "self.assigned[key] = None", "pass"),
+        (Draft.put, "self.assigned[key] = ", ""),
         "test_later_assignment_of_the_same_value_is_a_conflict",
         GENERATED,
     ),
