@@ -86,14 +86,51 @@ def test_threads_are_limited_for_each_object(monkeypatch):
     run(scenario, mails, others)
 
 
-def test_take_ends_at_its_timeout_and_takes_no_job_without_a_thread(monkeypatch):
+def test_job_that_outlasts_the_timeout_of_take_is_delivered():
     jobs = Queue(Mail, "jobs", ttl_s=60, deliveries_max=1)
 
     async def scenario():
         await jobs.put(Mail(hangs=True))
         IS_ARMED.set()
-        with pytest.raises(Unavailable, match="decoding of a value of 'jobs'"):
-            await jobs.take(timeout_s=0.3)
+        take = asyncio.ensure_future(jobs.take(timeout_s=0.3))
+        await until_hanging(1)
+        await asyncio.wait([take], timeout=0.4)
+        MAY_END.set()
+        assert (await take).deliveries == 1
+
+    run(scenario, jobs)
+
+
+def test_job_has_one_thread_however_often_it_is_delivered():
+    jobs = Queue(Mail, "jobs", ttl_s=60)
+
+    async def scenario():
+        await jobs.put(Mail(hangs=True))
+        IS_ARMED.set()
+        for _ in range(3):
+            take = asyncio.ensure_future(jobs.take())
+            await until_hanging(1)
+            await asyncio.wait([take], timeout=0.1)
+            take.cancel()
+        take = asyncio.ensure_future(jobs.take())
+        await asyncio.wait([take], timeout=0.1)
+        assert len(HANGING) == 1
+        MAY_END.set()
+        assert (await take).value.hangs
+
+    run(scenario, jobs)
+
+
+def test_no_job_is_taken_without_a_thread(monkeypatch):
+    jobs = Queue(Mail, "jobs", ttl_s=60, deliveries_max=1)
+
+    async def scenario():
+        await jobs.put(Mail(hangs=True))
+        IS_ARMED.set()
+        take = asyncio.ensure_future(jobs.take())
+        await until_hanging(1)
+        take.cancel()
+        await asyncio.wait([take])
         monkeypatch.setattr("totora.aio.host.local_values.THREADS_MAX", 1)
         for _ in range(10):
             with pytest.raises(Unavailable, match="takes no further job"):

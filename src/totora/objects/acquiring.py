@@ -69,7 +69,7 @@ class Acquisition(Generic[H]):
     result_of: the query that waits for the result of a lease. A false one means that the lease has ended.
     handle: makes the result of the call from the lease and that result. The call must return it without another step, because
         the lease would stay renewed after an exception in that step.
-    convert: gets the lease, that result and the nanoseconds that the caller has left. It returns what `handle` gets in its place.
+    convert: gets the lease and that result, and returns what `handle` gets in its place.
     claim: confirms such a result, and returns whether the lease is still valid; None: not needed.
     decline: ends a lease whose caller is gone. Default: `Leases.end`.
     retries: whether to try again if the cluster does not answer, or the lease is lost while it waits.
@@ -83,7 +83,7 @@ class Acquisition(Generic[H]):
     request: Callable[[float], Awaitable[tuple[int, Any]]]
     result_of: Call[[int], Any]
     handle: Callable[[Held, Any], H]
-    convert: Callable[[int, Any, int], Awaitable[Any]] | None = None
+    convert: Callable[[int, Any], Awaitable[Any]] | None = None
     claim: Callable[[int, float], Awaitable[bool]] | None = None
     decline: End | None = None
     retries: bool
@@ -132,7 +132,7 @@ class Acquisition(Generic[H]):
             self.keeper.keep(held._lease)
             result = await self._result(clock, held, result, deadline_ns)
             if self.convert is not None:
-                result = await self.convert(lease, result, deadline_ns - clock.now_ns())
+                result = await self.convert(lease, result)
             held._lease.owners = current_owner(), cast(_OwnedOptions, self.options).get("caller")
             return self.handle(held, result)
         except BaseException as error:  # Also GeneratorExit, if nobody awaits this call.

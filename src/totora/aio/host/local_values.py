@@ -27,14 +27,17 @@ THREADS_MAX: Final = 16
 class _Decoding:
     """owner: the name of the object.
 
-    limit_ns: counts from its beginning. is_job: it begins also if its object has `THREADS_MAX` threads.
+    limit_ns: counts from its beginning.
+    job: its ID; None: the value is no job. A job begins also if its object has `THREADS_MAX` threads.
+    next: the latest delivery of the same job, which waits until the thread has left this one.
     outcome: the value in a tuple, because a value may be an error too. The thread writes it.
     """
 
     owner: str
     decode: Callable[[], object]
     limit_ns: int
-    is_job: bool
+    job: int | None = None
+    next: _Decoding | None = None
     future: asyncio.Future[Any] = field(default_factory=new_future)
     outcome: tuple[object] | BaseException | None = None
 
@@ -85,12 +88,15 @@ class LocalValues:
 
     def run(self, owner: str, decode: Callable[[], R], timeout_s: float | None) -> asyncio.Future[R]:
         deadline_ns = self._backend().deadline_ns(timeout_s)
-        decoding = _Decoding(owner, decode, FAR_NS, is_job=False)
+        decoding = _Decoding(owner, decode, FAR_NS)
         self._add(decoding)
         if not decoding.future.done():
-            timer = self._clock.call_at(deadline_ns, partial(self._supervisor.guard, decoding.answer))
-            decoding.future.add_done_callback(lambda _: timer.cancel())
+            self._answer_at(deadline_ns, decoding)
         return decoding.future
+
+    def _answer_at(self, deadline_ns: int, decoding: _Decoding) -> None:
+        timer = self._clock.call_at(deadline_ns, partial(self._supervisor.guard, decoding.answer))
+        decoding.future.add_done_callback(lambda _: timer.cancel())
 
     def check_room_for_job(self, owner: str) -> None:
         if sum(call.is_abandoned for call in self._running[owner].values()) >= THREADS_MAX:
@@ -99,10 +105,18 @@ class LocalValues:
                 "further job: correct the code that decodes them"
             )
 
-    def run_job(self, owner: str, decode: Callable[[], R], limit_ns: int) -> asyncio.Future[R]:
+    def run_job(self, owner: str, id: int, decode: Callable[[], R], limit_ns: int) -> asyncio.Future[R]:
+        """A job has at most one thread. Otherwise the deliveries of one that hangs would use up those of its queue."""
         self._backend()  # A node that has stopped would never answer.
-        decoding = _Decoding(owner, decode, limit_ns, is_job=True)
-        self._add(decoding)
+        decoding = _Decoding(owner, decode, limit_ns, id)
+        earlier = next((each for each in self._running[owner] if each.job == id), None)
+        if earlier is None:
+            self._add(decoding)
+        else:
+            if earlier.next is not None:
+                earlier.next.answer()  # Its lease has ended, or the job would not be delivered again.
+            earlier.next = decoding
+            self._answer_at(self._clock.now_ns() + limit_ns, decoding)
         return decoding.future
 
     def _add(self, decoding: _Decoding) -> None:
@@ -133,7 +147,7 @@ class LocalValues:
     def _take_next(self) -> _Decoding | None:
         for owner, waiting in self._waiting.items():
             first = next(iter(waiting), None)
-            if first is not None and (first.is_job or len(self._running[owner]) < THREADS_MAX):
+            if first is not None and (first.job is not None or len(self._running[owner]) < THREADS_MAX):
                 del waiting[first]
                 self._waiting[owner] = self._waiting.pop(owner)  # The other objects come first next time.
                 return first
@@ -153,10 +167,14 @@ class LocalValues:
         """Its thread has left it."""
         del self._running[decoding.owner][decoding]
         decoding.answer()
+        if decoding.next is not None and not decoding.next.future.done():
+            self._add(decoding.next)
         self._advance()
 
     def _stop(self) -> None:
         for decoding in chain(*self._waiting.values(), *self._running.values()):
             decoding.answer()
+            if decoding.next is not None:
+                decoding.next.answer()
         self._waiting.clear()
         self._running.clear()

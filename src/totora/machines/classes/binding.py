@@ -69,8 +69,8 @@ class ValueThread(Protocol):
         """Raises Unavailable if the object has too many abandoned threads. Call it before a job is taken."""
         ...
 
-    def run_job(self, owner: str, decode: Callable[[], R], limit_ns: int) -> Awaitable[R]:
-        """Like `run`. A job that is given back may count as delivered, so this waits for no thread of another decoding.
+    def run_job(self, owner: str, id: int, decode: Callable[[], R], limit_ns: int) -> Awaitable[R]:
+        """Like `run`. A job that is given back may count as delivered, so this waits for no thread of another job.
 
         limit_ns: counts from the beginning of the decoding.
         """
