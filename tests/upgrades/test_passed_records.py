@@ -212,13 +212,19 @@ def test_import_drops_no_field_of_a_release_that_has_not_led():
     run_shop(scenario)
 
 
+PASSES_ROW = "if id in self.rows: Context(self).after(1, self.keep, self.rows[id])"
+"""A leader that lacks a field of this row refuses that, because the timer would lack it."""
+KEEP = {
+    "    @command\n    def use(self)": (
+        "    @command\n    def keep(self, row: Row) -> None:\n        self.rows.pop(1, None)\n        self.rows[3] = row\n\n"
+        "    @command\n    def use(self)"
+    )
+}
+
+
 @pytest.mark.parametrize("method", ["after", "every"])
-@pytest.mark.parametrize("result", ["None", "Row | None"], ids=["field only in rows", "field in a call"])
-def test_timer_that_an_old_leader_refuses_waits_without_entries(method, result):
-    edits = {
-        "after(1, self.use)": f"{method}(1, self.drop, 1)",
-        "None:\n        del self.rows[id]": f"{result}:\n        if id in self.rows: self.rows[3] = Row(self.rows.pop(id).cents)",
-    }
+def test_timer_that_an_old_leader_refuses_waits_without_entries(method):
+    edits = {"after(1, self.use)": f"{method}(1, self.drop, 1)", "del self.rows[id]": PASSES_ROW, **KEEP}
     old, new = changed(SHOP, edits), changed(ADDITIONS["a field"], edits)
 
     async def scenario(cluster):
@@ -244,7 +250,8 @@ def test_timer_that_an_old_leader_refuses_waits_without_entries(method, result):
 def test_refused_repeating_timer_resumes_when_its_row_is_gone():
     edits = {
         "after(1, self.use)": "every(10, self.double, 1)",
-        "self.rows[id].cents *= 2": "self.rows[3] = Row(self.rows.pop(id, Row(7)).cents)",
+        "self.rows[id].cents *= 2": f"{PASSES_ROW}\n        else: self.rows[3] = Row(7)",
+        **KEEP,
     }
     old = changed(SHOP, edits)
 
@@ -270,8 +277,10 @@ def test_refused_timer_does_not_alternate_between_two_releases_that_lack_its_fie
         await cluster.start(OLD, NEW_NODE)
         await cluster.lead(NEW_NODE)
         term = cluster.statuses()[0].term
-        await old.do("Context(self).after(1, self.move)", old.Card(0))
+        code = "Context(self).after(1, self.save, 3, self.rows[1])"
+        await old.do(f"Context(self).after(1, self.do, {code!r}, given)", old.Card(0))
         await cluster.world.sleep(30)
+        assert any(each.timers_set_aside for each in cluster.statuses())
         assert cluster.statuses()[0].term == term
 
     run(
@@ -280,14 +289,15 @@ def test_refused_timer_does_not_alternate_between_two_releases_that_lack_its_fie
 
 
 def test_timer_that_no_release_can_run_fails_with_a_remedy():
+    check = "\n    def __post_init__(self):\n        assert self.n >= 0 or not getattr(self, 'note', '')\n\nclass Mail"
+
     async def scenario(cluster, old, new):
-        code = "del self.rows[1]; self.rows[3] = given"
-        await old.do(f"Context(self).after(1, self.do, {code!r}, given)", old.Card(0))
+        await old.do("Context(self).after(1, self.save, 1, given)", old.Card(-1))
         await cluster.world.sleep(3)
         assert "call its command yourself" in cluster.statuses()[0].failed_timers
-        assert (await new.get(1)).note == "kept"
+        assert await new.get(1) == new.Card(1, "kept")
 
-    run(scenario, NEW_NODE)
+    run(scenario, NEW_NODE, OLD.replace("\nclass Mail", check))
 
 
 NAMESAKE = """
