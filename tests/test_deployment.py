@@ -169,6 +169,7 @@ def hosts(network: Network, tmp_path: Path) -> Iterator[dict[int, Host]]:
     assert done([*TOTORA, *block(guide("security"), "sh", "totora certs").split()[1:]], cwd=tmp_path)
     (tmp_path / "shop").mkdir()
     (tmp_path / "shop/state.py").write_text(COUNTING_STATE)
+    (tmp_path / "shop/settings.py").write_text('TIME_ZONE = "UTC"')
     (tmp_path / "shop/wsgi.py").write_text(WSGI)
     made = {id: Host(id, network, tmp_path) for id in IDS}
     with ExitStack() as stack:
