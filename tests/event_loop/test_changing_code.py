@@ -4,7 +4,7 @@ import sys
 
 import pytest
 
-from tests.event_loop.test_trace import MODULE, load
+from tests.event_loop.loading import MODULE, load
 from totora.aio.host.user_code.short_code import is_short
 from totora.machines import Objects
 

@@ -1,7 +1,6 @@
 """Traces the event loops of a leader and a follower. The only code of the user there is that of calls which are proven short."""
 
 import asyncio
-import importlib.util
 import sys
 import threading
 from collections import defaultdict
@@ -15,6 +14,7 @@ import pytest
 from support.ports import free_addresses
 from support.settling import agreed_leader
 from support.waiting import HANG_S, eventually_in_thread
+from tests.event_loop.loading import MODULE, load
 from tests.nodes import QUICK
 from tests.records.shop import Running, saved
 from totora import Client, InvalidRequest, Node, NotYet, Unavailable
@@ -22,19 +22,10 @@ from totora.objects import Dict, Queue, Set
 
 SOURCE = Path(__file__).with_name("program.py").read_text()
 EDITED = SOURCE.replace("LIMIT = 1_000", "LIMIT = 2_000").replace("# ADDED", "added: Record | None = None")
-MODULE = "traced_program"
 
 WITHOUT_CODE = {"PlainDataclass", "PlainStruct", "PlainModel"}
 SHORT = {*((record, "put") for record in WITHOUT_CODE), ("PlainModel", "get"), ("PlainModel", "count")}
 """The calls that must run on an event loop, so the trace is known to see it."""
-
-
-def load(file):
-    """Each node and client needs objects of its own."""
-    spec = importlib.util.spec_from_file_location(MODULE, file)
-    sys.modules[MODULE] = program = importlib.util.module_from_spec(spec)
-    spec.loader.exec_module(program)
-    return program
 
 
 class Trace:

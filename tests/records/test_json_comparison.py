@@ -8,9 +8,9 @@ from typing import Any
 
 import pytest
 
+from tests.records.model_input import Person, Rows, called, called_with
 from tests.records.samples import SAMPLES, Cat
 from tests.records.shop import running
-from tests.records.test_model_input import Person, Rows, called, called_with
 from totora import evolved
 from totora.cli.records.line_format import Formats
 from totora.cli.support.exits import Failed

@@ -3,10 +3,8 @@
 import enum
 import json
 import random
-from dataclasses import dataclass
 from datetime import UTC, datetime
 from decimal import Decimal
-from inspect import Parameter, Signature
 from typing import Annotated, Any
 from uuid import UUID
 
@@ -15,13 +13,9 @@ import pytest
 from pydantic import AfterValidator, AliasChoices, AliasPath, BaseModel, BeforeValidator, Field, RootModel
 from pydantic.alias_generators import to_camel
 
+from tests.records.model_input import Person, Rows, called, called_with
 from tests.records.samples import described
-from totora import Table, Transactional
-from totora.cli.records.line_format import Formats
-from totora.cli.records.methods import Callee, arguments_of
 from totora.cli.support.exits import Failed
-from totora.machines.program.records.sources import sources_of
-from totora.schema.copies import copied
 from totora.schema.models import encode, pydantic_version
 
 CONFIGS = [
@@ -96,35 +90,6 @@ def generated_model(rng, depth):
     return pydantic.create_model(name, __config__=config, **fields), data
 
 
-def called(model, data):
-    return called_with(model, json.dumps(data))
-
-
-def called_with(model, word):
-    """The argument that `totora call` sends."""
-    signature = Signature([Parameter("value", Parameter.POSITIONAL_OR_KEYWORD)])
-    bound = arguments_of(Callee(None, signature, {"value": model}, None), [word])
-    return copied(bound.arguments["value"])
-
-
-class Rows:
-    """The export and the import of a table of models, without a node."""
-
-    def __init__(self, model):
-        kind = type("T", (Transactional,), {"__annotations__": {"rows": Table[str, model]}})
-        (self.source,) = sources_of([kind()])
-        self.formats = Formats([self.source], "cluster", 1)
-
-    def exported(self, stored):
-        return json.loads(self.formats[self.source].write((encode("a"), stored, 0)))
-
-    def imported(self, line):
-        return self.formats.read(1, json.dumps(line)).record[1]
-
-    def added(self, data):
-        return self.imported({"object": "T", "attribute": "rows", "key": "a", "value": data})
-
-
 def with_one_invalid_field(data):
     first, *parts = json.dumps(data).split(str(MARK))
     for invalid in range(len(parts)):
@@ -182,16 +147,6 @@ class Size(enum.Enum):
     @classmethod
     def _missing_(cls, value):
         return cls.OTHER
-
-
-@dataclass(frozen=True)
-class Person:
-    name: str
-    initial: str = ""
-
-    def __post_init__(self):
-        object.__setattr__(self, "name", self.name.lower())
-        object.__setattr__(self, "initial", self.name[0])
 
 
 @pytest.mark.parametrize(

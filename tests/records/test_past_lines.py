@@ -7,103 +7,21 @@ import re
 import shlex
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
-from dataclasses import dataclass
 from datetime import datetime, timedelta, timezone
 from pathlib import Path
 from uuid import UUID
 
 import pytest
 
-from support.ports import free_addresses
-from support.waiting import HANG_S, eventually_in_thread
+from support.waiting import eventually_in_thread
 from tests.cli.in_process import invoke
 from tests.pages import ROOT
-from tests.records.shop import Running, saved
-from totora import Baseline, Context, Events, Node, Settings, Table, Transactional, command, migration, query
+from tests.records.bank import Ledger, Names, capitals, first, running
+from tests.records.shop import saved
+from totora import Baseline, Context, command, migration
 from totora.aio.points import find_point
 from totora.cli.records import importing, line_memory
-from totora.objects import Counter, Dict, Queue, Set
-
-
-@dataclass
-class Account:
-    name: str
-
-
-class Ledger(Transactional):
-    accounts: Table[tuple[UUID, int], Account] = Table()
-    by_name = accounts.unique(lambda each: each.name)
-    purges: int = 0
-    news = Events(str)
-
-    @command
-    def write(self, names: dict[int, str | None]) -> None:
-        for id, name in names.items():
-            if name is None:
-                self.accounts.pop((UUID(int=1), id), None)
-            else:
-                self.accounts[UUID(int=1), id] = Account(name)
-
-    @command
-    def purge(self) -> None:
-        self.accounts.clear()
-        self.purges += 1
-
-    @query
-    def names(self) -> dict[int, str]:
-        return {id: each.name for (_, id), each in self.accounts.items()}
-
-
-def objects():
-    return [Ledger(), Dict(str, "prices"), Set(int, "sizes"), Counter("visits"), Queue(str, "mails")]
-
-
-class Site(Running):
-    def write(self, names):
-        self.objects[0].write.wait(names)
-
-    def names(self):
-        return self.objects[0].names.wait()
-
-    def last_index(self):
-        return self.node.wait(self.node.read_index)
-
-    def index(self):
-        """The index of the last call. The leader may have appended entries of its own since then."""
-        last = self.last_index()
-        first = max(self.node.status().first_index, last - 20)
-        calls = self.node.wait(self.node.index_range, first, last) if first <= last else []
-        return calls[-1].index if calls else last
-
-    def snapshot(self):
-        self.objects[3].add.wait(0)
-        return self.node.wait(self.node.snapshot).index
-
-    def undo(self, at, *words, code=0):
-        self.run("export", "past.jsonl", "--force", f"--at={at}")
-        return self.run("import", "past.jsonl", *words, code=code)
-
-    def backup(self, *words):
-        assert invoke("backup", "now.backup", self.words[0], *words).exit_code == 0
-
-
-@contextmanager
-def running(make=objects, data_dir=None, **settings):
-    made, nodes = make(), free_addresses(1)
-    with Node(
-        1, nodes, objects=made, data_dir=data_dir, settings=Settings(request_timeout_s=HANG_S, **settings)
-    ) as node:
-        site = Site(
-            made,
-            (
-                "--nodes=1={}:{}".format(*nodes[1]),
-                f"--objects={make.__module__}:{make.__name__}",
-                f"--timeout={HANG_S}",
-            ),
-        )
-        site.node = node
-        yield site
+from totora.objects import Counter
 
 
 @pytest.fixture(autouse=True)
@@ -141,7 +59,7 @@ def test_procedure_of_the_manual_under_traffic_and_across_a_snapshot():
             for line in re.findall(r"^ *totora (.*)", page, re.MULTILINE):
                 found = re.search(r"(\d+) +\d+ +Ledger.purge", printed)
                 bad = int(found[1]) if found else 0
-                names = {"bank:service": f"{__name__}:objects", "1203": str(bad - 1), "1204": str(bad)}
+                names = {"bank:service": "tests.records.bank:objects", "1203": str(bad - 1), "1204": str(bad)}
                 result = invoke(
                     *(names.get(word, word) for word in shlex.split(line)), TOTORA_NODES=site.words[0][8:]
                 )
@@ -398,27 +316,10 @@ def test_restore_gives_the_state_of_each_index(site):
     assert counts == {0, 1, 2, 3}
 
 
-class Names(Transactional):
-    rows: Table[int, str]
-
-    @command
-    def write(self, names: dict[int, str]) -> None:
-        self.rows.clear()
-        self.rows.update(names)
-
-    @query
-    def names(self) -> dict[int, str]:
-        return dict(self.rows)
-
-
 class Migrated(Names):
     @migration(2)
     def corrupt(self) -> None:
         self.rows[1] = "corrupted"
-
-
-def first():
-    return [Names("names")]
 
 
 def second():
@@ -443,19 +344,9 @@ def test_bad_migration_is_undone():
         assert site.names() == {1: "a"}
 
 
-class Capitals(Names):
-    @migration(2, table="rows")
-    def convert(self, id: int, name: str) -> None:
-        self.rows[id] = name.upper()
-
-
 class Extended(Names):
     @command(since=2)
     def added(self) -> None: ...
-
-
-def capitals():
-    return [Capitals("names")]
 
 
 def without_the_migration():

@@ -18,8 +18,9 @@ import pytest
 from support.ports import free_addresses
 from support.waiting import HANG_S, eventually_in_thread
 from tests.cli.in_process import invoke
-from tests.records import test_past_lines as past
-from tests.records.test_past_lines import folder, running  # noqa: F401
+from tests.records import bank
+from tests.records.bank import running
+from tests.records.shop import saved
 from totora import (
     Context,
     Events,
@@ -114,6 +115,11 @@ def objects():
 def started(site):
     site.book, site.prices, site.sizes, site.visits, site.mails = site.objects
     return site
+
+
+@pytest.fixture(autouse=True)
+def folder(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
 
 
 @pytest.fixture
@@ -694,7 +700,7 @@ def test_member_with_the_longest_log_is_read():
         started_nodes = [
             stack.enter_context(Node(id, nodes, objects=members[id - 1], settings=settings)) for id in nodes
         ]
-        site = past.Site(
+        site = bank.Site(
             members[0], (f"--nodes={listed}", f"--objects={__name__}:objects", f"--timeout={HANG_S}")
         )
         site.node = started_nodes[0]
@@ -774,18 +780,18 @@ def test_plan_shows_a_change_of_the_expiry(site):
 
 
 def test_commands_that_every_node_executes_are_refused():
-    with running(past.first, execute_on="all") as site:
+    with running(bank.first, execute_on="all") as site:
         site.write({1: "a"})
         assert "every node executes" in site.run("undo", site.index(), "--write", code=1).stderr
 
 
 @pytest.mark.ci
 def test_rows_that_have_missed_a_migration_are_refused():
-    with running(past.first, "data") as site:
+    with running(bank.first, "data") as site:
         site.write({1: "a", 2: "b"})
         site.write({2: "b"})
         bad = site.index()
-    with running(past.capitals, "data") as site:
+    with running(bank.capitals, "data") as site:
         eventually_in_thread("it has run", lambda: site.names() == {2: "B"})
         said = site.run("undo", bad, "--write", "--conflicts=keep", code=1).stderr
         assert "the migration Capitals.convert lies between" in said
@@ -799,9 +805,9 @@ def test_rows_that_have_missed_a_migration_are_refused():
 
 @pytest.mark.ci
 def test_record_that_exceeds_an_entry_returns():
-    with running(past.first, entry_max_bytes=2_000) as site:
+    with running(bank.first, entry_max_bytes=2_000) as site:
         site.words = (site.words[0], f"--objects={__name__}:small_entries", site.words[2])
-        site.run("import", past.saved(Path("large.jsonl"), [LARGE]))
+        site.run("import", saved(Path("large.jsonl"), [LARGE]))
         site.write({})
         undo(site, site.index(), "--write")
         assert site.names() == {1: LARGE["value"]}
@@ -811,14 +817,14 @@ LARGE = {"object": "names", "attribute": "rows", "key": 1, "value": "x" * 9_000}
 
 
 def small_entries():
-    return Service(*past.first(), settings=Settings(entry_max_bytes=2_000))
+    return Service(*bank.first(), settings=Settings(entry_max_bytes=2_000))
 
 
 # -- dry runs of an import
 
 
 def small_ledger():
-    return Service(*past.objects(), settings=Settings(entry_max_bytes=2_000))
+    return Service(*bank.objects(), settings=Settings(entry_max_bytes=2_000))
 
 
 def accounts_file(count):
@@ -831,7 +837,7 @@ def accounts_file(count):
         }
         for id in range(1, count + 1)
     ]
-    return past.saved(Path("accounts.jsonl"), lines)
+    return saved(Path("accounts.jsonl"), lines)
 
 
 def test_dry_run_finds_a_duplicate_or_says_why_it_cannot(monkeypatch):
@@ -851,10 +857,10 @@ def test_dry_run_finds_a_duplicate_or_says_why_it_cannot(monkeypatch):
 
 @pytest.mark.parametrize("execute_on", ["leader", "all"])
 def test_dry_run_of_a_large_record_appends_nothing(execute_on):
-    with running(past.first, entry_max_bytes=2_000, execute_on=execute_on) as site:
+    with running(bank.first, entry_max_bytes=2_000, execute_on=execute_on) as site:
         site.words = (site.words[0], f"--objects={__name__}:small_entries", site.words[2])
         site.write({2: "b"})
         before = site.index()
-        said = site.run("import", past.saved(Path("large.jsonl"), [LARGE]), "--dry-run").stderr
+        said = site.run("import", saved(Path("large.jsonl"), [LARGE]), "--dry-run").stderr
         assert ("not checked whether it can be sent in pieces" in said) == (execute_on == "all")
         assert site.index() == before

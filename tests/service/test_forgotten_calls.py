@@ -14,7 +14,7 @@ import pytest
 
 from support.ports import free_addresses
 from support.waiting import HANG_S, eventually_in_thread, run
-from tests.aio.test_calls import (
+from tests.aio.public_methods import (
     COMMANDS,
     ITERATORS,
     OTHERS,

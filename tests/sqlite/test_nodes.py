@@ -4,11 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import shutil
-import sqlite3
 import subprocess
 import sys
 import threading
-from contextlib import closing
 from functools import partial
 from itertools import count
 
@@ -20,16 +18,11 @@ from support.settling import settled
 from support.waiting import HANG_S, eventually, run
 from tests.nodes import QUICK
 from tests.pages import ROOT
+from tests.sqlite.files import ROWS, rows_in
 from tests.sqlite.shop import Ledger, PricedLedger
 from totora import Client, CommandFailed, LocalFailure, Node, NodeStopped, QueryFailed, Settings, Unavailable
 
-ROWS = "SELECT * FROM rows ORDER BY id"
 PATIENT = Settings(request_timeout_s=HANG_S)
-
-
-def rows_in(directory):
-    with closing(sqlite3.connect(f"{directory.as_uri()}/machine/state.sqlite?mode=ro", uri=True)) as db:
-        return db.execute(ROWS).fetchall()
 
 
 def start_node(processes, nodes, folder, id):

@@ -12,8 +12,8 @@ from support.ports import free_addresses
 from support.waiting import eventually, run
 from tests.cli.shell import totora
 from tests.nodes import QUICK
+from tests.sqlite.files import rows_in
 from tests.sqlite.shop import Ledger, PricedLedger
-from tests.sqlite.test_nodes import rows_in
 from totora import ConfigurationError, Node
 
 NAMES = "SELECT name FROM rows"

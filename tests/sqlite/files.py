@@ -1,0 +1,13 @@
+"""Reads a node's database as another tool would."""
+
+from __future__ import annotations
+
+import sqlite3
+from contextlib import closing
+
+ROWS = "SELECT * FROM rows ORDER BY id"
+
+
+def rows_in(directory):
+    with closing(sqlite3.connect(f"{directory.as_uri()}/machine/state.sqlite?mode=ro", uri=True)) as db:
+        return db.execute(ROWS).fetchall()
