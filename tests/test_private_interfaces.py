@@ -23,7 +23,13 @@ SOURCE = Path(totora.__file__).parent
 
 PERMITTED = {
     # The documentation of `sys` describes it.
-    "sys._getframe": ("aio/api/pending.py", "aio/host/user_code/", "sim/determinism/"),
+    "sys._getframe": (
+        "aio/api/pending.py",
+        "aio/host/user_code/",
+        "machines/classes/discarded_calls.py",
+        "machines/transactions/sent_records.py",
+        "sim/determinism/",
+    ),
     "sys._current_frames": ("aio/system/call_threads.py", "aio/system/interpreter.py"),  # And this one.
     "os._exit": ("",),  # So does that of `os`.
     **{

@@ -16,7 +16,7 @@ class Visits(Transactional):
 visits = Visits()
 service = Service(visits, """
 
-COUNTING_STATE = block(PAGE, "python", "shop/state.py").replace("service = Service(", _COUNTER)
+COUNTING_STATE = block(PAGE, "py", "shop/state.py").replace("service = Service(", _COUNTER)
 COUNTING_URLS = block(PAGE, "py", "shop/urls.py") + (
     "from shop.state import visits\n"
     'urlpatterns += [path("visit", lambda request: HttpResponse(visits.add.wait()))]\n'

@@ -15,7 +15,7 @@ from totora.cli.support.user_code import import_service
 from totora.wire.exceptions import decode_exception, encode_exception
 
 FILES = {
-    "shop/state.py": "python",
+    "shop/state.py": "py",
     "shop/urls.py": "py",
     "shop/templates/bookings.html": r"html\+django",
     "worker.py": "py",
