@@ -19,9 +19,15 @@ FAR = 10**12
 class Harness:
     """A session whose requests have names, with the outcome of each request."""
 
-    def __init__(self, batch_limit_bytes: int = 1 << 20, retransmit_ns: int = 0) -> None:
+    def __init__(
+        self, batch_limit_bytes: int = 1 << 20, retransmit_ns: int = 0, *, has_calls: bool = False
+    ) -> None:
         self.proposals = Proposals(
-            random.Random(1), count(1).__next__, batch_limit_bytes, retransmit_ns=retransmit_ns
+            random.Random(1),
+            count(1).__next__,
+            batch_limit_bytes,
+            retransmit_ns=retransmit_ns,
+            has_calls=has_calls,
         )
         self.outcomes: dict[str, Appended | RaftError] = {}
         self.deadlines_ns: set[int] = set()

@@ -50,6 +50,21 @@ def test_queued_requests_are_merged() -> None:
     assert (later.sequence, later.session, later.opened_at) == (5, proposal.session, 7), "the session goes on"
 
 
+def test_rest_of_a_proposal_can_be_sent_without_new_requests() -> None:
+    harness = Harness(has_calls=True)
+    assert harness.proposals.outgoing_rest(harness.now) == []
+    for name in "abc":
+        harness.submit(name)
+    (proposal,) = harness.out()
+    harness.submit("new")
+    assert harness.proposals.outgoing_rest(harness.now) == []
+    harness.proposals.accepted(proposal.request_id, 10, 1, count=1)
+    assert harness.outcomes == {"a": Appended(10, 1)}
+    (rest,) = harness.proposals.outgoing_rest(harness.now)
+    assert (rest.sequence, rest.body) == (2, join_payloads([b"b", b"c"]))
+    assert harness.proposals.outgoing_rest(harness.now) == [], "it is sent once"
+
+
 def test_proposal_fits_in_one_batch() -> None:
     """Two entries of 10 bytes with their lengths fit exactly. The third is in another proposal, in the same order."""
     harness = Harness(batch_limit_bytes=HEADER_BYTES + 2 * (10 + 4))
