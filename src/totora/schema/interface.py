@@ -76,6 +76,7 @@ class CallMatch:
     in_force: commands are decoded with its version. A timer was accepted earlier, so it may use all additions.
     arguments, result: convert them; None: both releases have the same type.
     lacked: the fields that the caller's records lack, see `Matching`.
+    dropped: the fields of the caller's records that the node lacks.
     """
 
     def __init__(
@@ -94,6 +95,7 @@ class CallMatch:
         self.arguments: Matching | None = None
         self.result: Matching | None = None
         self.lacked: set[tuple[str, str]] = set()
+        self.dropped: set[tuple[str, str]] = set()
         try:
             # Without a description, only too many arguments can be found.
             if own.arguments != ANY and (theirs is None or theirs.arguments != own.arguments):
@@ -108,6 +110,7 @@ class CallMatch:
             read = own.arguments.at(in_force.version) if purpose is Purpose.CALL else own.arguments
             self.arguments = Matching(written, read, purpose, in_force)
             self.lacked = {each for each in self.arguments.lacked if each[0] != self.name}
+            self.dropped = self.arguments.dropped
             # Its value would count as a default.
             for label, field in sorted(self.lacked & self.arguments.given):
                 raise Mismatch(

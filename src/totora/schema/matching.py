@@ -76,6 +76,8 @@ class Matching(Fitting):
     lacked: the reader's fields that the writer does not have, by the name of their class and their stored name.
     missing: those among them that a result must have. extra: the writer's fields that the reader does not have.
     given: the reader's fields that the writer has, like `lacked`. A field is in both if a name stands for two classes.
+    dropped: the writer's fields that the reader lacks and the previous or next release reads, like `lacked`. A value that
+        is understood has their defaults.
     moves: whether a reader would misread the unconverted bytes.
     """
 
@@ -88,6 +90,7 @@ class Matching(Fitting):
         self.risks: Final[list[str]] = []
         self.lacked: Final[set[tuple[str, str]]] = set()
         self.given: Final[set[tuple[str, str]]] = set()
+        self.dropped: Final[set[tuple[str, str]]] = set()
         self.missing: Final[list[str]] = []
         self.extra: Final[list[str]] = []
         self.moves = False
@@ -179,7 +182,11 @@ class Matching(Fitting):
                 self.lacked.add((other.label, read.name))
                 self._note_missing(own, other, read)
         for field in own.fields:
-            if field not in sources and field.name not in dict(other.removed):
+            if field in sources:
+                continue
+            if field.name not in self._in_force.removed(own, other):
+                self.dropped.add((other.label, field.name))
+            if field.name not in dict(other.removed):
                 self.extra.append(_only_one_has(own, field))
                 self.moves |= other.is_closed and not other.in_order and field.since == 1
         return True
@@ -261,7 +268,7 @@ class Matching(Fitting):
         if value is not None and not has_default(field, value):
             return False
         if self._purpose is Purpose.STORED:
-            return True
+            return self._is_implied(own, field, value or field.default)
         return field.since > 1 and not self._in_force.may_store(field, own, other)
 
 

@@ -3,11 +3,14 @@
 They stay with the record that was read, wherever it is stored. A new record under an existing key or attribute takes those
 of the one that it replaces. A deletion removes them. If the command has read or overwritten their row, and creates a record of
 that class, it may have made a copy without them, which is reported. So is a deleted record in a timer.
+
+A caller that has such a field sends its default, or the leader would not understand the call. That default replaces the value.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container, Iterator
+from collections.abc import Callable, Collection, Container, Iterator
+from functools import cached_property
 from itertools import takewhile
 from typing import Any, Final
 
@@ -58,13 +61,21 @@ class TracedDraft(Draft):
 class HiddenFields:
     """The records of one transaction. before: the rows with which it begins. classes: the names of all classes in rows.
 
+    dropped: the fields that the caller's records have and the leader lacks, each with the name of its class.
     arguments: the parts of its call. messages: its events and jobs. timers: the calls of its timers.
     """
 
     def __init__(
-        self, parts_of: Callable[[RowStore], Parts], before: Version, classes: Container[str]
+        self,
+        parts_of: Callable[[RowStore], Parts],
+        before: Version,
+        classes: Container[str],
+        dropped: Collection[tuple[str, str]],
     ) -> None:
-        self._parts_of, self._before, self._classes = parts_of, before, classes
+        self._parts_of: Final = parts_of
+        self._before: Final = before
+        self._classes: Final = classes
+        self._dropped: Final = dropped
         self.arguments: Final[list[Part]] = []
         self.messages: Final[list[tuple[EventEmitted | JobAdded, Part]]] = []
         self.timers: Final[list[tuple[TimerSet | TimerRepeats, Part]]] = []
@@ -223,6 +234,7 @@ class HiddenFields:
             source = self._in_rows.get(id(part.value))
             if former is not None and not former.is_deleted and former.label == part.label:
                 source, self._updated[former] = former, part
+                names -= self._reset_by_caller(part, former)
         changed: dict[Any, bytes] = {}
         for slot, inner in part.inner.items():
             former = None if source is None or type(slot) is int else source.inner.get(slot)
@@ -232,6 +244,33 @@ class HiddenFields:
                 changed[name] = part.used[name] = _moved(source, part, name, place)
                 self._stored.update(source.inner.get(name, ()))
         return part.with_items(changed)
+
+    def _reset_by_caller(self, part: Part, former: Part) -> set[str]:
+        """The fields of a replaced record that get the default which the caller has sent.
+
+        A new record may be a copy of an argument, or of a record that was read. It has the default in both cases, unless
+        the latter has a value. Then the row keeps its value, and the possible loss of the default is reported.
+        """
+        sent = {name for name in former.used if (part.label, name) in self._sent_defaults}
+        if id(part.value) in self._argument_ids:
+            return sent
+        uncertain = {name for name in sent if (part.label, name) in self._read_values}
+        self.possible_copies.update(map(former.name_of, uncertain))
+        return sent - uncertain
+
+    @cached_property
+    def _sent_defaults(self) -> set[tuple[str, str]]:
+        passed = {each.label for each in self.arguments}
+        return {(label, name) for label, name in self._dropped if label in passed}
+
+    @cached_property
+    def _argument_ids(self) -> set[int]:
+        return {id(each.value) for each in self.arguments if each.value is not None}
+
+    @cached_property
+    def _read_values(self) -> set[tuple[str, str]]:
+        """The lacked fields that have a value in a record that the command has read."""
+        return {(each.label, name) for each in self.read.values() for name in each.used}
 
     def _set_in(self, part: Part) -> set[str]:
         """The lacked fields that the command has set."""

@@ -251,7 +251,10 @@ class LeaderState:
         if not self.lacked:
             return None
         return HiddenFields(
-            lambda store: self.parts(self._names.get(store, ("", ""))), self.rows, self._in_rows
+            lambda store: self.parts(self._names.get(store, ("", ""))),
+            self.rows,
+            self._in_rows,
+            self.caller.dropped if self.caller else set(),
         )
 
     @cached_property
@@ -289,7 +292,7 @@ class CheckedTransaction(Transaction):
         if self._fields is not None and arguments:
             parts = self._parts_of_call(leader.command)
             if parts.is_needed:
-                self._fields.arguments.extend(parts.of_value((leader.command, *arguments)))
+                self._fields.arguments.extend(parts.of_call(leader.command, arguments))
         result = super().execute(function, values)
         if leader.caller is not None and leader.caller.result is not None:
             result_for(leader.caller, result)  # It raises CallerRefused while the call has no effect yet.

@@ -27,6 +27,6 @@ class PossibleCopies:
 
     def describe(self) -> tuple[str, ...]:
         return tuple(
-            f"{command} deleted a record and created one of its class; if that is a copy, it has lost {field}"
+            f"{command} deleted or received a record, and created one of its class; if that is a copy, it has lost {field}"
             for command, field in self._found
         )

@@ -99,8 +99,13 @@ class Parts(Rewriter):
         """watches: replace the dictionaries in the value by ones that note deleted keys."""
         return self._part(self._schema.kind, self.stored.kind, data, value, watches)
 
-    def of_value(self, value: Any) -> Part:
-        return self.of(self._to_stored(self._schema.kind, encode_written(value)))
+    def of_call(self, name: str, arguments: tuple[Any, ...]) -> Part:
+        """For the type of this command."""
+        data = self._to_stored(self._schema.kind, encode_written((name, *arguments)))
+        call = member_for(self._schema, self._schema.kind, data)
+        assert isinstance(call, Record), "a call is stored like a record"
+        names = (field.attribute for field in call.fields)
+        return self.of(data, dict(zip(names, arguments, strict=False)))
 
     def _part(self, own: Kind, stored: Kind, data: bytes, value: Any, watches: bool) -> Part:
         part = Part(self, value, data)
