@@ -10,6 +10,7 @@ from support.ports import free_addresses
 from support.waiting import HANG_S
 from tests.nodes import QUICK
 from totora import Node, Unavailable
+from totora.aio.host.local_values import JOB_THREADS_MAX
 from totora.objects import Dict, Queue
 
 IS_ARMED = threading.Event()
@@ -101,22 +102,37 @@ def test_job_that_outlasts_the_timeout_of_take_is_delivered():
     run(scenario, jobs)
 
 
-def test_job_has_one_thread_however_often_it_is_delivered():
+def test_job_has_few_threads_however_often_it_is_delivered():
     jobs = Queue(Mail, "jobs", ttl_s=60)
 
     async def scenario():
         await jobs.put(Mail(hangs=True))
         IS_ARMED.set()
-        for _ in range(3):
+        for count in range(1, JOB_THREADS_MAX + 3):
             take = asyncio.ensure_future(jobs.take())
-            await until_hanging(1)
+            await until_hanging(min(count, JOB_THREADS_MAX))
             await asyncio.wait([take], timeout=0.1)
             take.cancel()
         take = asyncio.ensure_future(jobs.take())
         await asyncio.wait([take], timeout=0.1)
-        assert len(HANGING) == 1
+        assert len(HANGING) == JOB_THREADS_MAX
         MAY_END.set()
         assert (await take).value.hangs
+
+    run(scenario, jobs)
+
+
+def test_job_whose_decoding_has_hung_once_is_decoded_again():
+    jobs = Queue(Mail, "jobs", ttl_s=60)
+
+    async def scenario():
+        await jobs.put(Mail(hangs=True))
+        IS_ARMED.set()
+        take = asyncio.ensure_future(jobs.take())
+        await until_hanging(1)
+        take.cancel()
+        IS_ARMED.clear()
+        assert (await jobs.take()).value.hangs
 
     run(scenario, jobs)
 

@@ -22,6 +22,9 @@ R = TypeVar("R")
 THREADS_MAX: Final = 16
 """For each object. Abandoned threads count until they end, and a limit for all objects would let one stop the others."""
 
+JOB_THREADS_MAX: Final = 3
+"""More than one, because a decoding may hang only once. Few, so that a job that always hangs leaves threads to others."""
+
 
 @dataclass(slots=True, eq=False)
 class _Decoding:
@@ -29,7 +32,7 @@ class _Decoding:
 
     limit_ns: counts from its beginning.
     job: its ID; None: the value is no job. A job begins also if its object has `THREADS_MAX` threads.
-    next: the latest delivery of the same job, which waits until the thread has left this one.
+    ended: done when its thread has left it, or the node has stopped.
     outcome: the value in a tuple, because a value may be an error too. The thread writes it.
     """
 
@@ -37,7 +40,7 @@ class _Decoding:
     decode: Callable[[], object]
     limit_ns: int
     job: int | None = None
-    next: _Decoding | None = None
+    ended: asyncio.Future[None] = field(default_factory=new_future)
     future: asyncio.Future[Any] = field(default_factory=new_future)
     outcome: tuple[object] | BaseException | None = None
 
@@ -91,12 +94,9 @@ class LocalValues:
         decoding = _Decoding(owner, decode, FAR_NS)
         self._add(decoding)
         if not decoding.future.done():
-            self._answer_at(deadline_ns, decoding)
+            timer = self._clock.call_at(deadline_ns, partial(self._supervisor.guard, decoding.answer))
+            decoding.future.add_done_callback(lambda _: timer.cancel())
         return decoding.future
-
-    def _answer_at(self, deadline_ns: int, decoding: _Decoding) -> None:
-        timer = self._clock.call_at(deadline_ns, partial(self._supervisor.guard, decoding.answer))
-        decoding.future.add_done_callback(lambda _: timer.cancel())
 
     def check_room_for_job(self, owner: str) -> None:
         if sum(call.is_abandoned for call in self._running[owner].values()) >= THREADS_MAX:
@@ -105,19 +105,18 @@ class LocalValues:
                 "further job: correct the code that decodes them"
             )
 
-    def run_job(self, owner: str, id: int, decode: Callable[[], R], limit_ns: int) -> asyncio.Future[R]:
-        """A job has at most one thread. Otherwise the deliveries of one that hangs would use up those of its queue."""
-        self._backend()  # A node that has stopped would never answer.
+    async def run_job(self, owner: str, id: int, decode: Callable[[], R], limit_ns: int) -> R:
+        """If earlier deliveries of the job use all its threads, this first waits up to `limit_ns` for one of them."""
         decoding = _Decoding(owner, decode, limit_ns, id)
-        earlier = next((each for each in self._running[owner] if each.job == id), None)
-        if earlier is None:
-            self._add(decoding)
-        else:
-            if earlier.next is not None:
-                earlier.next.answer()  # Its lease has ended, or the job would not be delivered again.
-            earlier.next = decoding
-            self._answer_at(self._clock.now_ns() + limit_ns, decoding)
-        return decoding.future
+        ends = [each.ended for each in self._running[owner] if each.job == id]
+        if len(ends) >= JOB_THREADS_MAX:
+            ended, _ = await asyncio.wait(ends, timeout=limit_ns / 1e9, return_when=asyncio.FIRST_COMPLETED)
+            if not ended:
+                raise Unavailable(f"{decoding.name} has not finished")
+        self._backend()  # A node that has stopped would never answer.
+        self._add(decoding)
+        value: R = await decoding.future
+        return value
 
     def _add(self, decoding: _Decoding) -> None:
         self._waiting[decoding.owner][decoding] = None
@@ -167,14 +166,12 @@ class LocalValues:
         """Its thread has left it."""
         del self._running[decoding.owner][decoding]
         decoding.answer()
-        if decoding.next is not None and not decoding.next.future.done():
-            self._add(decoding.next)
+        decoding.ended.set_result(None)
         self._advance()
 
     def _stop(self) -> None:
         for decoding in chain(*self._waiting.values(), *self._running.values()):
             decoding.answer()
-            if decoding.next is not None:
-                decoding.next.answer()
+            decoding.ended.set_result(None)
         self._waiting.clear()
         self._running.clear()
