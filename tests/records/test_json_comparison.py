@@ -15,7 +15,7 @@ from totora import evolved
 from totora.cli.records.line_format import Formats
 from totora.cli.support.exits import Failed
 from totora.machines.program.records.sources import sources_of
-from totora.objects import Dict
+from totora.objects import Dict, Set
 from totora.schema.json_scalars import parse
 from totora.schema.json_values import JsonForm
 from totora.schema.models import encode
@@ -146,12 +146,21 @@ def test_the_refusal_of_a_number_says_that_quotes_make_it_text(hint, word):
         called_with(int | float, word)
 
 
+@dataclass(frozen=True)
+class Growing:
+    text: str
+
+    def __post_init__(self):
+        object.__setattr__(self, "text", f"{self.text}/")
+
+
 def rotating():
-    return [Dict(Rotating, "values")]
+    return [Dict(Rotating, "values"), Set(Growing, "members")]
 
 
 def test_unedited_export_changes_nothing_if_each_decoding_changes_the_value(tmp_path):
     with running(rotating) as cluster:
         cluster.objects[0].put.wait("a", Rotating([0.1, 0.2, 3], Cat(), {}))
+        cluster.objects[1].add.wait(Growing("a"))
         cluster.run("export", tmp_path / "file")
         assert cluster.run("import", tmp_path / "file").stdout.startswith("added 0, changed 0;")

@@ -150,7 +150,8 @@ class LineFormat:
         # The parsed value is freed before the decoded one exists, because each may need many times the size of the line.
         given = _taken(data, "value")
         packed = _converted("value", form.packed, given)
-        is_unedited = self._is_unedited(given, data.get("exported"))
+        unedited_digest = self._digest_if_unedited(given, data.get("exported"))
+        is_unedited = unedited_digest is not None
         del given
         value = _converted("value", form.unpacked, packed)
         stored, digest = source.encode(key, value, self._version), form.digest(value)
@@ -160,7 +161,7 @@ class LineFormat:
             _converted("value", partial(form.require_same, parse(text)["value"]), written)
         del written
         if self._is_set:
-            key = stored = self._member(data.get("encoded"), digest) or stored
+            key = stored = self._member(data.get("encoded"), unedited_digest or digest) or stored
         exported, is_from_here = self._stamp(data.get("exported"), key)
         was_stored = exported is not None and (is_unedited or digest == exported)
         if self._has_models and not was_stored:
@@ -180,13 +181,13 @@ class LineFormat:
             number, source, record, digest, exported, is_from_here, at, is_expired, version, lacks, was_stored
         )
 
-    def _is_unedited(self, given: Any, stamp: Any) -> bool:
-        """Whether the data of a value is what the export wrote. `_stamp` reports a damaged stamp."""
+    def _digest_if_unedited(self, given: Any, stamp: Any) -> str | None:
+        """None: the data of the value is not what the export wrote. `_stamp` reports a damaged stamp."""
         if not isinstance(stamp, str) or not (found := _STAMP.fullmatch(stamp)):
-            return False
+            return None
         _, _, digest = found.groups()
         given_digest: str = _converted("value", self.source.form.digest_of_json, given)
-        return given_digest == digest
+        return given_digest if given_digest == digest else None
 
     def _member(self, text: Any, digest: str) -> bytes | None:
         """The bytes of a member as it was exported; None: there are none, or its value was edited."""
