@@ -43,8 +43,15 @@ class Shop(Transactional):
             row.card = sent.card
             row.by_name["a"] = sent.by_name["a"]
         else:
-            source = row if way.endswith("its copy") else sent
-            self.rows[way] = Box(replace(source.card, n=2), dict(a=replace(source.by_name["a"], n=2)))
+            self.rows[way] = Box(sent.card, sent.by_name)
+
+    @command
+    def copy(self, way: str, boxes: list[Box], delay_s: int) -> None:
+        if delay_s:
+            Context(self).after(delay_s, self.copy, way, boxes, 0)
+            return
+        source = self.rows[way] if way == "copy the row" else boxes[0]
+        self.rows[way] = Box(replace(source.card, n=2), dict(a=replace(source.by_name["a"], n=2)))
 
     @query
     def get(self, way: str) -> Box:
@@ -57,14 +64,16 @@ Shop.Card = Card
 Shop.Box = Box
 """
 
-NOTES = {
-    "store the argument": "",
-    "store a copy of the argument's records": "",
-    "read the row, and store the argument": "",
-    "read the row, and store the argument's parts": "",
-    "read the row, and store its copy": "stored",
-}
-"""What each way leaves in the field. The caller's release would do the same."""
+REMOVAL = "@evolved(removed={'note': 2})"
+
+STORING = (
+    "store the argument",
+    "store its records in a new row",
+    "read the row, and store the argument",
+    "read the row, and store the argument's parts",
+)
+COPYING = "copy the row", "copy the argument"
+"""A leader without the field cannot tell these apart."""
 
 
 def program(options, mark="", field=""):
@@ -75,70 +84,100 @@ def box_of(shop, n, note):
     return shop.Box(shop.Card(n, note), {"a": shop.Card(n, note)})
 
 
+async def deploy(cluster, *sources, hold=False):
+    for source in sources:
+        await cluster.start(source, 1, 2, 3, hold=hold)
+        await cluster.lead(1)
+
+
 async def fill(shop, ways):
     for way in ways:
         await shop.fill(way, shop.Card(1, "stored"))
 
 
-async def require_notes(shop, notes):
-    found = {way: await shop.get(way) for way in notes}
-    assert found == {way: box_of(shop, 2, note) for way, note in notes.items()}
+async def send(shop, ways, delay_s):
+    for way in ways:
+        command = shop.copy if way in COPYING else shop.save
+        await command(way, [box_of(shop, 2, "")], delay_s)
+
+
+async def send_as_client(world, source, ways, delay_s):
+    (shop,) = objects_of(source)
+    ports = world.client_ports(world.fork())
+    async with Client(world.addresses, objects=[shop], ports=lambda: ports):
+        await send(shop, ways, delay_s)
+
+
+async def require_note(shop, ways, note):
+    assert {way: await shop.get(way) for way in ways} == dict.fromkeys(ways, box_of(shop, 2, note))
+
+
+def require_report(cluster, command):
+    (report,) = cluster.hosts[1].running.status().possible_copies
+    assert report.startswith(command)
+    assert report.endswith("Card.note")
 
 
 @pytest.mark.parametrize("options", ["", "array_like=True", "omit_defaults=True"])
 @pytest.mark.parametrize(
     ("lacking", "sender"), [("removed", "client"), ("removed", "timer"), ("added", "timer")]
 )
-def test_row_gets_the_default_that_was_sent(lacking, sender, options):
+def test_argument_has_its_default_and_a_copy_is_reported(lacking, sender, options):
     """An old leader executes no call of a client with an added field that rows may have."""
     with_field = program(options, field="note: str = ''")
-    without = program(options, mark="@evolved(removed={'note': 2})" if lacking == "removed" else "")
+    without = program(options, mark=REMOVAL if lacking == "removed" else "")
+    ways = STORING + COPYING
     cluster = Shops()
-    (client_shop,) = objects_of(with_field)
 
     async def main(world):
-        for source in [without, with_field] if lacking == "added" else [with_field]:
-            await cluster.start(source, 1, 2, 3)
-            await cluster.lead(1)
-        await fill(cluster.shop(1), NOTES)
+        if lacking == "added":
+            await deploy(cluster, without)
+        await deploy(cluster, with_field)
+        await fill(cluster.shop(1), ways)
         if sender == "timer":
-            for way in NOTES:
-                await cluster.shop(1).save(way, [box_of(cluster.shop(1), 2, "")], 30)
-        await cluster.start(without, 1, 2, 3, hold=True)
-        await cluster.lead(1)
-        ports = world.client_ports(world.fork())
-        async with Client(world.addresses, objects=[client_shop], ports=lambda: ports):
-            for way in NOTES if sender == "client" else ():
-                await client_shop.save(way, [box_of(client_shop, 2, "")], 0)
+            await send(cluster.shop(1), ways, 30)
+        await deploy(cluster, without, hold=True)
+        if sender == "client":
+            await send_as_client(world, with_field, ways, 0)
         await world.sleep(35)
-        reports = cluster.hosts[1].running.status().possible_copies
-        await cluster.start(with_field, 1, 2, 3)
-        await cluster.lead(1)
-        await require_notes(cluster.shop(1), NOTES)
-        (report,) = reports  # The copy of the row could also have been one of the argument.
-        assert "Shop.save" in report
-        assert "Card.note" in report
+        require_report(cluster, "Shop.copy")
+        await deploy(cluster, with_field)
+        await require_note(cluster.shop(1), STORING, "")
+        await require_note(cluster.shop(1), COPYING, "stored")
 
     cluster.world.run(main)
 
 
-def test_timer_waits_if_rows_have_another_default():
-    first = program("", field="note: str = 'first'")
+def test_argument_that_is_passed_to_a_timer_is_reported():
     with_field = program("", field="note: str = ''")
     cluster = Shops()
 
     async def main(world):
-        await cluster.start(program(""), 1, 2, 3)
-        await cluster.lead(1)
-        for source in first, with_field:
-            await cluster.start(source, 1, 2, 3)
-            await cluster.lead(1)
-            await fill(cluster.shop(1), ["store the argument"])
-        await cluster.shop(1).save("store the argument", [box_of(cluster.shop(1), 2, "")], 30)
-        for source in program(""), with_field:
-            await cluster.start(source, 1, 2, 3)
-            await cluster.lead(1)
+        await deploy(cluster, with_field)
+        await deploy(cluster, program("", mark=REMOVAL), hold=True)
+        await send_as_client(world, with_field, STORING[:1], 30)
+        require_report(cluster, "Shop.save")
+
+    cluster.world.run(main)
+
+
+@pytest.mark.parametrize("class_name", ["Card", "Ticket"])
+def test_timer_waits_if_rows_have_another_default(class_name):
+    without = program("")
+    latest = (
+        program("", field="note: str = ''").replace("Card", class_name).replace("Shop.Ticket", "Shop.Card")
+    )
+    ways = STORING[:1]
+    cluster = Shops()
+
+    async def main(world):
+        await deploy(cluster, without, program("", field="note: str = 'first'"))
+        await fill(cluster.shop(1), ways)
+        await deploy(cluster, latest)
+        await send(cluster.shop(1), ways, 30)
+        for source in without, latest:
+            await deploy(cluster, source)
             await world.sleep(35)
-        await require_notes(cluster.shop(1), {"store the argument": ""})
+        await require_note(cluster.shop(1), ways, "")
 
     cluster.world.run(main)

@@ -245,7 +245,7 @@ class Matching(Fitting):
             for field in (each for each in own.fields if each not in sources and each.name not in removed):
                 value = values.pop(field.name, None)
                 if since := dict(other.removed).get(field.name):
-                    if not self._is_implied(own, field, value or field.default):
+                    if not self._is_implied(own, other, field, value or field.default):
                         raise Mismatch(
                             f"{_named(own, field)} must keep its value until version {since} is in force"
                         )
@@ -255,9 +255,9 @@ class Matching(Fitting):
                 raise Mismatch(_only_one_has(own, Field(name, "any")))
         return found
 
-    def _is_implied(self, record: Record, field: Field, value: bytes | None) -> bool:
+    def _is_implied(self, own: Record, other: Record, field: Field, value: bytes | None) -> bool:
         """Whether the writer's release reads this value where the field is left out. Rows have the first default."""
-        stored = self._in_force.stored(field.name, record)
+        stored = self._in_force.stored(field.name, own, other)
         return not value or all(has_default(each, value) for each in (field, *stored))
 
     def _may_ignore(self, own: Record, other: Record, field: Field, value: bytes | None) -> bool:
@@ -268,7 +268,7 @@ class Matching(Fitting):
         if value is not None and not has_default(field, value):
             return False
         if self._purpose is Purpose.STORED:
-            return self._is_implied(own, field, value or field.default)
+            return self._is_implied(own, other, field, value or field.default)
         return field.since > 1 and not self._in_force.may_store(field, own, other)
 
 

@@ -4,7 +4,8 @@ They stay with the record that was read, wherever it is stored. A new record und
 of the one that it replaces. A deletion removes them. If the command has read or overwritten their row, and creates a record of
 that class, it may have made a copy without them, which is reported. So is a deleted record in a timer.
 
-A caller that has such a field sends its default, or the leader would not understand the call. That default replaces the value.
+A caller that has such a field sends its default, or the leader would not understand the call. Its record has that default
+wherever it is stored. A copy of it, or a timer, may have lost the default, which is reported too.
 """
 
 from __future__ import annotations
@@ -137,6 +138,9 @@ class HiddenFields:
         """A timer cannot hold the fields that the leader lacks. gone: the records that no row has any more."""
         if (source := self.read.get(id(part.value))) is None:
             self._note_created(part)
+            # The timer forgets these defaults, so a row that gets this record keeps its value.
+            sent = self._sent_defaults(part.label) if part.label in self._classes else ()
+            self.possible_copies.update(f"{part.label}.{name}" for name in sent)
             return
         lost = source.hidden & source.used.keys()
         if source in gone:
@@ -160,12 +164,11 @@ class HiddenFields:
 
     def require_complete_jobs(self) -> None:
         """A worker takes each default in a job for a value, and may save it. Raises LeaderRefused or CallerRefused."""
-        passed = {each.label for each in self.arguments}
         for change, job in self.messages:
             for part, name in self._unknown(job):
                 if (
                     isinstance(change, JobAdded)
-                    and part.label in passed
+                    and part.label in self._passed_classes
                     and id(part.value) not in self._written
                 ):
                     raise _refusal(part, name, f"a job of {change.queue}")
@@ -246,31 +249,30 @@ class HiddenFields:
         return part.with_items(changed)
 
     def _reset_by_caller(self, part: Part, former: Part) -> set[str]:
-        """The fields of a replaced record that get the default which the caller has sent.
-
-        A new record may be a copy of an argument, or of a record that was read. It has the default in both cases, unless
-        the latter has a value. Then the row keeps its value, and the possible loss of the default is reported.
-        """
-        sent = {name for name in former.used if (part.label, name) in self._sent_defaults}
-        if id(part.value) in self._argument_ids:
+        """The fields of a replaced record that get the default which the caller has sent. Only an argument has that."""
+        sent = self._sent_defaults(part.label) & former.used.keys()
+        if self._is_argument(part):
             return sent
-        uncertain = {name for name in sent if (part.label, name) in self._read_values}
-        self.possible_copies.update(map(former.name_of, uncertain))
-        return sent - uncertain
+        self.possible_copies.update(map(former.name_of, sent))
+        return set()
+
+    def _sent_defaults(self, label: str) -> set[str]:
+        """The fields of this class that the leader lacks, and that the caller has sent."""
+        if label not in self._passed_classes:
+            return set()
+        return {name for owner, name in self._dropped if owner == label}
+
+    def _is_argument(self, part: Part) -> bool:
+        """A shared default does not count, because new records have the same object."""
+        return part.value is not None and not part.is_shared and id(part.value) in self._argument_ids
 
     @cached_property
-    def _sent_defaults(self) -> set[tuple[str, str]]:
-        passed = {each.label for each in self.arguments}
-        return {(label, name) for label, name in self._dropped if label in passed}
+    def _passed_classes(self) -> set[str]:
+        return {each.label for each in self.arguments}
 
     @cached_property
     def _argument_ids(self) -> set[int]:
-        return {id(each.value) for each in self.arguments if each.value is not None}
-
-    @cached_property
-    def _read_values(self) -> set[tuple[str, str]]:
-        """The lacked fields that have a value in a record that the command has read."""
-        return {(each.label, name) for each in self.read.values() for name in each.used}
+        return {id(each.value) for each in self.arguments}
 
     def _set_in(self, part: Part) -> set[str]:
         """The lacked fields that the command has set."""
