@@ -21,6 +21,9 @@ from totora import ConfigurationError, RaftError
 CHECKPOINT_S = 11
 """Within this time, nodes save their states and compare them."""
 
+SAVING_NS = 10**9
+"""Within this time, a node saves its state after a version has come into force."""
+
 
 @dataclass
 class Report:
@@ -61,6 +64,7 @@ class Deploy:
     """current: the last release that all members ran while its version was in force.
     candidates: the other releases that have run since then.
     refused: the actions and releases of refused starts. The operator does not repeat them on other hosts.
+    unsaved: the nodes that were last killed within `SAVING_NS`. The manual lets them refuse a `Baseline`.
     follows_manual: only starts that the manual allows have succeeded. After another one, it promises no acceptance.
     """
 
@@ -73,6 +77,7 @@ class Deploy:
         self.current, self.candidates = self.programs[0], []
         self.follows_manual = self.all_answer = True
         self.refused = set()
+        self.unsaved = set()
         self.tried, self.accepted = set(), {0: self.current}
 
     def note(self, text):
@@ -244,9 +249,11 @@ class Deploy:
         self.tried |= {program.number} - {0}
         self.report.counts.update({"starts": 1, "refused starts": int(bool(refusal))})
         if refusal:
+            may_refuse |= id in self.unsaved and "this program has Baseline" in refusal
             if self.must_accept(program) and not may_refuse:
                 raise Failure("allowed release refused", f"release {program.number} at node {id}: {refusal}")
             return
+        self.unsaved.discard(id)
         self.follows_manual = self.must_accept(program)
         self.accepted[program.number] = program
         self.model.note_start(program)
@@ -257,6 +264,16 @@ class Deploy:
         await self.hosts[id].stop()
         if refusal := await self.hosts.start(id, program):
             raise Failure("unchanged program refused", f"release {program.number} at node {id}: {refusal}")
+        self.unsaved.discard(id)
+
+    def kill_node(self, id):
+        since_ns = self.world.loop.now_ns - SAVING_NS
+        recent = (
+            fields for ns, _, event, fields in self.world.log if event == "machine_version" and ns > since_ns
+        )
+        if any(each["node"] == id for each in recent):
+            self.unsaved.add(id)
+        self.hosts[id].kill()
 
     async def start(self, id, program, former):
         """If the node refuses the release, it gets its former one again."""
@@ -365,7 +382,7 @@ class Deploy:
             call = self.world.task(self.call(Step("call", other, None, step.seed), is_disturbed=True))
             await self.world.sleep(step.seed % 8 / 2000)
         if step.action == "kill":
-            self.hosts[id].kill()
+            self.kill_node(id)
         await self.hosts[id].stop()
         if is_busy:
             await call
@@ -397,7 +414,7 @@ class Deploy:
         self.note("kill all nodes")
         former = {id: self.hosts.program(id) for id in self.hosts.members}
         for id in former:
-            self.hosts[id].kill()
+            self.kill_node(id)
         changed = []
         for id, program in former.items():
             if (target := self.target(step, id)) is not program:

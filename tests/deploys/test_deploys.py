@@ -10,7 +10,7 @@ from tests.deploys.plans import generate, generate_additive
 from tests.levels import by_level
 
 FAULTS_OF_0_5_0 = (919, 2799, 746, 395, 437, 137, 102, 73, 599, 1014)
-LATER_FAULTS = (30060, 50001, 400, 214, 249, 50114, 210348, 300053, 320047, 20210, 820247)
+LATER_FAULTS = (30060, 50001, 400, 214, 249, 50114, 210348, 300053, 320047, 20210, 820247, 840268, 840324)
 """Each of these seeds has found another fault."""
 
 ADDITIVE_FAULTS = (30031, 50209)

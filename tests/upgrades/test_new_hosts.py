@@ -66,6 +66,39 @@ def test_host_that_was_started_with_a_wrong_release_joins_with_the_right_one(mis
     World(1, size=1, settings=SETTINGS).run(scenario)
 
 
+@pytest.mark.parametrize("mistakes", [1, 2])
+def test_host_whose_first_snapshot_refuses_its_release_joins_with_the_right_one(mistakes):
+    """The handshake of plain classes does not compare their attributes."""
+    right = PROGRAM.replace("(Transactional)", "(Replicated)")
+    wrong = right.replace("count: int = 0", "count: str = ''")
+
+    async def scenario(world):
+        member = world.hosts[1]
+        site = await start(member, right)
+        await world.elected()
+        await site.add(1)
+        await member.running.snapshot()
+        world.addresses[2] = "host-2", world.addresses[1][1]
+        host = world.hosts[2] = Host(world, 2)
+        host.fail_next("no operation")  # Otherwise the simulation would end at the refusal.
+        await start(host, wrong)
+        await member.running.members.add(2, host.address, voter=False)
+        await world.until(lambda: not host.up)
+        await host.stop()
+        if mistakes == 2:
+            with pytest.raises(ConfigurationError, match="another type"):
+                await start(host, right.replace(*MISTAKES["another parameter"]))
+
+        site = await start(host, right)
+        assert await site.add(1) == 2
+
+        await host.stop()
+        with pytest.raises(ConfigurationError, match="another type"):
+            await start(host, right.replace(*MISTAKES["another parameter"]))
+
+    World(1, size=1, settings=SETTINGS).run(scenario)
+
+
 def plain_release(migration=None, more="", second=None):
     """migration, second: the names of the methods."""
     source = PROGRAM.replace("(Transactional)", "(Replicated)").replace("[Site(), ", f"[Site(), {more}")

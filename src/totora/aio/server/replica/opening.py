@@ -47,7 +47,8 @@ class Opened:
     """An open store, with its owner. `close` closes both.
 
     founders: the first members of the cluster, if this node knows them. types: the entry types, for handshakes.
-    take_fingerprint, record_removal: see `DataDirectory`; blocking. must_decode: see `Surroundings`.
+    take_fingerprint, record_removal, record_refusal: see `DataDirectory`; blocking.
+    must_decode: see `Surroundings`.
     warnings: damage that does no harm, for the operator.
     """
 
@@ -64,6 +65,7 @@ class Opened:
     types: NodeTypes
     take_fingerprint: Callable[[bytes], None]
     record_removal: Callable[[], None]
+    record_refusal: Callable[[], None]
     must_decode: bool = False
     warnings: list[str] = field(default_factory=list)
     origin: Origin = field(default_factory=Origin)
@@ -150,8 +152,9 @@ def open_store(
         else:
             files = _FilesBesideData(directory, ports, settings, stack, own_data)
         recovered = files.recovered
+        is_unused = directory.identity.was_refused or not recovered.last_index
         # The first release has stored no types. Its first entries must show whether the program has the right ones.
-        if not recovered.last_index and directory.identity.catalog is not None:
+        if is_unused and directory.identity.catalog is not None:
             directory.forget_programs()
         entries.stored = directory.identity.catalog
         must_decode = directory.must_decode
@@ -192,6 +195,7 @@ def open_store(
         types=directory.node_types,
         take_fingerprint=directory.take_fingerprint,
         record_removal=directory.record_removal,
+        record_refusal=directory.record_refusal,
         # If the log has entries, `require_decodable` has verified the type with them.
         must_decode=must_decode and recovered.last_index == 0,
         warnings=files.warnings,
@@ -216,7 +220,7 @@ def _check_before_recovery(directory: DataDirectory, ports: Ports, settings: Set
     try:
         directory.check_without_version()
     except ConfigurationError:
-        if _has_entries(directory, ports, settings):
+        if not directory.identity.was_refused and _has_entries(directory, ports, settings):
             raise
 
 
@@ -423,6 +427,7 @@ def _open_volatile(
         types=NodeTypes(entries.types.fingerprint, entries.types, takes_fingerprint=True),
         take_fingerprint=lambda fingerprint: None,
         record_removal=lambda: None,
+        record_refusal=lambda: None,
     )
 
 
