@@ -9,7 +9,7 @@ import pytest
 from support.ports import free_addresses
 from support.waiting import HANG_S
 from tests.nodes import QUICK
-from totora import Node, Unavailable
+from totora import Node, NodeStopped, Unavailable
 from totora.aio.host.local_values import JOB_THREADS_MAX
 from totora.objects import Dict, Queue
 
@@ -28,10 +28,13 @@ class Mail:
             MAY_END.wait(HANG_S)
 
 
-def run(scenario, *objects):
+def run(scenario, *objects, after_stop=None):
     async def main():
-        async with asyncio.timeout(10), Node(1, free_addresses(1), objects=objects, settings=QUICK):
-            await scenario()
+        async with asyncio.timeout(10):
+            async with Node(1, free_addresses(1), objects=objects, settings=QUICK):
+                await scenario()
+            if after_stop is not None:
+                await after_stop()
 
     IS_ARMED.clear()
     MAY_END.clear()
@@ -120,6 +123,47 @@ def test_job_has_few_threads_however_often_it_is_delivered():
         assert (await take).value.hangs
 
     run(scenario, jobs)
+
+
+async def abandon_all_threads_of_a_job(jobs):
+    await jobs.put(Mail(hangs=True))
+    IS_ARMED.set()
+    for count in range(1, JOB_THREADS_MAX + 1):
+        take = asyncio.ensure_future(jobs.take())
+        await until_hanging(count)
+        take.cancel()
+        await asyncio.wait([take])
+
+
+def test_threads_of_one_job_count_as_one(monkeypatch):
+    monkeypatch.setattr("totora.aio.host.local_values.THREADS_MAX", 2)
+    jobs = Queue(Mail, "jobs", ttl_s=60)
+
+    async def scenario():
+        await abandon_all_threads_of_a_job(jobs)
+        take = asyncio.ensure_future(jobs.take())
+        await asyncio.wait([take], timeout=0.1)
+        MAY_END.set()
+        assert (await take).value.hangs
+
+    run(scenario, jobs)
+
+
+def test_delivery_that_waits_for_a_thread_ends_with_its_node():
+    jobs = Queue(Mail, "jobs", ttl_s=60)
+    takes = []
+
+    async def scenario():
+        await abandon_all_threads_of_a_job(jobs)
+        takes.append(asyncio.ensure_future(jobs.take()))
+        await asyncio.wait(takes, timeout=0.1)
+
+    async def after_stop():
+        with pytest.raises(NodeStopped):
+            await takes[0]
+        assert len(HANGING) == JOB_THREADS_MAX
+
+    run(scenario, jobs, after_stop=after_stop)
 
 
 def test_job_whose_decoding_has_hung_once_is_decoded_again():

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import asyncio
 from collections import OrderedDict, defaultdict
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from functools import partial
 from itertools import chain
 from typing import Any, Final, TypeVar
 
-from ...errors import Unavailable
+from ...errors import NodeStopped, Unavailable
 from ...types import FAR_NS, LogIndex
 from ..api.backend import Backend
 from ..api.futures import new_future
@@ -20,10 +20,13 @@ from .supervisor import SupervisedCall, Supervisor, Terms
 R = TypeVar("R")
 
 THREADS_MAX: Final = 16
-"""For each object. Abandoned threads count until they end, and a limit for all objects would let one stop the others."""
+"""For each object, because a limit for all would let one stop the others.
+
+Abandoned threads count until they end. Those of one job count as one.
+"""
 
 JOB_THREADS_MAX: Final = 3
-"""More than one, because a decoding may hang only once. Few, so that a job that always hangs leaves threads to others."""
+"""More than one, because a decoding may hang only once. Few, because one that always hangs is delivered again and again."""
 
 
 @dataclass(slots=True, eq=False)
@@ -67,10 +70,15 @@ class _Decoding:
             self.future.set_exception(Unavailable(f"{self.name} has not finished"))
 
 
+def _count_threads(decodings: Iterable[_Decoding]) -> int:
+    """For `THREADS_MAX`."""
+    return len({each if each.job is None else each.job for each in decodings})
+
+
 class LocalValues:
     """`binding.ValueThread`. Values need no order, so each decoding is a call of its own.
 
-    backend: raises NodeStopped once the node has stopped. applied_index: for messages.
+    backend: gives the deadlines of calls. applied_index: for messages.
     """
 
     def __init__(
@@ -87,6 +95,7 @@ class LocalValues:
         """By object. The objects take turns in this order."""
         self._running: Final = defaultdict[str, dict[_Decoding, SupervisedCall]](dict)
         self._is_pausing = False
+        self._has_stopped = False
         supervisor.on_stop.append(self._stop)
 
     def run(self, owner: str, decode: Callable[[], R], timeout_s: float | None) -> asyncio.Future[R]:
@@ -99,7 +108,8 @@ class LocalValues:
         return decoding.future
 
     def check_room_for_job(self, owner: str) -> None:
-        if sum(call.is_abandoned for call in self._running[owner].values()) >= THREADS_MAX:
+        abandoned = (each for each, call in self._running[owner].items() if call.is_abandoned)
+        if _count_threads(abandoned) >= THREADS_MAX:
             raise Unavailable(
                 f"{THREADS_MAX} abandoned threads are still decoding values of {owner!r}, so this process takes no "
                 "further job: correct the code that decodes them"
@@ -113,7 +123,8 @@ class LocalValues:
             ended, _ = await asyncio.wait(ends, timeout=limit_ns / 1e9, return_when=asyncio.FIRST_COMPLETED)
             if not ended:
                 raise Unavailable(f"{decoding.name} has not finished")
-        self._backend()  # A node that has stopped would never answer.
+        if self._has_stopped:  # Nothing would watch its thread.
+            raise NodeStopped(None)
         self._add(decoding)
         value: R = await decoding.future
         return value
@@ -146,7 +157,9 @@ class LocalValues:
     def _take_next(self) -> _Decoding | None:
         for owner, waiting in self._waiting.items():
             first = next(iter(waiting), None)
-            if first is not None and (first.job is not None or len(self._running[owner]) < THREADS_MAX):
+            if first is not None and (
+                first.job is not None or _count_threads(self._running[owner]) < THREADS_MAX
+            ):
                 del waiting[first]
                 self._waiting[owner] = self._waiting.pop(owner)  # The other objects come first next time.
                 return first
@@ -170,6 +183,7 @@ class LocalValues:
         self._advance()
 
     def _stop(self) -> None:
+        self._has_stopped = True
         for decoding in chain(*self._waiting.values(), *self._running.values()):
             decoding.answer()
             decoding.ended.set_result(None)
