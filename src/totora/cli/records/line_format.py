@@ -161,7 +161,9 @@ class LineFormat:
             _converted("value", partial(form.require_same, parse(text)["value"]), written)
         del written
         if self._is_set:
-            key = stored = self._member(data.get("encoded"), unedited_digest or digest) or stored
+            # The first differs if each decoding changes the value, and the second if its class has gained a field.
+            digests = {digest, unedited_digest or digest}
+            key = stored = self._member(data.get("encoded"), digests) or stored
         exported, is_from_here = self._stamp(data.get("exported"), key)
         was_stored = exported is not None and (is_unedited or digest == exported)
         if self._has_models and not was_stored:
@@ -189,13 +191,13 @@ class LineFormat:
         given_digest: str = _converted("value", self.source.form.digest_of_json, given)
         return given_digest if given_digest == digest else None
 
-    def _member(self, text: Any, digest: str) -> bytes | None:
+    def _member(self, text: Any, digests: set[str]) -> bytes | None:
         """The bytes of a member as it was exported; None: there are none, or its value was edited."""
         if text is None:
             return None
         with suppress(TypeError, ValueError):
             stored = b64decode(text, validate=True)
-            return stored if self.digest(stored) == digest else None
+            return stored if self.digest(stored) in digests else None
         raise ValueError("`encoded` is damaged: take it from the export again, or remove it")
 
     def _stamp(self, text: Any, key: bytes) -> tuple[str | None, bool]:
