@@ -53,6 +53,11 @@ class Shop(Transactional):
         source = self.rows[way] if way == "copy the row" else boxes[0]
         self.rows[way] = Box(replace(source.card, n=2), dict(a=replace(source.by_name["a"], n=2)))
 
+    @command
+    def archive(self, way: str, box: Box) -> None:
+        self.rows["archived"] = Box(replace(self.rows[way].card), dict())
+        self.rows[way] = box
+
     @query
     def get(self, way: str) -> Box:
         return self.rows[way]
@@ -101,10 +106,14 @@ async def send(shop, ways, delay_s):
         await command(way, [box_of(shop, 2, "")], delay_s)
 
 
+def client_of(world, shop):
+    ports = world.client_ports(world.fork())
+    return Client(world.addresses, objects=[shop], ports=lambda: ports)
+
+
 async def send_as_client(world, source, ways, delay_s):
     (shop,) = objects_of(source)
-    ports = world.client_ports(world.fork())
-    async with Client(world.addresses, objects=[shop], ports=lambda: ports):
+    async with client_of(world, shop):
         await send(shop, ways, delay_s)
 
 
@@ -157,6 +166,44 @@ def test_argument_that_is_passed_to_a_timer_is_reported():
         await deploy(cluster, program("", mark=REMOVAL), hold=True)
         await send_as_client(world, with_field, STORING[:1], 30)
         require_report(cluster, "Shop.save")
+
+    cluster.world.run(main)
+
+
+def test_copy_of_a_row_that_an_argument_replaces_is_reported():
+    with_field = program("", field="note: str = ''")
+    (shop,) = objects_of(with_field)
+    cluster = Shops()
+
+    async def main(world):
+        await deploy(cluster, with_field)
+        await fill(cluster.shop(1), ["row"])
+        await deploy(cluster, program("", mark=REMOVAL), hold=True)
+        async with client_of(world, shop):
+            await shop.archive("row", box_of(shop, 2, ""))
+        require_report(cluster, "Shop.archive")
+
+    cluster.world.run(main)
+
+
+def test_shared_default_inside_an_argument_resets_the_field():
+    def shared(**edits):
+        source = program("frozen=True, omit_defaults=True", **edits)
+        fields = "card: Card\n    by_name: dict[str, Card]"
+        source = source.replace(fields, "card: Card = Card(2)\n    by_name: dict[str, Card] = {}")
+        return source.replace("Box(msgspec.Struct)", "Box(msgspec.Struct, omit_defaults=True)")
+
+    with_field = shared(field="note: str = ''")
+    ways = STORING[:1]
+    cluster = Shops()
+
+    async def main(world):
+        await deploy(cluster, with_field)
+        await fill(cluster.shop(1), ways)
+        await deploy(cluster, shared(mark=REMOVAL), hold=True)
+        await send_as_client(world, with_field, ways, 0)
+        await deploy(cluster, with_field)
+        await require_note(cluster.shop(1), ways, "")
 
     cluster.world.run(main)
 

@@ -92,8 +92,11 @@ class HiddenFields:
         """The records that were read, or are inside a kept value, and are stored again."""
         self._updated: Final[dict[Part, Part]] = {}
         """The new record for each one that it replaces."""
+        self._reset: Final[dict[Part, set[str]]] = {}
+        """Among the same replaced records, the fields whose values an argument has reset."""
+        self._inside_arguments: Final[set[Part]] = set()
         self._in_rows: Final[dict[int, Part]] = {}
-        """The same new records by their `id`, so that messages get the values of their rows."""
+        """The new records of `_updated` by their `id`, so that messages get the values of their rows."""
         self._written: Final[set[int]] = set()
         """The `id` of each record in a written row."""
         self._created: Final[dict[str, set[str]]] = {}
@@ -133,6 +136,9 @@ class HiddenFields:
                 self._note_in_timer(part, gone)
         for part in gone:
             self.possible_copies.update(map(part.name_of, self._missing_in_new_records(part)))
+        for part in self._reset.keys() - self._stored:
+            missing = self._reset[part] & self._missing_in_new_records(part)
+            self.possible_copies.update(map(part.name_of, missing))
 
     def _note_in_timer(self, part: Part, gone: Container[Part]) -> None:
         """A timer cannot hold the fields that the leader lacks. gone: the records that no row has any more."""
@@ -237,7 +243,9 @@ class HiddenFields:
             source = self._in_rows.get(id(part.value))
             if former is not None and not former.is_deleted and former.label == part.label:
                 source, self._updated[former] = former, part
-                names -= self._reset_by_caller(part, former)
+                self._note_update(part, former)
+        if self._is_argument(part):
+            self._inside_arguments.update(part.inner.values())
         changed: dict[Any, bytes] = {}
         for slot, inner in part.inner.items():
             former = None if source is None or type(slot) is int else source.inner.get(slot)
@@ -248,13 +256,13 @@ class HiddenFields:
                 self._stored.update(source.inner.get(name, ()))
         return part.with_items(changed)
 
-    def _reset_by_caller(self, part: Part, former: Part) -> set[str]:
-        """The fields of a replaced record that get the default which the caller has sent. Only an argument has that."""
-        sent = self._sent_defaults(part.label) & former.used.keys()
+    def _note_update(self, part: Part, former: Part) -> None:
+        """A new record replaces one that may have a value where the caller has sent the default."""
+        names = self._sent_defaults(part.label) & former.used.keys()
         if self._is_argument(part):
-            return sent
-        self.possible_copies.update(map(former.name_of, sent))
-        return set()
+            self._reset[former] = names
+        else:  # It keeps the value, but may be a copy of the argument.
+            self.possible_copies.update(map(former.name_of, names))
 
     def _sent_defaults(self, label: str) -> set[str]:
         """The fields of this class that the leader lacks, and that the caller has sent."""
@@ -263,8 +271,9 @@ class HiddenFields:
         return {name for owner, name in self._dropped if owner == label}
 
     def _is_argument(self, part: Part) -> bool:
-        """A shared default does not count, because new records have the same object."""
-        return part.value is not None and not part.is_shared and id(part.value) in self._argument_ids
+        if part.is_shared and part not in self._inside_arguments:  # New records have the same object.
+            return False
+        return part.value is not None and id(part.value) in self._argument_ids
 
     @cached_property
     def _passed_classes(self) -> set[str]:
@@ -279,7 +288,10 @@ class HiddenFields:
         return {name for name, value in part.used.items() if (part.label, name, value) not in self._given}
 
     def _note_created(self, part: Part) -> set[str]:
+        """Returns the lacked fields that the command or its caller has set."""
         names = self._set_in(part)
+        if self._is_argument(part):
+            names |= self._sent_defaults(part.label)
         if part.label:
             self._created[part.label] = self._created.get(part.label, names) & names
         return names
