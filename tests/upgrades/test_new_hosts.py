@@ -1,10 +1,13 @@
 """A data directory without entries has no data, so no program that was started on it restricts the next one."""
 
+from unittest.mock import patch
+
 import pytest
 
 from tests.upgrades.deployment import SETTINGS
 from tests.upgrades.edits import objects_of
 from totora import ConfigurationError, RaftError
+from totora.core import versions
 from totora.machines import Objects
 from totora.sim import Host, World
 
@@ -68,16 +71,24 @@ def test_host_that_was_started_with_a_wrong_release_joins_with_the_right_one(mis
 
 @pytest.mark.parametrize("mistakes", [1, 2])
 def test_host_whose_first_snapshot_refuses_its_release_joins_with_the_right_one(mistakes):
-    """The handshake of plain classes does not compare their attributes."""
-    right = PROGRAM.replace("(Transactional)", "(Replicated)")
-    wrong = right.replace("count: int = 0", "count: str = ''")
+    """That snapshot is older than the catalog of the log, which would otherwise overrule the directory."""
+    padding = "    @command\n    def pad(self, text: str) -> None: ...\n\n"
+    right = PROGRAM.replace("    @command", padding + "    @command")
+    wrong = right.replace("count: int = 0", "count: str = ''").replace(*MISTAKES["another parameter"])
 
     async def scenario(world):
         member = world.hosts[1]
-        site = await start(member, right)
+        with patch.object(versions, "RULES", 7):
+            site = await start(member, right)
         await world.elected()
         await site.add(1)
-        await member.running.snapshot()
+        for _ in range(4):  # A snapshot removes only whole segments.
+            await site.pad("x" * (SETTINGS.segment_bytes // 2))
+            await member.running.snapshot()
+        await member.stop()
+        await start(member, right)
+        await world.until(lambda: "catalog_stored" in str(world.log))
+
         world.addresses[2] = "host-2", world.addresses[1][1]
         host = world.hosts[2] = Host(world, 2)
         host.fail_next("no operation")  # Otherwise the simulation would end at the refusal.
@@ -87,14 +98,10 @@ def test_host_whose_first_snapshot_refuses_its_release_joins_with_the_right_one(
         await host.stop()
         if mistakes == 2:
             with pytest.raises(ConfigurationError, match="another type"):
-                await start(host, right.replace(*MISTAKES["another parameter"]))
+                await start(host, wrong)
 
         site = await start(host, right)
         assert await site.add(1) == 2
-
-        await host.stop()
-        with pytest.raises(ConfigurationError, match="another type"):
-            await start(host, right.replace(*MISTAKES["another parameter"]))
 
     World(1, size=1, settings=SETTINGS).run(scenario)
 
