@@ -164,3 +164,16 @@ def test_unedited_export_changes_nothing_if_each_decoding_changes_the_value(tmp_
         cluster.objects[1].add.wait(Growing("a"))
         cluster.run("export", tmp_path / "file")
         assert cluster.run("import", tmp_path / "file").stdout.startswith("added 0, changed 0;")
+
+
+def lines_of_tags(*more_fields):
+    fields = [("name", str), *((name, str, field(default="")) for name in more_fields)]
+    (source,) = sources_of([Set(make_dataclass("Tag", fields, frozen=True), "tags").machine])
+    return Formats([source], "cluster", 1)[source]
+
+
+def test_unedited_member_keeps_its_bytes_after_its_class_has_gained_a_field():
+    stored = encode({"name": "a"})
+    text = lines_of_tags("color").write((stored, stored, 0))
+    line = lines_of_tags("color", "size").read(1, text, parse(text))
+    assert line.record == (stored, stored, 0)

@@ -124,7 +124,7 @@ class LocalValues:
             if not ended:
                 raise Unavailable(f"{decoding.name} has not finished")
         if self._has_stopped:  # Nothing would watch its thread.
-            raise NodeStopped(None)
+            raise NodeStopped(self._supervisor.stop_cause)
         self._add(decoding)
         value: R = await decoding.future
         return value

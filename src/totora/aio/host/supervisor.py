@@ -57,6 +57,7 @@ class Supervisor:
     """The threads of one node. calls: those that run beside the event loop, also abandoned ones.
 
     on_stop: functions that answer those who still wait for such a call when the node stops.
+    stop_cause: the error that has stopped the node, if any.
     """
 
     def __init__(
@@ -69,6 +70,7 @@ class Supervisor:
         self.block_ns: Final = settings.election_min_ns * 3 // 4
         self.calls: Final[dict[SupervisedCall, None]] = {}
         self.on_stop: Final[list[Callable[[], None]]] = []
+        self.stop_cause: BaseException | None = None
         self._idle: Final[list[CallThread]] = []
 
     @cached_property
@@ -104,6 +106,7 @@ class Supervisor:
 
     def note_stop(self, cause: BaseException | None) -> None:
         """If the node lacks memory or disk space, the noted call may be the cause. Call this before any call is given up."""
+        self.stop_cause = cause
         if "attempts" in vars(self):
             self.attempts.stop(cause)
 
