@@ -43,7 +43,7 @@ class _Decoding:
     decode: Callable[[], object]
     limit_ns: int
     job: int | None = None
-    ended: asyncio.Future[None] = field(default_factory=new_future)
+    ended: asyncio.Future[Any] = field(default_factory=new_future)
     future: asyncio.Future[Any] = field(default_factory=new_future)
     outcome: tuple[object] | BaseException | None = None
 
