@@ -911,3 +911,10 @@ def test_random_runs(seed):
     report = simulate(Plan(seed=seed, workload="stored", seconds=30))
     assert report.violation is None
     assert report.operations["ok"]
+
+
+@pytest.mark.ci
+def test_random_run_lets_a_start_restore_empty_data():
+    """In this run, a node without any command starts from a saved state."""
+    report = simulate(Plan(seed=417868169725, workload="stored"))
+    assert report.violation is None, report.violation

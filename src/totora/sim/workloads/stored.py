@@ -111,7 +111,9 @@ class Journal(ABC):
 
     def restore(self, parts: Iterator[bytes]) -> None:
         lines = [line for part in parts for line in msgspec.msgpack.decode(part, type=list[Line])]
-        if len(lines) <= len(self.data.lines) and self._is_restore_optional():
+        # A node always restores data without an index, because that may be a part of an interrupted restore.
+        is_needed = not self.data.lines or len(lines) > len(self.data.lines)
+        if not is_needed and self._is_restore_optional():
             self._fail(f"{NEEDED}: {len(lines)} lines replace {len(self.data.lines)}")
         self.data = Content(lines, owner=self.data.owner)
         self._commit()
