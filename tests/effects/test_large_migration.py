@@ -4,8 +4,11 @@ import pytest
 
 from support.waiting import eventually, run
 from tests.effects.processes import LONG_S, Nodes
-from tests.effects.shop import PAUSE_S_MAX, ROWS, Item, Shop, shop
+from tests.effects.shop import ROWS, Item, Shop, shop
 from totora import Client, migration
+
+PAUSE_SHARE_MAX = 1 / 50
+"""On the reference machine, this is less than the default election timeout."""
 
 
 class LaterShop(Shop):
@@ -38,7 +41,7 @@ def test_many_migrated_rows_commit_without_an_election(tmp_path):
                 )
             assert await objects[0].price.using(timeout_s=LONG_S)(ROWS - 1) == 2 * (ROWS - 1)
         assert {nodes.status(id).term for id in nodes.running} == {term}
-        assert max(report.pause_s for report in nodes.reports(leader)[known:]) < PAUSE_S_MAX
+        assert nodes.longest_pause_share(leader, skipped=known) < PAUSE_SHARE_MAX
 
     with Nodes(tmp_path, long_timeouts=True) as nodes:
         run(scenario(nodes), LONG_S)
