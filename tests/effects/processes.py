@@ -49,13 +49,10 @@ class Nodes(Processes):
         self.assert_running(id)
         return [msgspec.json.decode(line, type=Report) for line in self.lines(id)]
 
-    def longest_pause_share(self, id, *, skipped=0):
-        """The longest pause of a node, as a share of all its processor time. Seconds would depend on the machine.
-
-        skipped: the number of earlier reports.
-        """
+    def longest_pause_share(self, id):
+        """The longest pause of a node, as a share of all its processor time. Seconds would depend on the machine."""
         reports = self.reports(id)
-        return max(report.pause_s for report in reports[skipped:]) / reports[-1].used_s
+        return max(report.pause_s for report in reports) / reports[-1].used_s
 
     def status(self, id):
         self.assert_running(id)

@@ -5,10 +5,10 @@ import pytest
 from support.waiting import eventually, run
 from tests.effects.processes import LONG_S, Nodes
 from tests.effects.shop import ROWS, Item, Shop, shop
-from totora import Client, migration
+from totora import Client, Settings, migration
 
-PAUSE_SHARE_MAX = 1 / 50
-"""On the reference machine, this is less than the default election timeout."""
+PAUSE_S_MAX = Settings().election_min_s - Settings().heartbeat_s
+"""In processor time. A node that never pauses for longer causes no election with the default timeouts."""
 
 
 class LaterShop(Shop):
@@ -41,7 +41,7 @@ def test_many_migrated_rows_commit_without_an_election(tmp_path):
                 )
             assert await objects[0].price.using(timeout_s=LONG_S)(ROWS - 1) == 2 * (ROWS - 1)
         assert {nodes.status(id).term for id in nodes.running} == {term}
-        assert nodes.longest_pause_share(leader, skipped=known) < PAUSE_SHARE_MAX
+        assert max(report.pause_s for report in nodes.reports(leader)[known:]) < PAUSE_S_MAX
 
     with Nodes(tmp_path, long_timeouts=True) as nodes:
         run(scenario(nodes), LONG_S)

@@ -1,4 +1,4 @@
-"""One command changes very many rows on three real nodes. None of them pauses for long enough to cause an election."""
+"""One command changes very many rows on three real nodes. There is no election, and each pause is a small part of the work."""
 
 import pytest
 
