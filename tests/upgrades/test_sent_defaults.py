@@ -186,24 +186,59 @@ def test_copy_of_a_row_that_an_argument_replaces_is_reported():
     cluster.world.run(main)
 
 
-def test_shared_default_inside_an_argument_resets_the_field():
-    def shared(**edits):
-        source = program("frozen=True, omit_defaults=True", **edits)
-        fields = "card: Card\n    by_name: dict[str, Card]"
-        source = source.replace(fields, "card: Card = Card(2)\n    by_name: dict[str, Card] = {}")
-        return source.replace("Box(msgspec.Struct)", "Box(msgspec.Struct, omit_defaults=True)")
+SHARED_DEFAULT = """
+import msgspec
+from totora import Table, Transactional, command, evolved, query
 
-    with_field = shared(field="note: str = ''")
-    ways = STORING[:1]
+{mark}
+class Card(msgspec.Struct, frozen=True, omit_defaults=True):
+    n: int = 0
+    {field}
+
+class Box(msgspec.Struct, omit_defaults=True):
+    size: int
+    card: Card = Card()
+
+class Shop(Transactional):
+    rows: Table[str, Box]
+
+    @command
+    def save(self, box: Box) -> None:
+        self.rows["row"] = box
+
+    @command
+    def connect(self) -> None:
+        pass
+
+    @query
+    def get(self) -> Box:
+        return self.rows["row"]
+
+def objects():
+    return [Shop()]
+
+Shop.Card = Card
+Shop.Box = Box
+"""
+
+
+def test_shared_default_inside_an_argument_resets_the_field():
+    """The call omits the card, so the leader gets the one object that all new boxes have."""
+    with_field = SHARED_DEFAULT.format(mark="", field="note: str = ''")
+    (caller,) = objects_of(with_field)
     cluster = Shops()
 
     async def main(world):
         await deploy(cluster, with_field)
-        await fill(cluster.shop(1), ways)
-        await deploy(cluster, shared(mark=REMOVAL), hold=True)
-        await send_as_client(world, with_field, ways, 0)
+        shop = cluster.shop(1)
+        await shop.save(shop.Box(1, shop.Card(1, "stored")))
+        await deploy(cluster, SHARED_DEFAULT.format(mark=REMOVAL, field=""), hold=True)
+        async with client_of(world, caller):
+            await caller.connect()  # The first call of a client would include the card.
+            await caller.save(caller.Box(2))
         await deploy(cluster, with_field)
-        await require_note(cluster.shop(1), ways, "")
+        shop = cluster.shop(1)
+        assert await shop.get() == shop.Box(2)
 
     cluster.world.run(main)
 
