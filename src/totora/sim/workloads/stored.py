@@ -1,8 +1,8 @@
 """Clients of a journal that keeps its lines in a file, and the checks of stored machines.
 
-The journal gets no command twice and misses none. A start restores it only if it lacks commands of the snapshot, and it gives
-the results of commands from before its start. In half of the runs it writes each command by itself, so that a crash can cut a
-batch. Otherwise it has a transaction for each run of commands.
+The journal gets no command twice and misses none. A start restores it only if it is empty, or lacks commands of the snapshot.
+It gives the results of commands from before its start. In half of the runs it writes each command by itself, so that a crash can
+cut a batch. Otherwise it has a transaction for each run of commands.
 """
 
 from __future__ import annotations
