@@ -26,12 +26,10 @@ class Report(msgspec.Struct):
     """pause_s: the most processor time that the process has used between two turns of its event loop since the last report.
 
     Unlike the elapsed time, that does not grow if the machine is busy.
-    used_s: the processor time of the process since its start.
     """
 
     status: NodeStatus
     pause_s: float
-    used_s: float
 
 
 class Nodes(Processes):
@@ -48,11 +46,6 @@ class Nodes(Processes):
     def reports(self, id):
         self.assert_running(id)
         return [msgspec.json.decode(line, type=Report) for line in self.lines(id)]
-
-    def longest_pause_share(self, id):
-        """The longest pause of a node, as a share of all its processor time. Seconds would depend on the machine."""
-        reports = self.reports(id)
-        return max(report.pause_s for report in reports) / reports[-1].used_s
 
     def status(self, id):
         self.assert_running(id)
@@ -85,7 +78,7 @@ async def serve(id, nodes, data_dir, program, settings):
                 await asyncio.sleep(TICK_S)
                 before_s, used_s = used_s, time.process_time()
                 pause_s = max(pause_s, used_s - before_s)
-            sys.stdout.write(msgspec.json.encode(Report(node.status(), pause_s, used_s)).decode() + "\n")
+            sys.stdout.write(msgspec.json.encode(Report(node.status(), pause_s)).decode() + "\n")
             sys.stdout.flush()
     if cause := await stopped:
         raise cause

@@ -3,9 +3,15 @@
 from dataclasses import dataclass
 
 from tests.levels import by_level
-from totora import Table, Transactional, command, query
+from totora import Settings, Table, Transactional, command, query
 
 ROWS = by_level(quick=200_000, ci=1_000_000)
+
+PAUSE_S_MAX = Settings().election_min_s - Settings().heartbeat_s
+"""A node that never pauses for longer causes no election with the default timeouts, unless its machine stalls it.
+
+In processor time. The longest pause is a garbage collection, or the release of the draft.
+"""
 
 
 @dataclass

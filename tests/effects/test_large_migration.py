@@ -4,11 +4,8 @@ import pytest
 
 from support.waiting import eventually, run
 from tests.effects.processes import LONG_S, Nodes
-from tests.effects.shop import ROWS, Item, Shop, shop
-from totora import Client, Settings, migration
-
-PAUSE_S_MAX = Settings().election_min_s - Settings().heartbeat_s
-"""In processor time. A node that never pauses for longer causes no election with the default timeouts."""
+from tests.effects.shop import PAUSE_S_MAX, ROWS, Item, Shop, shop
+from totora import Client, migration
 
 
 class LaterShop(Shop):

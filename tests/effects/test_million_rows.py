@@ -1,15 +1,12 @@
-"""One command changes very many rows on three real nodes. There is no election, and each pause is a small part of the work."""
+"""One command changes very many rows on three real nodes. None of them pauses for long enough to cause an election."""
 
 import pytest
 
 from support.waiting import eventually, run
 from tests.effects.processes import LONG_S, Nodes
-from tests.effects.shop import ROWS, Shop, shop
+from tests.effects.shop import PAUSE_S_MAX, ROWS, Shop, shop
 from tests.levels import level
 from totora import Client
-
-PAUSE_SHARE_MAX = 1 / 25
-"""The longest pause is a garbage collection of the leader, or the release of its draft. It takes 2 to 3 %."""
 
 
 @pytest.mark.ci
@@ -33,7 +30,7 @@ def test_many_changed_rows_commit_without_an_election(tmp_path):
         )
         for id in nodes.running:
             assert nodes.status(id).term == term
-            assert nodes.longest_pause_share(id) < PAUSE_SHARE_MAX
+            assert max(report.pause_s for report in nodes.reports(id)) < PAUSE_S_MAX
             assert "could not take" not in nodes.stderr(id)
 
     with Nodes(tmp_path, long_timeouts=True, default_elections=level() == "all") as nodes:

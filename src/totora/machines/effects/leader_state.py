@@ -191,13 +191,11 @@ class LeaderState:
         elif draft.removed:
             deleted = {key: None for key in draft.removed if key not in draft.written}
             encoded = [*deleted.items(), *encoded]
-        if not encoded:
-            return 0
-        keys, rows = zip(*encoded, strict=True)
         size_bytes = 0
-        for start in range(0, len(keys), CHUNK_MAX):  # A node applies each part in one step.
-            encoded_keys = _ENCODE(keys[start : start + CHUNK_MAX])
-            encoded_rows = _ENCODE(rows[start : start + CHUNK_MAX])
+        for start in range(0, len(encoded), CHUNK_MAX):  # A node applies each part in one step.
+            keys, rows = zip(*encoded[start : start + CHUNK_MAX], strict=True)
+            encoded_keys = _ENCODE(keys)
+            encoded_rows = _ENCODE(rows)
             changes.append(RowsWritten(*name, msgspec.Raw(encoded_keys), msgspec.Raw(encoded_rows)))
             size_bytes += len(encoded_keys) + len(encoded_rows)
         return size_bytes

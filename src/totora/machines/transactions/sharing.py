@@ -18,15 +18,8 @@ def require_unshared(encoded: Sequence[tuple[Draft, Encoded]], *, looks_inside: 
 
     looks_inside: False under earlier rules, which compare only whole rows.
     """
-    ids: list[int] = []
-    for draft, _ in encoded:
-        if draft.store.records_in:
-            break
-        if draft.store.codec.mutable:
-            ids += map(id, draft.written.values())
-    else:  # Usually no row has records inside, and all are different objects.
-        if len(set(ids)) == len(ids):
-            return
+    if _are_flat_and_distinct(encoded):
+        return
     first_rows: dict[int, tuple[Draft, Any]] = {}
     for draft, _ in encoded:
         mutable = draft.store.codec.mutable
@@ -42,6 +35,21 @@ def require_unshared(encoded: Sequence[tuple[Draft, Encoded]], *, looks_inside: 
             for record in records_in(value):
                 if first_rows.setdefault(id(record), row) is not row:
                     raise _refusal(first_rows[id(record)], row)
+
+
+def _are_flat_and_distinct(encoded: Sequence[tuple[Draft, Encoded]]) -> bool:
+    """A quick test for the usual command: no row has records inside, and all are different objects."""
+    # Freeing a large set would stop all threads for longer, because its members are in no order.
+    ids: dict[int, None] = {}
+    count = 0
+    for draft, _ in encoded:
+        if draft.store.records_in:
+            return False
+        if draft.store.codec.mutable:
+            count += len(draft.written)
+            for value in draft.written.values():
+                ids[id(value)] = None
+    return len(ids) == count
 
 
 def _refusal(*rows: tuple[Draft, Any]) -> InvalidRequest:

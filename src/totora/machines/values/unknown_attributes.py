@@ -66,7 +66,12 @@ class UnknownAttributes:
     def are_absent_from(self, values: Iterable[Any]) -> bool:
         """A quick test for the usual table, which has one class and no records inside. False: `search` must decide."""
         known = self._only_known
-        return known is not None and all(map(known.issuperset, map(vars, values)))
+        if known is None:
+            return False
+        for value in values:  # noqa: SIM110 - `all` with `map` would stop all threads until the last row.
+            if not known.issuperset(vars(value)):
+                return False
+        return True
 
     def search(self, records: Iterable[Any]) -> Iterator[tuple[type, str]]:
         """The class and the name of each such attribute of these records. Other values are ignored."""
