@@ -205,7 +205,7 @@ def _is_required(case: Case, costs: Costs) -> bool:
         return True
     if case.id.startswith(ALWAYS_IN_CI):
         return True
-    return case.id.startswith(COMPATIBILITY) and PREVIOUS_RELEASE in case.id
+    return PREVIOUS_RELEASE in case.id
 
 
 def _turns(cases: Iterable[Case], costs: Costs, seed: int) -> list[list[Case]]:

@@ -170,8 +170,9 @@ asyncio.run(main())
 
 
 @pytest.mark.ci
-def test_checksums_of_release_0_4_are_adopted(tmp_path, request):
-    source, nodes = programs(tmp_path / "released", "3341ce1") / "src", free_addresses(1)
+@pytest.mark.parametrize("release", ["3341ce1"])
+def test_checksums_of_release_0_4_are_adopted(release, tmp_path, request):
+    source, nodes = programs(tmp_path / "released", release) / "src", free_addresses(1)
     python("-c", WRITE, tmp_path / "1", str(nodes[1][1]), cwd=request.config.rootpath, source=source)
 
     async def scenario():
