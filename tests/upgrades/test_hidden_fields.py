@@ -404,6 +404,7 @@ def test_leader_that_lacks_or_removes_a_field_updates_and_deletes_rows(mark):
         await shop.move(10, shop.Order(count=3))
         assert not reports()
         await shop.copy(20)
+        assert len(reports()) == 1
         (report,) = reports()
         assert re.search(r"Shop\.copy.*Order\.paid", report)
         assert any(
