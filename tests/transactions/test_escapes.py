@@ -1,6 +1,7 @@
 """Each way to reach the state from outside of its transaction gives the right result, or an error."""
 
 import asyncio
+import gc
 import os
 from concurrent.futures import ThreadPoolExecutor
 from contextvars import Context, copy_context
@@ -26,7 +27,7 @@ from totora.machines.classes.tables.store import stores_of
 from totora.machines.store.containers import rows
 from totora.machines.store.steps import finish
 from totora.machines.transactions import draft
-from totora.machines.transactions.held import UNCHECKED_MAX, Held, Scanned
+from totora.machines.transactions.held import PORTION_MAX, UNCHECKED_MAX, Held, Scanned
 from totora.machines.transactions.kept import Watched
 from totora.machines.transactions.local import LocalTransaction
 from totora.machines.transactions.running import HERE, CurrentCall
@@ -258,6 +259,23 @@ def test_dropped_records_are_freed_also_in_a_cycle(link):
             kept.append(item)
     assert {*map(id, kept)} <= held.values.keys()
     assert len(held.values) < 2 * UNCHECKED_MAX
+
+
+def test_kept_parts_of_many_rows_are_found_in_short_steps(monkeypatch):
+    """No other thread runs during one step, so a step over all rows could cause an election."""
+    step_sizes = []
+
+    def get_referents(*values):
+        step_sizes.append(len(values))
+        return gc.get_referents(*values)
+
+    monkeypatch.setattr("totora.machines.transactions.held.get_referents", get_referents)
+    rows = [Item() for _ in range(10 * PORTION_MAX + 1)]
+    kept = [*rows[::7], *(row.tags["a"] for row in rows[1::7])]
+    held = Held(frozenset({Item, dict, list}))
+    held.add(rows.copy())
+    assert held.values.keys() == set(map(id, kept))
+    assert max(step_sizes) <= PORTION_MAX
 
 
 @pytest.mark.parametrize("raises", [False, True])

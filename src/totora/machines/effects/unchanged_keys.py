@@ -25,7 +25,7 @@ def unchanged_keys(name: Name, draft: Draft, changed: Encoded, rules: int) -> Un
     """changed: the rows of the draft that the log gets. None: these rules have no notes."""
     if rules < Rule.UNCHANGED_KEYS:
         return None
-    changed_keys = dict(changed)
+    changed_keys = {key: None for key, _ in changed}  # `dict(changed)` would stop all threads.
     fetched: list[Any] = []
     assigned: list[bytes] = []
     for key in draft.written:

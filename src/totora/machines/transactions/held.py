@@ -17,6 +17,9 @@ from typing import Final
 UNCHECKED_MAX: Final = 256
 """Dropped values are freed when there are this many values more than twice those that the program had the last time."""
 
+PORTION_MAX: Final = 64
+"""`Held.add` searches so many values at once. Each step of a search stops all threads, and a value may have many parts."""
+
 _SEARCHED_MAX: Final = 16
 """The search for cycles ends when it has seen this many objects for each value."""
 
@@ -38,15 +41,21 @@ class Held:
         self._limit = UNCHECKED_MAX
 
     def add(self, values: list[object]) -> None:
-        """Keep what the program refers to. The caller has each of the values in one container besides this list."""
+        """Keep what the program refers to. This may empty the list.
+
+        The caller has each of the values in one container besides this list.
+        """
         if not values or (self._is_flat and max(map(getrefcount, values)) <= _IN_ONE_PLACE):
             return
         if len(self.values) > self._limit:
             if len(self.current()) > self._limit // 2:
                 self._forget_cycles()
             self._limit = 2 * len(self.values) + UNCHECKED_MAX
-        values[:] = compress(values, map(self._may_change, map(type, values)))
-        self.values.update(_by_id(self._referenced(values)))
+        while values:
+            portion = values[-PORTION_MAX:]
+            del values[-PORTION_MAX:]  # A second list would count as a reference of the program.
+            portion[:] = compress(portion, map(self._may_change, map(type, portion)))
+            self.values.update(_by_id(self._referenced(portion)))
 
     def current(self) -> list[object]:
         """Forget the values that the program has dropped, and return the others."""
