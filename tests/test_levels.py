@@ -118,9 +118,10 @@ def test_each_case_of_a_costly_function_has_a_turn():
     assert set().union(*runs) == set(cases)
 
 
-def test_ci_requires_all_data_and_the_programs_of_the_previous_release():
+@pytest.mark.parametrize("folder", ["released", "aio"])
+def test_ci_requires_all_data_and_the_programs_of_the_previous_release(folder):
     data = Function("released/stored/test_a.py", "test_data")
-    program = Function("released/test_a.py", "test_program")
+    program = Function(f"{folder}/test_a.py", "test_program")
     recorded = {data: marked(2, 1), program: marked(2, 1)}
     cases = [
         Case(f"tests/{file}::{name}[{release}]", is_marked=True)
