@@ -27,7 +27,7 @@ from totora.machines.classes.tables.store import stores_of
 from totora.machines.store.containers import rows
 from totora.machines.store.steps import finish
 from totora.machines.transactions import draft
-from totora.machines.transactions.held import PORTION_MAX, UNCHECKED_MAX, Held, Scanned
+from totora.machines.transactions.held import UNCHECKED_MAX, Held, Scanned
 from totora.machines.transactions.kept import Watched
 from totora.machines.transactions.local import LocalTransaction
 from totora.machines.transactions.running import HERE, CurrentCall
@@ -270,12 +270,16 @@ def test_kept_parts_of_many_rows_are_found_in_short_steps(monkeypatch):
         return gc.get_referents(*values)
 
     monkeypatch.setattr("totora.machines.transactions.held.get_referents", get_referents)
-    rows = [Item() for _ in range(10 * PORTION_MAX + 1)]
+    rows = [Item() for _ in range(1_001)]
     kept = [*rows[::7], *(row.tags["a"] for row in rows[1::7])]
     held = Held(frozenset({Item, dict, list}))
     held.add(rows.copy())
     assert held.values.keys() == set(map(id, kept))
-    assert max(step_sizes) <= PORTION_MAX
+    rows.clear()
+    assert set(map(id, held.current())) == set(map(id, kept))
+    kept.clear()
+    assert held.current() == []
+    assert max(step_sizes) <= 100
 
 
 @pytest.mark.parametrize("raises", [False, True])

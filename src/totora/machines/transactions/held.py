@@ -17,14 +17,17 @@ from typing import Final
 UNCHECKED_MAX: Final = 256
 """Dropped values are freed when there are this many values more than twice those that the program had the last time."""
 
-PORTION_MAX: Final = 64
-"""`Held.add` searches so many values at once. Each step of a search stops all threads, and a value may have many parts."""
-
 _SEARCHED_MAX: Final = 16
 """The search for cycles ends when it has seen this many objects for each value."""
 
 _IN_ONE_PLACE: Final = max(map(getrefcount, [object()])) + 1
 """The count of a value that only one container and the list of the caller refer to."""
+
+_STEP_MAX: Final = 64
+"""The search takes so many values at once. No other thread runs during a step, and a value may have many parts."""
+
+_IN_ONE_STEP: Final = _IN_ONE_PLACE + 1
+"""The list of a step refers to its values too."""
 
 
 class Held:
@@ -41,41 +44,44 @@ class Held:
         self._limit = UNCHECKED_MAX
 
     def add(self, values: list[object]) -> None:
-        """Keep what the program refers to. This may empty the list.
-
-        The caller has each of the values in one container besides this list.
-        """
+        """Keep what the program refers to. The caller has each of the values in one container besides this list."""
         if not values or (self._is_flat and max(map(getrefcount, values)) <= _IN_ONE_PLACE):
             return
         if len(self.values) > self._limit:
             if len(self.current()) > self._limit // 2:
                 self._forget_cycles()
             self._limit = 2 * len(self.values) + UNCHECKED_MAX
-        while values:
-            portion = values[-PORTION_MAX:]
-            del values[-PORTION_MAX:]  # A second list would count as a reference of the program.
-            portion[:] = compress(portion, map(self._may_change, map(type, portion)))
-            self.values.update(_by_id(self._referenced(portion)))
+        values[:] = self._changing(values)
+        self.values.update(_by_id(self._referenced(values)))
 
     def current(self) -> list[object]:
         """Forget the values that the program has dropped, and return the others."""
         before = list(self.values.values())
         self.values.update(found := _by_id(self._referenced(before)))
-        for key in set(map(id, before)).difference(found):
-            self.values.pop(key, None)
+        for key in map(id, before):
+            if key not in found:
+                self.values.pop(key, None)
         return list(found.values())
 
     def _referenced(self, values: list[object]) -> list[object]:
         """The values, and those inside them, that have a further reference. A cycle has one, so the search ends there."""
         found: list[object] = []
-        while values:
-            counts = list(map(getrefcount, values))
-            if max(counts) > _IN_ONE_PLACE:
-                found += compress(values, is_held := [count > _IN_ONE_PLACE for count in counts])
-                values = [] if self._is_flat else list(compress(values, map(not_, is_held)))
-            values = [] if self._is_flat else get_referents(*values)
-            values = list(compress(values, map(self._may_change, map(type, values))))
+        waiting = [values]
+        while waiting:
+            level = waiting.pop()
+            for start in range(0, len(level), _STEP_MAX):
+                step = level[start : start + _STEP_MAX]
+                counts = list(map(getrefcount, step))
+                if max(counts) > _IN_ONE_STEP:
+                    is_held = [count > _IN_ONE_STEP for count in counts]
+                    found += compress(step, is_held)
+                    step = list(compress(step, map(not_, is_held)))
+                if not self._is_flat:
+                    waiting.append(self._changing(get_referents(*step)))
         return found
+
+    def _changing(self, values: list[object]) -> list[object]:
+        return list(compress(values, map(self._may_change, map(type, values))))
 
     def _forget_cycles(self) -> None:
         """Forget the values that only refer to each other, as after a query that has linked its records.
