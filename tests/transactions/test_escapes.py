@@ -261,6 +261,28 @@ def test_dropped_records_are_freed_also_in_a_cycle(link):
     assert len(held.values) < 2 * UNCHECKED_MAX
 
 
+@pytest.mark.parametrize("part_of", [lambda item: item.tags, lambda item: item.tags["a"]])
+def test_kept_part_of_a_dropped_cycle_is_still_held(part_of):
+    held, kept = Held(frozenset({Item, dict, list})), []
+    for number in range(5 * UNCHECKED_MAX):
+        values = [item := Item()]
+        item.link = item
+        if number % 100 == 0:
+            kept.append(part_of(item))
+        held.add(values.copy())
+    watched = Watched("Shop.stock", frozenset({Item, dict, list}), held.current())
+    assert set(map(id, kept)) <= watched.ids
+    assert len(held.values) < 2 * UNCHECKED_MAX
+
+
+def test_many_kept_rows_are_compared_in_short_steps():
+    rows = [Item() for _ in range(1_001)]
+    watched = Watched("Shop.stock", frozenset({Item, dict, list}), rows)
+    rows[-1].tags["a"].append(1)
+    assert list(watched.changed()) == [([1], [])]
+    assert max(len(values) for values, _, _ in watched._before) <= 100
+
+
 def test_kept_parts_of_many_rows_are_found_in_short_steps(monkeypatch):
     """No other thread runs during one step, so a step over all rows could cause an election."""
     step_sizes = []
@@ -275,6 +297,7 @@ def test_kept_parts_of_many_rows_are_found_in_short_steps(monkeypatch):
     held = Held(frozenset({Item, dict, list}))
     held.add(rows.copy())
     assert held.values.keys() == set(map(id, kept))
+    held.add(rows.copy())  # Now it has enough values to search for cycles.
     rows.clear()
     assert set(map(id, held.current())) == set(map(id, kept))
     kept.clear()

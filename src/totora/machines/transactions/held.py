@@ -5,10 +5,10 @@ Weak references cannot do this, because lists, dictionaries and classes with slo
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, deque
 from collections.abc import Iterator
 from gc import get_referents, is_tracked
-from itertools import compress, filterfalse
+from itertools import chain, compress, filterfalse
 from operator import not_
 from sys import getrefcount
 from types import ModuleType
@@ -24,7 +24,7 @@ _IN_ONE_PLACE: Final = max(map(getrefcount, [object()])) + 1
 """The count of a value that only one container and the list of the caller refer to."""
 
 _STEP_MAX: Final = 64
-"""The search takes so many values at once. No other thread runs during a step, and a value may have many parts."""
+"""A search takes so many values at once. No other thread runs during a step, and a value may have many parts."""
 
 _IN_ONE_STEP: Final = _IN_ONE_PLACE + 1
 """The list of a step refers to its values too."""
@@ -64,18 +64,19 @@ class Held:
         return list(found.values())
 
     def _referenced(self, values: list[object]) -> list[object]:
-        """The values, and those inside them, that have a further reference. A cycle has one, so the search ends there."""
+        """The values, and those inside them, that have a further reference. A cycle has one, so the search ends there.
+
+        Those of equal depth keep their order, which `Scanned.noting` needs.
+        """
         found: list[object] = []
-        waiting = [values]
+        waiting = deque([values])
         while waiting:
-            level = waiting.pop()
-            for start in range(0, len(level), _STEP_MAX):
-                step = level[start : start + _STEP_MAX]
+            for step in in_steps(waiting.popleft()):
                 counts = list(map(getrefcount, step))
                 if max(counts) > _IN_ONE_STEP:
                     is_held = [count > _IN_ONE_STEP for count in counts]
                     found += compress(step, is_held)
-                    step = list(compress(step, map(not_, is_held)))
+                    step[:] = compress(step, map(not_, is_held))
                 if not self._is_flat:
                     waiting.append(self._changing(get_referents(*step)))
         return found
@@ -93,17 +94,38 @@ class Held:
         while level and len(group) < _SEARCHED_MAX * len(own):
             level = [
                 group.setdefault(id(each), each)
-                for each in filter(is_tracked, get_referents(*level))
+                for each in filter(is_tracked, _referents(level))
                 if id(each) not in group and not issubclass(type(each), (type, ModuleType))
             ]
         level = list(group.values())
-        inner = Counter([*own, *map(id, get_referents(*level))])
+        inner = Counter(own)
+        inner.update(filter(group.__contains__, map(id, _referents(level))))
         counts = zip(group, map(getrefcount, level), strict=True)
         reached = {key for key, count in counts if count > _IN_ONE_PLACE + inner[key]}
         while level := list(map(group.pop, reached)):
-            reached = group.keys() & map(id, get_referents(*level))
-        for key in own.intersection(group):
+            reached = group.keys() & map(id, _referents(level))
+        dropped = own.intersection(group)
+        # The program may keep a part of a cycle, inside which no search has looked yet.
+        self.values.update(_by_id(self._referenced(self._other_parts(dropped, group))))
+        for key in dropped:
             self.values.pop(key, None)
+
+    def _other_parts(self, dropped: set[int], garbage: dict[int, object]) -> list[object]:
+        """The outermost parts of the dropped values that are not known to be garbage.
+
+        garbage: these values, and the objects that only they refer to.
+        """
+        seen = set(dropped)
+        waiting = [garbage[key] for key in dropped]
+        others: list[object] = []
+        while waiting:
+            for part in self._changing(get_referents(waiting.pop())):
+                if id(part) not in garbage:
+                    others.append(part)
+                elif id(part) not in seen:
+                    seen.add(id(part))
+                    waiting.append(part)
+        return others
 
 
 class Scanned(Held):
@@ -130,6 +152,14 @@ class Scanned(Held):
         self.noted.extend(left := list(self.values.values()))
         self.values.clear()
         return len(left) < latest
+
+
+def in_steps(values: list[object]) -> Iterator[list[object]]:
+    return (values[start : start + _STEP_MAX] for start in range(0, len(values), _STEP_MAX))
+
+
+def _referents(values: list[object]) -> Iterator[object]:
+    return chain.from_iterable(get_referents(*step) for step in in_steps(values))
 
 
 def _by_id(values: list[object]) -> dict[int, object]:

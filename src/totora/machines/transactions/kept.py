@@ -10,14 +10,14 @@ from __future__ import annotations
 
 import warnings
 from collections.abc import Collection, Iterable, Iterator, Sequence
-from itertools import accumulate, chain
+from itertools import accumulate, chain, compress
 from operator import is_not
 from typing import Any, Final
 
 from ...errors import ConfigurationError
 from ...schema.type_info import fields_of, set_field
 from .draft import Draft
-from .held import Held
+from .held import Held, in_steps
 from .running import HERE
 
 CHEAP_MAX: Final = 2_000
@@ -71,10 +71,10 @@ class Watched:
             self.ids.update(new)
             values = []
             for kind in kinds:
-                if same := [each for each in new.values() if type(each) is kind]:
+                for same in in_steps([each for each in new.values() if type(each) is kind]):
                     counts, parts = _parts(same)
                     self._before.append((same, counts, parts))
-                    values += parts
+                    values += compress(parts, map(changing.__contains__, map(type, parts)))
 
     def changed(self) -> Iterator[tuple[Any, list[Any]]]:
         """The values that have other parts now, each with its former ones."""
