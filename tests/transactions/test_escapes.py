@@ -275,6 +275,27 @@ def test_kept_part_of_a_dropped_cycle_is_still_held(part_of):
     assert len(held.values) < 2 * UNCHECKED_MAX
 
 
+def test_private_attribute_of_a_dropped_cycle_is_no_part():
+    held, statistics = Held(frozenset({Item, dict, list})), {}
+    for _ in range(5 * UNCHECKED_MAX):
+        values = [item := Item()]
+        item._link = item
+        item._statistics = statistics
+        held.add(values.copy())
+    assert id(statistics) not in held.values
+
+
+def test_long_scan_frees_cycles_also_if_its_query_keeps_their_parts():
+    scanned, kept = Scanned(frozenset({Item, dict, list}), is_flat=False), []
+    most_items = 0
+    for start in range(0, 10_000, 100):
+        for item in scanned.noting(map(Item, range(start, start + 100))):
+            item.link = item
+            kept.append(item.tags)
+        most_items = max(most_items, sum(type(each) is Item for each in scanned.noted))
+    assert most_items < 6_000
+
+
 def test_many_kept_rows_are_compared_in_short_steps():
     rows = [Item() for _ in range(1_001)]
     watched = Watched("Shop.stock", frozenset({Item, dict, list}), rows)
@@ -296,7 +317,7 @@ def test_kept_parts_of_many_rows_are_found_in_short_steps(monkeypatch):
     kept = [*rows[::7], *(row.tags["a"] for row in rows[1::7])]
     held = Held(frozenset({Item, dict, list}))
     held.add(rows.copy())
-    assert held.values.keys() == set(map(id, kept))
+    assert list(held.values) == list(map(id, kept))  # `Scanned.noting` relies on this order.
     held.add(rows.copy())  # Now it has enough values to search for cycles.
     rows.clear()
     assert set(map(id, held.current())) == set(map(id, kept))

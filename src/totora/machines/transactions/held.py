@@ -14,6 +14,8 @@ from sys import getrefcount
 from types import ModuleType
 from typing import Final
 
+from ...schema.type_info import fields_of
+
 UNCHECKED_MAX: Final = 256
 """Dropped values are freed when there are this many values more than twice those that the program had the last time."""
 
@@ -84,10 +86,11 @@ class Held:
     def _changing(self, values: list[object]) -> list[object]:
         return list(compress(values, map(self._may_change, map(type, values))))
 
-    def _forget_cycles(self) -> None:
+    def _forget_cycles(self) -> bool:
         """Forget the values that only refer to each other, as after a query that has linked its records.
 
         Like Python's collector, this subtracts the references within a group of objects from their counts.
+        Returns whether it has forgotten any.
         """
         group = self.values.copy()
         own, level = set(group), list(group.values())
@@ -109,6 +112,7 @@ class Held:
         self.values.update(_by_id(self._referenced(self._other_parts(dropped, group))))
         for key in dropped:
             self.values.pop(key, None)
+        return bool(dropped)
 
     def _other_parts(self, dropped: set[int], garbage: dict[int, object]) -> list[object]:
         """The outermost parts of the dropped values that are not known to be garbage.
@@ -119,7 +123,7 @@ class Held:
         waiting = [garbage[key] for key in dropped]
         others: list[object] = []
         while waiting:
-            for part in self._changing(get_referents(waiting.pop())):
+            for part in self._changing(_stored_parts(waiting.pop())):
                 if id(part) not in garbage:
                     others.append(part)
                 elif id(part) not in seen:
@@ -148,10 +152,10 @@ class Scanned(Held):
     def _drop_cycles(self, latest: int) -> bool:
         self.values.update(_by_id(self.noted[-latest:]))
         del self.noted[-latest:]
-        self._forget_cycles()
-        self.noted.extend(left := list(self.values.values()))
+        has_dropped = self._forget_cycles()
+        self.noted.extend(self.values.values())
         self.values.clear()
-        return len(left) < latest
+        return has_dropped
 
 
 def in_steps(values: list[object]) -> Iterator[list[object]]:
@@ -160,6 +164,12 @@ def in_steps(values: list[object]) -> Iterator[list[object]]:
 
 def _referents(values: list[object]) -> Iterator[object]:
     return chain.from_iterable(get_referents(*step) for step in in_steps(values))
+
+
+def _stored_parts(value: object) -> list[object]:
+    """Only the fields of a record count, because its other attributes may be the program's own objects."""
+    names = fields_of(type(value))
+    return [getattr(value, name, None) for name in names] if names else get_referents(value)
 
 
 def _by_id(values: list[object]) -> dict[int, object]:
