@@ -15,6 +15,7 @@ from typing import Final
 
 import msgspec
 
+from ..class_names import encoded_as
 from ..config import check_member
 from ..errors import ConfigurationError, ProtocolError
 from ..types import Address, NodeId, Number, format_address
@@ -42,6 +43,7 @@ class Member(msgspec.Struct, frozen=True, array_like=True):
         return self.host, self.port
 
 
+@encoded_as("totora.core.configuration:Wanted")
 class Wanted(msgspec.Struct, frozen=True, array_like=True):
     """The requested state of a member.
 
@@ -61,6 +63,7 @@ class Wanted(msgspec.Struct, frozen=True, array_like=True):
         return self.voter is not False
 
 
+@encoded_as("totora.core.configuration:Change")
 class Change(msgspec.Struct, frozen=True, array_like=True):
     """A requested membership change: members to add, move, promote or demote, and members to remove, all in one step.
 

@@ -13,6 +13,8 @@ from heapq import merge
 from itertools import islice
 from typing import Any, Final, ParamSpec, TypeAlias, TypeVar
 
+from ..class_names import encoded_as
+
 P = ParamSpec("P")
 T = TypeVar("T")
 
@@ -22,6 +24,7 @@ STEP_ITEMS: Final = 256
 """A step ends when it has handled this many items. An item may take up to about 20 us."""
 
 
+@encoded_as("totora.machines.store.steps:Unfinished", "totora.machines.steps:Unfinished")
 class Unfinished(Exception):
     """Raised in place of a result if the work needs more steps. last: what they have yielded last, such as a `Task`."""
 

@@ -22,6 +22,8 @@ class Batteries:
     barriers: barriers by name.
     """
 
+    __totora_wraps_objects__ = True
+
     def __init__(self) -> None:
         self.kv: Final = Dict(str, "kv")
         self.locks: Final = Locks("locks")

@@ -9,6 +9,7 @@ from typing import Final
 
 import msgspec
 
+from ..class_names import encoded_as
 from .conflicts import Conflict, Missing
 from .defaults import are_equal, format_default
 from .record_pairs import RecordPair, field_pairs, new_fields
@@ -37,6 +38,11 @@ class Use(enum.Enum):
     """
 
 
+@encoded_as(
+    "totora.schema.compatibility:Difference",
+    "totora.wire.types.compatibility:Difference",
+    "totora.wire.schema:Difference",
+)
 class Difference(Exception):
     """A change that stored values do not allow.
 

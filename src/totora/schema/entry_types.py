@@ -16,6 +16,7 @@ from typing import Annotated, Any, Final, TypeAlias
 
 import msgspec
 
+from ..class_names import FIXED_NAMES
 from ..core.version_numbers import includes, is_undecided, library_of, program_of
 from ..errors import ConfigurationError
 from ..types import Number
@@ -450,5 +451,16 @@ _PLAIN: Final = frozenset((plain_types(str).fingerprint, plain_types(bytes).fing
 @once_per_type
 def json_schema_digest(entry_type: Any) -> bytes:
     """Compute `EntryTypes.fingerprint`. Raises TypeError for types without a JSON schema."""
-    schema = schema_of(entry_type) if has_models(entry_type) else msgspec.json.schema(entry_type)
+    schema = schema_of(entry_type) if has_models(entry_type) else _json_schema(entry_type)
     return hashlib.sha256(b"msgpack " + msgspec.json.encode(schema, order="deterministic")).digest()[:16]
+
+
+def _json_schema(entry_type: Any) -> object:
+    """If two classes have the same name, msgspec adds their modules. For a class of totora, that must be the released one."""
+    schema = msgspec.json.schema(entry_type)
+    for path, name in FIXED_NAMES.copy().items():
+        current, released = path.replace(":", "."), name.replace(":", ".")
+        if current in schema.get("$defs", ()):
+            text = msgspec.json.encode(schema).decode()
+            schema = msgspec.json.decode(text.replace(f'{current}"', f'{released}"'))
+    return schema

@@ -15,6 +15,7 @@ from uuid import UUID
 import msgspec
 from msgspec.structs import replace
 
+from ..class_names import encoded_as
 from .compatibility import SchemaComparison, Use
 from .defaults import are_equal
 from .models import UNSET_KEY
@@ -39,6 +40,7 @@ _PARSED: Final[dict[str, Any]] = {
 _COLLECTIONS: Final = ("list", "set", "tuple", "dict")
 
 
+@encoded_as("totora.schema.fitting:Unfit")
 class Unfit(Exception):
     """The other program would lose a part of the value, or could not read it. path: that part, such as ".order.note"."""
 

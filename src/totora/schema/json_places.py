@@ -16,6 +16,7 @@ import msgspec
 from msgspec import UNSET
 from msgspec import inspect as mi
 
+from ..class_names import encoded_as
 from .defaults import default_of, is_constant
 from .evolution import evolution_of
 from .field_types import as_text, field_type
@@ -59,6 +60,7 @@ class Purpose(Enum):
     COMPARED = auto()
 
 
+@encoded_as("totora.schema.json_places:Invalid")
 class Invalid(Exception):
     def __init__(self, why: str, path: str) -> None:
         self.why, self.path = why, path

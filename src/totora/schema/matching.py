@@ -9,6 +9,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
+from ..class_names import encoded_as
 from ..core.version_numbers import PROGRAM_VERSION_MAX
 from .defaults import COMPUTED
 from .fitting import Fitting, Unfit, has_default
@@ -21,6 +22,7 @@ _UNTYPED: Final = frozenset(("any", "custom"))
 _SEQUENCES: Final = frozenset(("list", "set", "tuple"))
 
 
+@encoded_as("totora.schema.matching:Mismatch")
 class Mismatch(Exception):
     """The reader would ignore or misplace a part of a value. The text names that part."""
 

@@ -12,6 +12,7 @@ from functools import lru_cache, partial
 from itertools import product
 from typing import Any, Final, NamedTuple, TypeAlias
 
+from ..class_names import encoded_as
 from .copies import copied
 from .field_types import as_text
 from .models import encode, is_model, pydantic_version, restored
@@ -22,6 +23,7 @@ _Path: TypeAlias = tuple[str | int, ...]
 _STORED_FORM: Final = "but validators get each value as it is stored: let the field accept that too, or make the call from Python"
 
 
+@encoded_as("totora.schema.model_validation:_Overlap")
 class _Overlap(Exception):
     """Under their aliases, the values of a model would reach other fields too."""
 

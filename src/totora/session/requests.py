@@ -7,6 +7,7 @@ from typing import Final, Generic, NamedTuple, NoReturn, TypeAlias, TypeVar
 
 import msgspec
 
+from ..class_names import encoded_as
 from ..config import SECONDS_MAX
 from ..errors import InvalidRequest, RaftError
 from ..types import NUMBER_MAX, Entry, LogIndex, Term
@@ -22,6 +23,7 @@ def check_numbers(**fields: object) -> None:
             raise InvalidRequest(f"{name} is a whole number, at least 0 and below 2**63, not {value!r}")
 
 
+@encoded_as("totora.session.requests:IndexRange")
 class IndexRange(msgspec.Struct, frozen=True):
     """A linearizable read of the entries from `start_index` to `end_index`, both included.
 
@@ -45,6 +47,7 @@ class IndexRange(msgspec.Struct, frozen=True):
             )
 
 
+@encoded_as("totora.session.requests:Stale")
 class Stale(msgspec.Struct, frozen=True):
     """A read that may be up to `max_age_s` seconds old.
 
@@ -64,6 +67,7 @@ class Stale(msgspec.Struct, frozen=True):
             )
 
 
+@encoded_as("totora.session.requests:Leased")
 class Leased(msgspec.Struct, frozen=True):
     """A read that is linearizable while clocks are accurate: a leader with a lease answers without a round trip (thesis 6.4.1).
 
@@ -105,6 +109,7 @@ def level_of(read: object) -> Level:
             )
 
 
+@encoded_as("totora.session.requests:AppendRequest")
 class AppendRequest(msgspec.Struct, Generic[T], frozen=True):
     """Append these entries, all or none.
 
@@ -149,6 +154,7 @@ def append_request(
     return AppendRequest(entries, prev_log_index, prev_log_term)
 
 
+@encoded_as("totora.session.requests:Ok")
 class Ok(msgspec.Struct, Generic[V], frozen=True):
     """The result of a request that succeeded."""
 
@@ -158,6 +164,7 @@ class Ok(msgspec.Struct, Generic[V], frozen=True):
         return self.value
 
 
+@encoded_as("totora.session.requests:Err")
 class Err(msgspec.Struct, frozen=True):
     """The error of a request. `str(error)` is a sentence for users."""
 

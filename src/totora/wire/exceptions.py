@@ -17,6 +17,7 @@ from typing import Any, Final, get_type_hints
 
 import msgspec
 
+from ..class_names import class_encoded_as, encoded_as, encoded_name
 from ..errors import RemoteError, describe_error
 from ..schema.decoding import decoder_of
 from ..schema.models import encode
@@ -101,6 +102,7 @@ def _add_traceback(raised: Raised, error: Exception) -> None:
             return
 
 
+@encoded_as("totora.wire.exceptions:RemoteTraceback")
 class RemoteTraceback(Exception):
     """The `__cause__` of a recreated exception, which shows where it was raised."""
 
@@ -133,7 +135,7 @@ def encode_exception(position: int, error: Exception, *, is_nested: bool = False
 def _name_of(kind: type) -> str:
     if kind is getattr(sys.modules.get("pydantic_core"), "ValidationError", None):
         return _PYDANTIC_ERROR
-    return f"{kind.__module__}:{kind.__qualname__}"
+    return encoded_name(kind)
 
 
 def _typed(error: Any, *, is_encoded: bool, is_nested: bool) -> bytes | None:
@@ -227,7 +229,7 @@ def place_in(stack: Iterable[tuple[FrameType, int]]) -> str:
     found: list[tuple[FrameType, int]] = []
     for frame, line in stack:
         module = _module_of(frame)
-        if module.startswith("totora.aio.server."):  # The frames beyond it belong to the event loop.
+        if "__totora_calls_user__" in frame.f_globals:  # The frames beyond it belong to the event loop.
             break
         if not is_standard(frame) and not module.startswith("totora."):
             found.append((frame, line))
@@ -309,6 +311,8 @@ def _class_of(name: str, packages: frozenset[str], base: type = object) -> type 
 
 def _imported(name: str) -> type | None:
     """Find a class without `getattr`, with which lazy modules would import something."""
+    if (fixed := class_encoded_as(name)) is not None:
+        return fixed
     module, _, path = ("pydantic_core:ValidationError" if name == _PYDANTIC_ERROR else name).partition(":")
     found: Any = sys.modules.get(module)
     try:

@@ -8,6 +8,7 @@ from collections.abc import Awaitable, Callable, Iterable, Sequence
 from dataclasses import dataclass
 from typing import Any, Final, TypeAlias
 
+from ...class_names import encoded_as
 from ...config import check_member
 from ...core.configuration import MEMBERS_MAX
 from ...errors import ConfigurationError
@@ -25,6 +26,7 @@ async def _system_resolver(name: Address) -> Sequence[Address]:
     return [(str(sockaddr[0]), int(sockaddr[1])) for *_, sockaddr in found]
 
 
+@encoded_as("totora.aio.api.discovery_names:Discovery")
 @dataclass(frozen=True)
 class Discovery:
     """Finds the other nodes by DNS names. Pass it to `Node` instead of `nodes`.

@@ -10,6 +10,7 @@ from functools import partial
 from os import PathLike, fspath
 from typing import Any, Final, NoReturn, TypeAlias
 
+from ...class_names import encoded_as
 from ...errors import ConfigurationError
 from .certificate_fields import Certificate, certificates_in
 from .log_messages import log_event
@@ -22,6 +23,7 @@ CHAIN_BYTES_MAX: Final = 1 << 20
 _CHAIN: Final = "_totora_chain"
 
 
+@encoded_as("totora.aio.system.tls:TlsFailed", "totora.aio.tls:TlsFailed")
 class TlsFailed(ConnectionError):
     """The TLS handshake with `peer` failed. `str()` says why, and what to do."""
 

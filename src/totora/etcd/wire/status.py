@@ -5,6 +5,8 @@ from __future__ import annotations
 from enum import IntEnum
 from typing import Final
 
+from ...class_names import encoded_as
+
 
 class Code(IntEnum):
     """Status codes of gRPC (https://grpc.io/docs/guides/status-codes)."""
@@ -50,6 +52,7 @@ HTTP_STATUS: Final[dict[int, int]] = {
 """The status of an HTTP response by the status code of gRPC."""
 
 
+@encoded_as("totora.etcd.wire.status:EtcdError")
 class EtcdError(Exception):
     """An error of etcd's API. code: its status code (`Code`). text: its text, as etcd sends it."""
 

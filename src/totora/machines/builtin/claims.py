@@ -21,6 +21,8 @@ class Claims(Replicated):
     is_used: whether a command has changed the queue. From then on the log requires `Rule.CLAIMS`.
     """
 
+    __totora_builtin__ = True
+
     unclaimed: Backlog[int, None]
     is_used: bool
 

@@ -14,6 +14,8 @@ from .queues import Job
 class Delays(Replicated):
     """The commands for the delayed jobs of one queue. Each sets its timer first, because that may fail."""
 
+    __totora_builtin__ = True
+
     def __init__(self, letters: DeadLetters, name: str | None = None) -> None:
         self.letters, self.queue = letters, letters.queue
         super().__init__(name)

@@ -29,6 +29,8 @@ class Endings(Replicated):
     is_used: whether the queue has depended on this object. From then on the log requires `Rule.LIMITED_RETURNS`.
     """
 
+    __totora_builtin__ = True
+
     returns: Backlog[int, int]
     last_leases: Backlog[int, int]
     errors: Backlog[int, tuple[str, int]]

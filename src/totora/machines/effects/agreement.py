@@ -11,6 +11,7 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
+from ...class_names import encoded_as
 from ...core.version_numbers import program_of
 from ...errors import InvalidRequest, VersionTooNew
 from ...schema.catalog import VALUES
@@ -36,6 +37,7 @@ EARLIER_MAX: Final = 16
 """See `Agreed.earlier`. The latest ones are kept."""
 
 
+@encoded_as("totora.machines.effects.agreement:_NotAgreed")
 class _NotAgreed(Exception):
     """The value needs a later type than the agreed one."""
 

@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
+from ...class_names import encoded_as
 from ...errors import InvalidRequest, VersionTooNew
 from ...schema.interface import CallMatch
 from ...schema.matching import Mismatch
 from ...schema.models import encode
 
 
+@encoded_as("totora.machines.effects.callers:CallerRefused")
 class CallerRefused(InvalidRequest):
     """Another release could make the same call, so its idempotency key stays unused."""
 
 
+@encoded_as("totora.machines.effects.callers:LeaderRefused")
 class LeaderRefused(VersionTooNew):
     """The call could lose a field that the leader lacks, so a timer waits for another release."""
 

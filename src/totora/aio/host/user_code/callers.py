@@ -6,11 +6,8 @@ import sys
 from types import FrameType
 from typing import Final
 
-_REPLACEMENTS: Final = f"{__package__}.every_node.interception"
-TRANSPARENT: Final = frozenset(
-    ("random", "secrets", "uuid", "datetime", "_strptime", "tempfile", _REPLACEMENTS)
-)
-"""Modules that return times or random numbers to their callers."""
+TRANSPARENT: Final = frozenset(("random", "secrets", "uuid", "datetime", "_strptime", "tempfile"))
+"""Modules that return times or random numbers to their callers. One of totora sets `__totora_transparent__`."""
 
 TOOLS: Final = frozenset(
     (
@@ -48,4 +45,5 @@ def caller_of(frame: FrameType | None) -> FrameType | None:
 def _passes_on(frame: FrameType) -> bool:
     code = frame.f_code
     is_generated = code.co_name == "__init__" and code.co_filename.startswith("<")  # As for a dataclass.
-    return is_generated or frame.f_globals.get("__name__") in TRANSPARENT
+    names = frame.f_globals
+    return is_generated or names.get("__name__") in TRANSPARENT or "__totora_transparent__" in names

@@ -11,9 +11,11 @@ from operator import attrgetter
 from types import FunctionType
 from typing import Any, Final
 
+from ....class_names import encoded_as
 from .references import module_of
 
 
+@encoded_as("totora.aio.host.user_code.core_schemas:Unproven")
 class Unproven(Exception):
     """It is not known what this code or value does, so it may loop or wait."""
 

@@ -57,7 +57,7 @@ def _is_plain(value: Any) -> bool:
     kind: type = type(value)
     if issubclass(kind, Replicated):
         return not kind.__totora_transactional__
-    return kind.__module__.startswith("totora.objects.") and hasattr(kind, "replicated")
+    return any("__totora_wraps_objects__" in vars(base) for base in kind.__mro__)
 
 
 def _used_by(function: FunctionType, names: set[str], is_own: Callable[[str], bool]) -> Iterator[object]:

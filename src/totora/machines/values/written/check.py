@@ -12,6 +12,7 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
+from ....class_names import encoded_as
 from ....errors import LocalFailure
 from ....schema.decoding import decoder_of
 from ....schema.depth import DEPTH_MAX, is_too_deep
@@ -49,6 +50,11 @@ class Checks(Enum):
     """For the rows with which an object begins. They are needed under all rules, so either check may accept them."""
 
 
+@encoded_as(
+    "totora.machines.values.written.check:Unstorable",
+    "totora.machines.tables.codec:Unstorable",
+    "totora.machines.written.check:Unstorable",
+)
 class Unstorable(Exception):
     """A value would not be read back as it is."""
 

@@ -29,6 +29,8 @@ from typing import Any, Final, NamedTuple, TypeAlias
 from .....schema.models import is_model
 from ..callers import EXEMPT
 
+__totora_transparent__ = True  # `caller_of` skips the frames of the replacements.
+
 CLOCKS: Final = (
     "time", "time_ns", "monotonic", "monotonic_ns", "perf_counter", "perf_counter_ns", "process_time", "process_time_ns",
     "thread_time", "thread_time_ns", "clock_gettime", "clock_gettime_ns",
