@@ -5,6 +5,7 @@ The application and the script that reads its state are those that wrote the dat
 
 import io
 import json
+import shutil
 import sys
 from contextlib import contextmanager, redirect_stdout
 from importlib.util import module_from_spec, spec_from_file_location
@@ -103,3 +104,19 @@ def test_catalog_keeps_what_a_rollback_has_hidden(release, hold, released, tmp_p
                     assert status.upgrade.rules_in_force == RULES_OF[release]
                 if version == "second":
                     printed_by(writer["USE"], "cancel")  # It fails unless the repeating timer exists.
+
+
+@pytest.mark.parametrize("release", since("0e73440"))
+def test_sqlite_machine_has_its_rows_and_continues(release, released, tmp_path):
+    """The data has a migration, a snapshot and later entries. Without its database, a node rebuilds it from those."""
+    program = definitions(released / "write_sqlite.py", "sqlite")["RELEASES"]["second"]
+    classes = {"__name__": "__main__"}
+    exec(program[: program.index("nodes, step, word =")], classes)  # noqa: S102 - a released program
+    site = Site(tmp_path, release, "sqlite")
+    shutil.copytree(tmp_path / "stopped", tmp_path / "rebuilt", ignore=shutil.ignore_patterns("machine"))
+    listed = f"1={format_address(site.nodes[1])}"
+    for directory in (*DIRECTORIES, "rebuilt"):
+        with Node(1, site.nodes, machine=classes["Library"](), data_dir=tmp_path / directory) as node:
+            seen = [printed_by(program, listed, step, "later") for step in ("show", "add")]
+            assert seen == site.expected, directory
+            assert node.status().diverged is None

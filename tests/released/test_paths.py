@@ -1,0 +1,50 @@
+"""Tests that every import path which the manual or an example of a release has shown still works."""
+
+from pkgutil import resolve_name
+
+import pytest
+
+from tests.released.paths import shown_in
+from tests.released.release import HERE, RELEASES, python
+
+
+def works(path):
+    module, _, name = path.partition(":")
+    try:
+        if name:  # As in `from module import name`, the name may be that of a submodule.
+            getattr(__import__(module, fromlist=[name]), name)
+        else:
+            resolve_name(path)
+    except (ImportError, AttributeError):
+        return False
+    return True
+
+
+def test_shown_import_paths_work():
+    """One case covers all releases, so that CI leaves none of them out."""
+    shown = [(HERE / release / "paths.txt").read_text().split() for release in RELEASES]
+    assert all("totora:Node" in paths for paths in shown)
+    assert sorted({path for paths in shown for path in paths if not works(path)}) == []
+
+
+def test_broken_path_is_detected():
+    page = """
+        from totora import (
+            Node as Member,  # a comment
+            Gone,
+        )
+        Use `totora.sim.Cluster` or `totora.gone.Cluster`, as upgrading-totora.md says.
+    """
+    assert {path: works(path) for path in shown_in(page)} == {
+        "totora:Node": True,
+        "totora:Gone": False,
+        "totora.sim.Cluster": True,
+        "totora.gone.Cluster": False,
+    }
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("module", ["totora", "totora.testing.maelstrom", "totora.testing.maelstrom_harness"])
+def test_shown_modules_run(module, tmp_path):
+    """The manual has shown them with `python -m`, for which it is not enough that they can be imported."""
+    assert "usage:" in python("-m", module, "--help", cwd=tmp_path).lower()
