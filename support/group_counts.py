@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 
 from support.counts import LAYERS, SEGMENT_BYTES, Profiler
 from totora import Client, Settings, Table, Transactional, command
-from totora.machines.objects import Objects
+from totora.classes.objects import Objects
 from totora.sim.env.gate import Gate
 from totora.sim.world import Host, World
 

@@ -29,7 +29,7 @@ TIMEOUTS: Final[dict[str, Any]] = {
 def extend_for_nodes() -> None:
     """Change the defaults of all nodes and clients of this process."""
     import_module("totora.config").Settings.__init__.__kwdefaults__.update(TIMEOUTS)
-    _replace("totora.aio.server.health.delays", "SLOW_NS", int(REQUEST_S * 1e9))
+    _replace("totora.raft.node.health.delays", "SLOW_NS", int(REQUEST_S * 1e9))
 
 
 def _extend_for_command(name: str) -> None:

@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 
 from totora import Entry
-from totora.aio.api.ranges import entries_of
-from totora.aio.system.disk import RealDisk
-from totora.storage.frozen import frozen
-from totora.wire.entries import EntryCodec
+from totora.raft.api.ranges import entries_of
+from totora.raft.storage.frozen import frozen
+from totora.raft.system.disk import RealDisk
+from totora.raft.wire.entries import EntryCodec
 
 __all__ = ["events", "read_log"]
 

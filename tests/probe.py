@@ -10,15 +10,15 @@ from dataclasses import dataclass
 from typing import Any, TypeAlias
 
 from totora import Node, Settings
-from totora.aio.api.commits import Watchers
-from totora.aio.server.apply.applier import Applier
-from totora.aio.server.peers import Peers
-from totora.aio.server.replica.replica import Replica
-from totora.aio.server.replica.snapshots import Snapshots
-from totora.aio.server.runtime import Runtime
-from totora.core.raft import Raft
-from totora.session.engine import Engine
-from totora.wire.entries import EntryCodec
+from totora.raft.api.commits import Watchers
+from totora.raft.core.raft import Raft
+from totora.raft.node.peers import Peers
+from totora.raft.node.runtime import Runtime
+from totora.raft.session.engine import Engine
+from totora.raft.state.apply.applier import Applier
+from totora.raft.state.replica.replica import Replica
+from totora.raft.state.replica.snapshots import Snapshots
+from totora.raft.wire.entries import EntryCodec
 
 AnyNode: TypeAlias = Node[Any, Any, Any, Any]
 

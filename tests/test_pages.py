@@ -201,7 +201,7 @@ def test_reference_explains_every_setting() -> None:
 
 
 def test_reference_explains_every_log_event_and_its_fields() -> None:
-    from totora.aio.system.log_messages import EVENTS
+    from totora.raft.system.log_messages import EVENTS
 
     rows = [
         row

@@ -15,7 +15,7 @@ from typing import Final
 import pytest
 
 import totora
-import totora.core
+import totora.raft.core
 
 ROOT: Final = Path(__file__).parents[1]
 BINARY: Final = {".gif", ".ico", ".png", ".woff2"}
@@ -148,8 +148,8 @@ def test_figure_2_references_exist() -> None:
     assert len(rows) > 25
     for rule, functions, tests in rows:
         for name in NAME.findall(functions):
-            thing: object = totora.core
-            importlib.import_module(f"totora.core.{name.split('.')[0]}")
+            thing: object = totora.raft.core
+            importlib.import_module(f"totora.raft.core.{name.split('.')[0]}")
             for part in name.split("."):
                 thing = getattr(thing, part, None)
             assert callable(thing), f"{rule.strip()}: no function {name}"

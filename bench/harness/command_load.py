@@ -47,7 +47,7 @@ class Shop(Replicated):
 def _extend_periods() -> None:
     """Under Valgrind a run takes minutes. It must not get more periodic work or shorter slices for that."""
     for name, module in list(sys.modules.items()):
-        for period in vars(module).keys() & PERIODS if name.startswith("totora.aio.") else ():
+        for period in vars(module).keys() & PERIODS if name.startswith("totora.raft.") else ():
             setattr(module, period, getattr(module, period) * 1_000)
 
 

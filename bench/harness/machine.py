@@ -15,9 +15,8 @@ from collections.abc import Awaitable, Callable, Coroutine
 from itertools import count
 from typing import Any, Final, TypeAlias
 
-from totora import Ok, RaftError
-from totora.aio import Node
-from totora.session.requests import Result
+from totora import Node, Ok, RaftError
+from totora.raft.session.requests import Result
 from totora.sim.workloads.key_value import Command, Put
 
 __all__ = ["COMMANDS", "Histogram", "KeyValueNode", "put"]

@@ -9,8 +9,8 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, Final, Literal, TypeAlias, cast
 
 from totora import Address
-from totora.aio.system.real import real_ports
 from totora.ports import Datagrams, File, Listener, Network, Ports, Stream, StreamHandler
+from totora.raft.system.real import real_ports
 
 __all__ = ["STAMPS", "What", "stamped_ports"]
 

@@ -22,14 +22,13 @@ from bench.harness import machine
 from bench.harness.floor import percentile
 from bench.harness.loads import keys
 from bench.harness.stamped import STAMPS, stamped_ports
-from totora import Address, AppendRequest, Ok, RaftError, RaftNode, Settings
-from totora.aio import Client, Node
-from totora.aio.api.log_api import LogApi
-from totora.aio.system.loops import new_event_loop
+from totora import Address, AppendRequest, Client, Node, Ok, RaftError, RaftNode, Settings
 from totora.objects import Dict, Locks
+from totora.raft.api.log_api import LogApi
+from totora.raft.channels import Requests, Responses
+from totora.raft.system.loops import new_event_loop
 from totora.sim.workloads.key_value import Command as KeyValueCommand
 from totora.sim.workloads.key_value import KeyValue
-from totora.threads import Requests, Responses
 
 Command: TypeAlias = dict[str, Any]
 Answer: TypeAlias = dict[str, Any]

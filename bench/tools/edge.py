@@ -22,9 +22,9 @@ from typing import Any, Final
 
 from bench.harness.folders import ROOT
 from bench.harness.options import argument_parser
-from totora.aio.client import Client
-from totora.aio.system.loops import new_event_loop
-from totora.session.groups import Appended, RequestGroup, ResolvePart
+from totora.raft.client.client import Client
+from totora.raft.session.groups import Appended, RequestGroup, ResolvePart
+from totora.raft.system.loops import new_event_loop
 
 __all__ = ["main"]
 

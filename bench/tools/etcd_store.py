@@ -17,11 +17,11 @@ from itertools import islice
 
 from bench.harness.options import argument_parser
 from bench.harness.usage import memory_bytes
+from totora.classes.objects import Objects
 from totora.etcd.store import Store
 from totora.etcd.wire import kv
 from totora.etcd.wire.message import Message
 from totora.etcd.wire.protobuf import encode
-from totora.machines.objects import Objects
 
 __all__ = ["main"]
 

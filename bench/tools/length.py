@@ -20,12 +20,12 @@ from bench.harness.folders import scratch
 from bench.harness.options import argument_parser
 from bench.harness.usage import peak_memory_bytes
 from totora import Settings
-from totora.aio.server.replica.opening import Opened, open_store
-from totora.aio.system.real import real_ports
-from totora.core.batch import Batch, Kind, join_payloads
-from totora.core.configuration import Configuration, Member
-from totora.core.effects import Persist
-from totora.wire.entries import EntryCodec
+from totora.raft.core.batch import Batch, Kind, join_payloads
+from totora.raft.core.configuration import Configuration, Member
+from totora.raft.core.effects import Persist
+from totora.raft.state.replica.opening import Opened, open_store
+from totora.raft.system.real import real_ports
+from totora.raft.wire.entries import EntryCodec
 
 __all__ = ["main"]
 

@@ -20,8 +20,8 @@ from bench.harness.cluster import running
 from bench.harness.folders import scratch
 from bench.harness.options import argument_parser
 from totora import Address, Client, NodeId, Service
-from totora.aio.system.loops import new_event_loop
 from totora.objects import Dict, Locks
+from totora.raft.system.loops import new_event_loop
 
 __all__ = ["main"]
 

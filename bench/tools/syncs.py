@@ -19,7 +19,7 @@ from typing import Final
 
 from bench.harness.folders import scratch
 from bench.harness.options import argument_parser
-from totora.aio.system.disk import RealFile
+from totora.raft.system.disk import RealFile
 
 __all__ = ["main"]
 

@@ -9,8 +9,8 @@ from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import asynccontextmanager
 
 from totora import Address
-from totora.aio.system.readers import add_reader, remove_reader
-from totora.aio.system.sockets import for_event_loop
+from totora.raft.system.readers import add_reader, remove_reader
+from totora.raft.system.sockets import for_event_loop
 
 __all__ = ["Answer", "answering", "responds_with"]
 

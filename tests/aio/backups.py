@@ -9,11 +9,11 @@ from pathlib import Path
 from support.waiting import HANG_S
 from tests.nodes import QUICK
 from totora import Address, NodeId
-from totora.aio.remote.backup import back_up
-from totora.aio.system.disk import RealDisk
-from totora.aio.system.real import real_ports
-from totora.storage.backup import BackupContents, BackupWriter, Details, open_backup
-from totora.storage.restoring import plan, restore
+from totora.raft.client.backup import back_up
+from totora.raft.storage.backup import BackupContents, BackupWriter, Details, open_backup
+from totora.raft.storage.restoring import plan, restore
+from totora.raft.system.disk import RealDisk
+from totora.raft.system.real import real_ports
 
 NOW_NS = 1_800_000_000 * 10**9
 

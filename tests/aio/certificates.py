@@ -15,8 +15,8 @@ import trustme
 from support.waiting import HANG_S, eventually
 from tests.nodes import QUICK
 from totora import Address, Node, NodeId, PeerStatus
-from totora.aio.system.loops import new_event_loop
-from totora.aio.system.tls import tls_contexts
+from totora.raft.system.loops import new_event_loop
+from totora.raft.system.tls import tls_contexts
 
 __all__ = ["Authority", "Contexts", "connection_warnings", "peer", "refusal", "run_on", "with_tls"]
 

@@ -8,7 +8,7 @@ from typing import Any
 
 from support.waiting import HANG_S
 from totora import Address, Client, NodeId, Settings
-from totora.aio.remote.client_link import ClientLink
+from totora.raft.client.client_link import ClientLink
 
 
 def at_least(things: Sized, count: int) -> bool:

@@ -19,13 +19,13 @@ from support.ports import free_addresses
 from support.waiting import HANG_S, eventually
 from tests import probe
 from totora import Address, Node, Settings
-from totora.aio.links.streams import StreamEnd
-from totora.aio.links.tcp import Links
-from totora.aio.system.rate_limit import CAUSES_MAX
-from totora.wire import codec
-from totora.wire.codec import WireMessage
-from totora.wire.frames import FRAME_BYTES_MAX, FrameReader
-from totora.wire.handshake import Hello, Refusal, Welcome, decode_answer, encode_handshake
+from totora.raft.links.streams import StreamEnd
+from totora.raft.links.tcp import Links
+from totora.raft.system.rate_limit import CAUSES_MAX
+from totora.raft.wire import codec
+from totora.raft.wire.codec import WireMessage
+from totora.raft.wire.frames import FRAME_BYTES_MAX, FrameReader
+from totora.raft.wire.handshake import Hello, Refusal, Welcome, decode_answer, encode_handshake
 
 __all__ = ["HANDSHAKE_S", "Host", "Stranger", "hello", "node_alone"]
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 
 from tests.aio.strangers import hello
-from totora.aio.links.streams import Accepted, StreamEnd
 from totora.errors import ProtocolError
-from totora.wire.codec import WireMessage
-from totora.wire.handshake import Hello, encode_handshake
+from totora.raft.links.streams import Accepted, StreamEnd
+from totora.raft.wire.codec import WireMessage
+from totora.raft.wire.handshake import Hello, encode_handshake
 
 TIMEOUT_NS = 1_000
 

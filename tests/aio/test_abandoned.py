@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from totora.aio.system import real
+from totora.raft.system import real
 
 
 def test_concurrent_release_is_safe(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -12,8 +12,8 @@ from tests import probe
 from tests.aio.strangers import Stranger, hello
 from tests.nodes import QUICK, running
 from totora import InvalidRequest, Node, Wanted
-from totora.wire.entries import EntryCodec
-from totora.wire.handshake import Welcome, hash_of_list
+from totora.raft.wire.entries import EntryCodec
+from totora.raft.wire.handshake import Welcome, hash_of_list
 
 SETTINGS = replace(QUICK, request_timeout_s=HANG_S)
 

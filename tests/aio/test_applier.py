@@ -34,11 +34,11 @@ from totora import (
     RaftError,
     Unavailable,
 )
-from totora.aio.server.apply import applier, call_gate
-from totora.aio.server.runtime import Runtime
-from totora.core.messages import Message, ProposeAccepted
-from totora.session.groups import Appended
-from totora.session.requests import Result
+from totora.raft.core.messages import Message, ProposeAccepted
+from totora.raft.node.runtime import Runtime
+from totora.raft.session.groups import Appended
+from totora.raft.session.requests import Result
+from totora.raft.state.apply import applier, call_gate
 from totora.sim import Cluster
 from totora.sim.workloads.key_value import Append, Command, Get, KeyValue, Put, Value
 

@@ -17,11 +17,11 @@ from tests import probe
 from tests.aio.backups import copied, restored
 from tests.nodes import QUICK, running
 from totora import Address, Client, ConfigurationError, Node, NodeId, Settings, StorageError, Unavailable
-from totora.aio.remote import backup as copying
-from totora.aio.system.disk import RealDisk
-from totora.core.batch import Batch
+from totora.raft.client import backup as copying
+from totora.raft.core.batch import Batch
+from totora.raft.storage.backup import BackupContents, BackupWriter, Details
+from totora.raft.system.disk import RealDisk
 from totora.sim.workloads.key_value import Append, Command, Get, KeyValue, Put
-from totora.storage.backup import BackupContents, BackupWriter, Details
 
 
 def left_in(folder: Path) -> list[Path]:

@@ -13,10 +13,10 @@ import pytest
 from support.ports import free_addresses
 from support.waiting import HANG_S, eventually, run
 from totora import CommandInterrupted, Context, Node, Settings, Table, Transactional, command, query
-from totora.aio.remote.diagnosis import diagnose
-from totora.aio.system.interpreter import SHARING
 from totora.cli.support.running import _Signals
 from totora.ports import CallInterrupted
+from totora.raft.client.diagnosis import diagnose
+from totora.raft.system.interpreter import SHARING
 
 ACCESSES = {
     "read": lambda self, _: self.rows[1],
@@ -55,7 +55,7 @@ class Hanging(Transactional):
 
 @pytest.mark.ci
 def test_expired_command_is_reported_until_it_uses_the_state(monkeypatch):
-    monkeypatch.setattr("totora.aio.host.supervisor.LINGERING_NS", 1)
+    monkeypatch.setattr("totora.raft.state.supervision.supervisor.LINGERING_NS", 1)
     hanging, settings = Hanging(), Settings(request_timeout_s=HANG_S, command_timeout_s=1)
 
     async def scenario():
@@ -103,7 +103,7 @@ def test_call_that_never_ends_does_not_postpone_collections_for_ever(monkeypatch
     try:
         SHARING.review()
         assert gc.get_threshold() != before
-        monkeypatch.setattr("totora.aio.system.interpreter.POSTPONED_S_MAX", -1)
+        monkeypatch.setattr("totora.raft.system.interpreter.POSTPONED_S_MAX", -1)
         SHARING.review()
         assert gc.get_threshold() == before
     finally:

@@ -29,10 +29,10 @@ from totora import (
     RaftError,
     Settings,
 )
-from totora.aio.remote import connection, progress
-from totora.aio.remote.client_stream import LATE, ClientEnd
-from totora.core.messages import RequestVote
-from totora.wire.handshake import Welcome, encode_handshake
+from totora.raft.client import connection, progress
+from totora.raft.client.client_stream import LATE, ClientEnd
+from totora.raft.core.messages import RequestVote
+from totora.raft.wire.handshake import Welcome, encode_handshake
 
 # -- finding a node --------------------------------------------------------------------------------
 

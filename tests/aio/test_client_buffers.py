@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from tests.aio.streams import HELLO, Clock, End
-from totora.aio.links import client_buffers
-from totora.wire.frames import frame
+from totora.raft.links import client_buffers
+from totora.raft.wire.frames import frame
 
 PART = bytes(1 << 20)
 

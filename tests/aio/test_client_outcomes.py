@@ -28,11 +28,11 @@ from totora import (
     Overloaded,
     Unavailable,
 )
-from totora.aio.remote import client_link
-from totora.core.messages import Propose
-from totora.wire import codec
-from totora.wire.frames import FRAME_BYTES_MAX, FrameReader
-from totora.wire.handshake import Refusal, Welcome, decode_hello, encode_handshake
+from totora.raft.client import client_link
+from totora.raft.core.messages import Propose
+from totora.raft.wire import codec
+from totora.raft.wire.frames import FRAME_BYTES_MAX, FrameReader
+from totora.raft.wire.handshake import Refusal, Welcome, decode_hello, encode_handshake
 
 # -- what is certain -------------------------------------------------------------------------------
 
@@ -316,7 +316,7 @@ def test_pending_reads_are_bounded() -> None:
 )
 def test_pending_appends_are_bounded(bound: str, what: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """The number and the total size are limited, and this test lowers both limits. A single larger request is accepted."""
-    monkeypatch.setattr(f"totora.session.proposals.{bound}", 10)
+    monkeypatch.setattr(f"totora.raft.session.proposals.{bound}", 10)
     nodes = free_addresses(1)
     count = 10 if bound == "PENDING_PROPOSALS_MAX" else 1
 

@@ -7,7 +7,7 @@ import time
 import pytest
 
 from support.waiting import run
-from totora.aio.system import clock
+from totora.raft.system import clock
 
 
 @pytest.mark.parametrize("has_name", [True, False])

@@ -14,10 +14,10 @@ from support.waiting import run
 from tests.aio.descriptors import exhausted_descriptors, null
 from tests.timeouts import times_out
 from totora import Client, Node, Settings
-from totora.aio.system import descriptors
-from totora.aio.system.descriptors import FOR_FILES, KEPT, LIMITS, hold, opened, raise_limit, refill, release
-from totora.core import log
 from totora.errors import Unavailable
+from totora.raft.core import log
+from totora.raft.system import descriptors
+from totora.raft.system.descriptors import FOR_FILES, KEPT, LIMITS, hold, opened, raise_limit, refill, release
 
 
 @pytest.fixture(autouse=True)

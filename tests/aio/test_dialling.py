@@ -16,9 +16,9 @@ from support.ports import free_addresses
 from support.waiting import eventually, run
 from tests.aio.certificates import run_on
 from tests.nodes import running
-from totora.aio.system import dialling
-from totora.aio.system.dialling import Dialler
-from totora.aio.system.resolving import AddrInfo, look_up
+from totora.raft.system import dialling
+from totora.raft.system.dialling import Dialler
+from totora.raft.system.resolving import AddrInfo, look_up
 from totora.types import Address
 
 LOOPS: Final = pytest.mark.parametrize("uvloop", [False, True], ids=["asyncio", "uvloop"])

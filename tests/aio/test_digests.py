@@ -8,7 +8,8 @@ import msgspec
 import pytest
 
 from totora import CommandFailed
-from totora.aio.server.apply.checksum_entries import (
+from totora.raft.core.batch import Batch, Kind, join_payloads
+from totora.raft.state.apply.checksum_entries import (
     KEPT_MAX,
     ChecksumEntry,
     Digests,
@@ -16,8 +17,7 @@ from totora.aio.server.apply.checksum_entries import (
     differing_names,
     pack,
 )
-from totora.core.batch import Batch, Kind, join_payloads
-from totora.wire.results import encode_with_digests
+from totora.raft.wire.results import encode_with_digests
 
 
 def difference(leader, follower):

@@ -23,9 +23,9 @@ from totora import (
     command,
     query,
 )
-from totora.aio.server import directory_watch
-from totora.core import log
 from totora.objects import Dict
+from totora.raft.core import log
+from totora.raft.node import directory_watch
 
 SETTINGS = replace(QUICK, segment_bytes=16 << 10, request_timeout_s=HANG_S, handshake_timeout_s=HANG_S)
 

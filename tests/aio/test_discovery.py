@@ -19,13 +19,13 @@ from tests.aio.certificates import Authority
 from tests.aio.strangers import Stranger, hello, ignore_existing_streams, streams_in_memory
 from tests.nodes import QUICK
 from totora import ConfigurationError, Discovery, Node, NodeStopped, Settings, id_of_host
-from totora.aio.server.discovery import UNIDENTIFIED_MAX, BootstrapRunner
-from totora.core.configuration import Member
-from totora.schema.entry_types import NodeTypes
+from totora.raft.core.configuration import Member
+from totora.raft.node.discovery import UNIDENTIFIED_MAX, BootstrapRunner
+from totora.raft.schema.entry_types import NodeTypes
+from totora.raft.wire.frames import HANDSHAKE_BYTES_MAX
+from totora.raft.wire.handshake import Refusal
+from totora.raft.wire.presence import discovery_hello
 from totora.types import Address, NodeId
-from totora.wire.frames import HANDSHAKE_BYTES_MAX
-from totora.wire.handshake import Refusal
-from totora.wire.presence import discovery_hello
 
 SHORT = replace(QUICK, handshake_timeout_s=2.5)
 
@@ -99,7 +99,7 @@ def test_unknown_clients_do_not_disturb_discovery(tmp_path: Path, monkeypatch: p
             searches.append(self)
             await super().run()
 
-    monkeypatch.setattr("totora.aio.node.BootstrapRunner", Search)
+    monkeypatch.setattr("totora.raft.node.node.BootstrapRunner", Search)
 
     async def scenario() -> None:
         first = discovering_node(1, nodes, tmp_path, settings=SHORT)

@@ -13,9 +13,9 @@ from types import SimpleNamespace
 import pytest
 
 from tests.levels import by_level
-from totora.aio.system import disk as module
-from totora.aio.system.disk import RealDisk
 from totora.ports import LARGE_BYTES
+from totora.raft.system import disk as module
+from totora.raft.system.disk import RealDisk
 
 
 @pytest.fixture
@@ -477,7 +477,7 @@ def test_lock_excludes_other_processes_until_exit(disk: RealDisk) -> None:
     """The system releases the lock when the process ends, for any reason."""
     program = (
         "import os, sys\n"
-        "from totora.aio.system.disk import LARGE_BYTES, RealDisk\n"
+        "from totora.raft.system.disk import LARGE_BYTES, RealDisk\n"
         "lock = RealDisk(sys.argv[1]).lock('LOCK')\n"
         "print('held', flush=True)\n"
         "sys.stdin.read()\n"

@@ -16,9 +16,9 @@ from tests import probe
 from tests.aio.strangers import Stranger, hello
 from tests.nodes import QUICK
 from totora import Node
-from totora.aio.links.tcp import Links
-from totora.wire.entries import EntryCodec
-from totora.wire.handshake import Hello, Refusal, StreamRole, Welcome, hash_of_list
+from totora.raft.links.tcp import Links
+from totora.raft.wire.entries import EntryCodec
+from totora.raft.wire.handshake import Hello, Refusal, StreamRole, Welcome, hash_of_list
 
 ROLES: tuple[StreamRole, ...] = ("control", "bulk")
 

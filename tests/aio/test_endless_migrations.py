@@ -8,7 +8,7 @@ import pytest
 from support.ports import free_addresses
 from support.waiting import HANG_S, eventually, eventually_in_thread, run
 from totora import LocalFailure, Node, Replicated, Settings, Table, Transactional, command, migration, query
-from totora.machines.transactions.running import RUNNING
+from totora.classes.transactions.running import RUNNING
 
 pytestmark = pytest.mark.ci
 
@@ -111,7 +111,7 @@ def test_migration_is_named_and_does_not_keep_a_node_from_stopping(tmp_path, cap
 
 
 def test_node_stops_if_a_migration_of_its_applied_state_cannot_be_interrupted(tmp_path, monkeypatch):
-    monkeypatch.setattr("totora.aio.server.replica.every_node.migration_run.STUCK_NS", 500_000_000)
+    monkeypatch.setattr("totora.classes.node.replica.migration_run.STUCK_NS", 500_000_000)
 
     class Plain(Replicated):
         count: int

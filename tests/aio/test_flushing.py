@@ -8,7 +8,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from totora.aio.server.requests.flushing import COLLECT_NS_MAX, Flusher
+from totora.raft.node.requests.flushing import COLLECT_NS_MAX, Flusher
 
 
 def groups_of(senders: str, iteration_ns: int) -> list[str]:

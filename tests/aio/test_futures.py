@@ -13,9 +13,8 @@ from support.ports import free_addresses
 from support.waiting import HANG_S, run
 from tests.aio.callers import KINDS, open_api
 from tests.nodes import QUICK
-from totora import EntryTooLarge, InvalidRequest, NodeStopped, RaftError
-from totora.aio import Client, Node
-from totora.aio.api.log_api import LogApi
+from totora import Client, EntryTooLarge, InvalidRequest, Node, NodeStopped, RaftError
+from totora.raft.api.log_api import LogApi
 
 Ask = Callable[[LogApi[bytes]], "asyncio.Future[Any]"]
 

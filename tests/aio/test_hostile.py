@@ -24,10 +24,8 @@ from tests.levels import by_level
 from tests.logs import events
 from tests.wire.samples import HANDSHAKES, SAMPLES, any_value, bits_flipped, framed
 from totora import Client, DecodeFailed, Node, Settings
-from totora.aio.links.streams import BUFFERED_BYTES_MAX
-from totora.aio.links.tcp import CLIENTS_MAX, UNIDENTIFIED_FEW, UNIDENTIFIED_MAX
-from totora.core.batch import join_payloads
-from totora.core.messages import (
+from totora.raft.core.batch import join_payloads
+from totora.raft.core.messages import (
     AppendEntries,
     Message,
     Propose,
@@ -35,17 +33,19 @@ from totora.core.messages import (
     ProposeRejected,
     RequestVote,
 )
-from totora.wire.client import (
+from totora.raft.links.streams import BUFFERED_BYTES_MAX
+from totora.raft.links.tcp import CLIENTS_MAX, UNIDENTIFIED_FEW, UNIDENTIFIED_MAX
+from totora.raft.wire.client import (
     RangesRead,
     ReadRanges,
     RequestFailed,
     RequestStatus,
     StatusReport,
 )
-from totora.wire.codec import WireMessage
-from totora.wire.entries import EntryCodec
-from totora.wire.frames import FRAME_BYTES_MAX, HANDSHAKE_BYTES_MAX, frame
-from totora.wire.handshake import Refusal, Welcome, encode_handshake, hash_of_list
+from totora.raft.wire.codec import WireMessage
+from totora.raft.wire.entries import EntryCodec
+from totora.raft.wire.frames import FRAME_BYTES_MAX, HANDSHAKE_BYTES_MAX, frame
+from totora.raft.wire.handshake import Refusal, Welcome, encode_handshake, hash_of_list
 
 SILENT: Final = 1_000
 FRAMES: Final = by_level(quick=600, ci=4_000)
@@ -102,7 +102,7 @@ def test_descriptor_limit_bounds_silent_connections(
     caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Otherwise, they would use the descriptors that other members need to connect again."""
-    monkeypatch.setattr("totora.aio.system.real.has_spare", lambda: False)
+    monkeypatch.setattr("totora.raft.system.real.has_spare", lambda: False)
 
     async def scenario() -> None:
         async with node_alone(caplog.records, long_timeouts=True) as host:
@@ -181,7 +181,7 @@ def test_immediately_closed_connections(caplog: pytest.LogCaptureFixture) -> Non
 def test_client_count_is_limited(caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch) -> None:
     """This test lowers the limit. When a client disconnects, another one can connect."""
     assert CLIENTS_MAX == 1_024
-    monkeypatch.setattr("totora.aio.links.tcp.CLIENTS_MAX", 3)
+    monkeypatch.setattr("totora.raft.links.tcp.CLIENTS_MAX", 3)
 
     async def scenario() -> None:
         async with node_alone(caplog.records, long_timeouts=True) as host:

@@ -20,10 +20,10 @@ from tests.aio.strangers import hello
 from tests.nodes import QUICK
 from tests.wire.samples import SAMPLES, framed
 from totora import Node
-from totora.aio.links.tcp import Links
+from totora.raft.links.tcp import Links
+from totora.raft.wire.frames import frame
+from totora.raft.wire.handshake import Refusal, Welcome, encode_handshake
 from totora.types import NodeId
-from totora.wire.frames import frame
-from totora.wire.handshake import Refusal, Welcome, encode_handshake
 
 OTHER: Final = b"o" * 16
 IMPATIENT: Final = dataclasses.replace(QUICK, handshake_timeout_s=0.1)
@@ -102,7 +102,7 @@ def dialled(node: Node[str]) -> int:
 def test_wrong_answer_is_shown_and_logged_once(
     answer: bytes, why: str, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("totora.aio.links.tcp.BACKOFF_MAX_NS", 100_000_000)
+    monkeypatch.setattr("totora.raft.links.tcp.BACKOFF_MAX_NS", 100_000_000)
 
     async def scenario() -> None:
         async with with_an_impostor(responds_with(answer)) as started:
@@ -128,7 +128,7 @@ def test_silent_server_is_reported(then: str, monkeypatch: pytest.MonkeyPatch) -
 
     A single closed connection could also come from a stopping node.
     """
-    monkeypatch.setattr("totora.aio.links.tcp.BACKOFF_MAX_NS", 100_000_000)
+    monkeypatch.setattr("totora.raft.links.tcp.BACKOFF_MAX_NS", 100_000_000)
     nodes = free_addresses(3)
 
     async def scenario() -> None:

@@ -15,8 +15,10 @@ from totora import Node, Settings
 from totora.objects import Barriers, Dict, Locks, Once, Queue
 
 TTL_S = 3_600
-TRACED = tuple(str(SOURCE / part) for part in ("objects", "aio/api/portal.py", "machines/classes/wrapper.py"))
-ON_THE_LOOP = (str(SOURCE / "objects"), str(SOURCE / "machines/store/containers/deadlines.py"))
+TRACED = tuple(
+    str(SOURCE / part) for part in ("objects", "raft/api/portal.py", "classes/declaring/wrapper.py")
+)
+ON_THE_LOOP = (str(SOURCE / "objects"), str(SOURCE / "classes/store/containers/deadlines.py"))
 
 
 class Program:

@@ -8,8 +8,8 @@ from pathlib import Path
 from support.ports import free_addresses
 from support.waiting import run
 from totora import Node
-from totora.aio.system.disk import RealDisk
-from totora.storage.frozen import frozen
+from totora.raft.storage.frozen import frozen
+from totora.raft.system.disk import RealDisk
 
 
 def test_last_commit_is_recorded(tmp_path: Path) -> None:

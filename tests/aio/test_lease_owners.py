@@ -13,7 +13,7 @@ import pytest
 from support.ports import free_addresses
 from support.waiting import HANG_S, eventually_in_thread
 from totora import LeaseLost, Node, Service, Settings
-from totora.machines.objects import Objects
+from totora.classes.objects import Objects
 from totora.objects import Dict, Locks, Queue, holding
 from totora.sim import Cluster
 

@@ -17,7 +17,7 @@ import totora
 from support.ports import free_addresses
 from support.waiting import run
 from totora import Node
-from totora.aio.system.log_messages import EVENTS, message_of
+from totora.raft.system.log_messages import EVENTS, message_of
 
 LEVELS: Final = {"debug", "info", "warning", "error"}
 

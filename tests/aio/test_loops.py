@@ -16,8 +16,8 @@ from support.waiting import HANG_S, run
 from tests import probe
 from tests.processes.till import Till
 from totora import Client, ConfigurationError, Node, NodeStopped
-from totora.aio.api import portal
 from totora.objects import Counter
+from totora.raft.api import portal
 
 
 def test_request_on_another_event_loop_is_an_error_immediately() -> None:

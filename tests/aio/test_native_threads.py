@@ -6,7 +6,7 @@ import threading
 import pytest
 
 from support.waiting import HANG_S
-from totora.aio.system.native_threads import new_signal
+from totora.raft.system.native_threads import new_signal
 
 
 def test_waiting_main_thread_handles_a_signal_that_another_thread_received():

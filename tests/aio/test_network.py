@@ -16,8 +16,8 @@ from support.ports import free_addresses
 from support.waiting import eventually
 from tests.aio.certificates import Authority, run_on
 from tests.logs import events
-from totora.aio.system.network import AsyncioNetwork
 from totora.ports import Stream
+from totora.raft.system.network import AsyncioNetwork
 from totora.types import Address
 
 LOOPS: Final = pytest.mark.parametrize("uvloop", [False, True], ids=["asyncio", "uvloop"])

@@ -19,7 +19,7 @@ from support.waiting import run
 from tests import probe
 from tests.nodes import QUICK
 from totora import ConfigurationError, Node, Replicated, SnapshotFailed, command
-from totora.machines.values.attributes import Attribute
+from totora.classes.values.attributes import Attribute
 
 ReplicatedT = TypeVar("ReplicatedT", bound=Replicated)
 
@@ -168,7 +168,7 @@ def test_unserializable_type_is_rejected_only_in_new_directory(
         assert len(warned(caplog, "not_restorable")) == 1
         with monkeypatch.context() as patch:
             patch.delattr(People, "__totora_state__")
-            patch.setattr("totora.machines.values.attributes.unsupported", lambda hint: [])
+            patch.setattr("totora.classes.values.attributes.unsupported", lambda hint: [])
             async with started(tmp_path, People()) as (_, people):
                 assert await people.add("ann") == 1
         async with started(tmp_path, People()) as (_, people):

@@ -15,7 +15,7 @@ from support.ports import free_addresses
 from support.waiting import eventually_in_thread, run
 from tests.nodes import QUICK
 from totora import Client, ConfigurationError, DecodeFailed, LeaseLost, Node, NotYet
-from totora.machines.classes.listing import Handle
+from totora.classes.declaring.listing import Handle
 from totora.objects import Barriers, Change, Counter, Dict, Held, Jobs, Locks, Queue, Set
 
 

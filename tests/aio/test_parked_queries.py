@@ -3,9 +3,9 @@
 from itertools import count
 
 from totora import NotYet
-from totora.aio.remote.pending import PARKED_NS, PendingRequest, RequestQueue
+from totora.raft.client.pending import PARKED_NS, PendingRequest, RequestQueue
+from totora.raft.wire.client import AskMachine
 from totora.types import FAR_NS
-from totora.wire.client import AskMachine
 
 
 def test_one_waiting_query_keeps_its_short_timeout():

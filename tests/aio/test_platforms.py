@@ -20,11 +20,11 @@ from tests.nodes import QUICK
 from tests.pages import ROOT
 from tests.records.shop import Account, running
 from totora import Node
-from totora.aio.host.user_code.program import fingerprint_of
-from totora.aio.system.clock import LoopClock
-from totora.aio.system.platforms import command_that_sets, forbidden_character
-from totora.aio.system.sockets import for_event_loop
 from totora.cli.support.text import to_json
+from totora.raft.state.fingerprint.program import fingerprint_of
+from totora.raft.system.clock import LoopClock
+from totora.raft.system.platforms import command_that_sets, forbidden_character
+from totora.raft.system.sockets import for_event_loop
 from totora.sqlite.scripts import Scripts
 
 
@@ -44,7 +44,7 @@ def waiting_threads():
 
 @pytest.mark.parametrize("transport", ["tcp", "udp"])
 def test_nodes_run_on_a_loop_without_readers(transport, monkeypatch):
-    monkeypatch.setattr("totora.aio.system.worker.IS_POSIX", False)
+    monkeypatch.setattr("totora.raft.system.worker.IS_POSIX", False)
     nodes = free_addresses(2)
     settings = replace(QUICK, transport=transport)
 
@@ -60,7 +60,7 @@ def test_nodes_run_on_a_loop_without_readers(transport, monkeypatch):
 
 
 def test_timer_is_not_early_on_a_loop_with_a_coarse_clock(monkeypatch):
-    monkeypatch.setattr("totora.aio.system.clock.HAS_EARLY_TIMERS", True)
+    monkeypatch.setattr("totora.raft.system.clock.HAS_EARLY_TIMERS", True)
 
     async def scenario():
         loop = asyncio.get_running_loop()
@@ -76,7 +76,7 @@ def test_timer_is_not_early_on_a_loop_with_a_coarse_clock(monkeypatch):
 
 
 def test_socket_for_windows_ignores_a_failing_shutdown(monkeypatch):
-    monkeypatch.setattr("totora.aio.system.sockets.IS_POSIX", False)
+    monkeypatch.setattr("totora.raft.system.sockets.IS_POSIX", False)
     unconnected = socket.socket()
     with pytest.raises(OSError, match="not connected"):
         unconnected.shutdown(socket.SHUT_RDWR)
@@ -87,7 +87,7 @@ def test_socket_for_windows_ignores_a_failing_shutdown(monkeypatch):
 def test_variables_are_quoted_for_the_shell(monkeypatch):
     variables = {"A": "1=host:7", "B": "Ann's files"}
     assert shlex.split(command_that_sets(variables)) == ["export", "A=1=host:7", "B=Ann's files"]
-    monkeypatch.setattr("totora.aio.system.platforms.IS_POSIX", False)
+    monkeypatch.setattr("totora.raft.system.platforms.IS_POSIX", False)
     assert command_that_sets(variables) == "$env:A='1=host:7'; $env:B='Ann''s files'"
 
 
@@ -137,7 +137,7 @@ def test_files_are_written_as_bytes():
 
 def test_only_windows_forbids_characters_in_names(monkeypatch):
     assert forbidden_character("at-12:30?") is None
-    monkeypatch.setattr("totora.aio.system.platforms.IS_POSIX", False)
+    monkeypatch.setattr("totora.raft.system.platforms.IS_POSIX", False)
     for character in '<>:"|?*':
         assert forbidden_character(f"C:\\backups\\at{character}noon") == character
     for path in ("C:\\backups\\noon", "\\\\?\\C:\\noon", "\\\\host\\share\\noon", "-"):
@@ -156,7 +156,7 @@ def test_program_with_cr_lf_on_windows_is_the_one_with_lf_on_linux(tmp_path, mon
 
     on_linux = fingerprint(b"\n")
     assert fingerprint(b"\r\n") != on_linux, "released versions have stored this fingerprint"
-    monkeypatch.setattr("totora.aio.system.platforms.IS_POSIX", False)
+    monkeypatch.setattr("totora.raft.system.platforms.IS_POSIX", False)
     assert fingerprint(b"\r\n") == on_linux
 
 

@@ -2,7 +2,7 @@
 
 import os
 
-from totora.aio.system import process_identity
+from totora.raft.system import process_identity
 
 
 def test_forked_process_with_the_id_of_an_ancestor_is_another_one(monkeypatch):

@@ -8,9 +8,9 @@ from zipfile import ZipFile
 import pytest
 
 from totora import Replicated, migration
-from totora.aio.host.user_code.every_node.completeness import COMPARED_MAX, Completeness
-from totora.aio.host.user_code.program import LIBRARY_ONLY, fingerprint_of
+from totora.classes.node.user_code.completeness import COMPARED_MAX, Completeness
 from totora.machines import Objects
+from totora.raft.state.fingerprint.program import LIBRARY_ONLY, fingerprint_of
 from totora.sim.workloads.key_value import KeyValue
 
 FILES = {

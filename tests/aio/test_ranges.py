@@ -15,12 +15,12 @@ from support.waiting import HANG_S, run
 from tests.aio.callers import KINDS, open_api
 from tests.nodes import QUICK
 from totora import Client, Entry, Node, OutOfRange, Overloaded, RangeTooLarge
-from totora.aio.api import log_api as face_module
-from totora.aio.api import ranges as ranges_module
-from totora.aio.remote.pending import RequestQueue
 from totora.config import RANGE_BYTES_MAX
-from totora.core.batch import HEADER_BYTES
-from totora.wire.client import ReadRanges
+from totora.raft.api import log_api as face_module
+from totora.raft.api import ranges as ranges_module
+from totora.raft.client.pending import RequestQueue
+from totora.raft.core.batch import HEADER_BYTES
+from totora.raft.wire.client import ReadRanges
 
 
 @KINDS
@@ -102,7 +102,7 @@ def test_reads_in_one_iteration_share_a_request(monkeypatch: pytest.MonkeyPatch)
 
 
 def test_reads_of_a_node_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("totora.aio.server.apply.reading.PENDING_READS_MAX", 10)
+    monkeypatch.setattr("totora.raft.state.apply.reading.PENDING_READS_MAX", 10)
 
     async def scenario() -> None:
         async with open_api("node") as node:

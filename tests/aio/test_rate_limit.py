@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from totora.aio.system.rate_limit import CAUSES_MAX, RateLimiter
+from totora.raft.system.rate_limit import CAUSES_MAX, RateLimiter
 
 
 def test_each_cause_is_allowed_once_per_interval() -> None:

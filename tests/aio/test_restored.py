@@ -15,11 +15,11 @@ from support.waiting import run
 from tests.aio.backups import NOW_NS, copied, restored
 from tests.nodes import QUICK, running
 from totora import Address, Client, Compacted, ConfigurationError, Node, NodeId, Replicated, command
-from totora.aio.system.disk import RealDisk
-from totora.core import versions
-from totora.machines.classes.listing import Handle
+from totora.classes.declaring.listing import Handle
 from totora.objects import Dict, Locks, Queue
-from totora.storage.rescue import rescue
+from totora.raft.core import versions
+from totora.raft.storage.rescue import rescue
+from totora.raft.system.disk import RealDisk
 
 HOUR_NS = 3_600 * 10**9
 

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from totora.aio.server.apply.calls import KeptResults
 from totora.errors import CommandFailed
-from totora.wire.results import encode_results
+from totora.raft.state.apply.calls import KeptResults
+from totora.raft.wire.results import encode_results
 
 LARGE = "x" * (1 << 20)
 

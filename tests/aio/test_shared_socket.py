@@ -8,8 +8,8 @@ import struct
 import pytest
 
 from support.waiting import HANG_S
-from totora.aio.system.loops import new_event_loop
-from totora.aio.system.shared_socket import connect_shared
+from totora.raft.system.loops import new_event_loop
+from totora.raft.system.shared_socket import connect_shared
 
 
 class Receiver(asyncio.BufferedProtocol):

@@ -22,11 +22,11 @@ from tests.aio.strangers import Stranger, hello, ignore_existing_streams, stream
 from tests.nodes import QUICK
 from tests.wire.samples import framed
 from totora import Client, Node, NodeStopped, Settings
-from totora.core.batch import join_payloads
-from totora.core.messages import Propose, ProposeRejected
 from totora.ports import Stream
-from totora.wire.client import ReadRanges
-from totora.wire.handshake import Welcome
+from totora.raft.core.batch import join_payloads
+from totora.raft.core.messages import Propose, ProposeRejected
+from totora.raft.wire.client import ReadRanges
+from totora.raft.wire.handshake import Welcome
 
 LOOPS: Final = pytest.mark.parametrize("uvloop", [False, True], ids=["asyncio", "uvloop"])
 SECOND_NS: Final = 1_000_000_000

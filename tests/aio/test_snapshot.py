@@ -22,8 +22,8 @@ from totora import (
     SnapshotStatus,
     Unavailable,
 )
+from totora.raft.storage.snapshots import snapshot_name
 from totora.sim.workloads.key_value import Command, Get, KeyValue, Put
-from totora.storage.snapshots import snapshot_name
 
 
 class Plain:
@@ -134,7 +134,7 @@ def test_snapshot_failure_is_reported() -> None:
 
 def test_directory_is_released_despite_cleanup_failure(tmp_path, monkeypatch):
     monkeypatch.setattr(
-        "totora.aio.server.replica.checkpoints.STOP_NS", 50_000_000
+        "totora.raft.state.replica.checkpoints.STOP_NS", 50_000_000
     )  # Its checkpoints never end.
     nodes = free_addresses(1)
     unfinished = tmp_path / "snapshot.tmp"

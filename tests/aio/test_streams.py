@@ -8,12 +8,12 @@ import pytest
 from tests.aio.strangers import hello
 from tests.aio.streams import HELLO, TIMEOUT_NS, End, Wire
 from tests.wire.samples import SAMPLES, framed
-from totora.aio.links.streams import BUFFERED_BYTES_MAX
-from totora.core.messages import RequestRead
 from totora.errors import ProtocolError
-from totora.wire.client import RangesRead
-from totora.wire.frames import frame
-from totora.wire.handshake import Hello, encode_handshake
+from totora.raft.core.messages import RequestRead
+from totora.raft.links.streams import BUFFERED_BYTES_MAX
+from totora.raft.wire.client import RangesRead
+from totora.raft.wire.frames import frame
+from totora.raft.wire.handshake import Hello, encode_handshake
 
 
 def test_writes_in_one_iteration_are_coalesced() -> None:

@@ -26,10 +26,10 @@ from tests.aio.certificates import (
 from tests.aio.strangers import Stranger, hello
 from tests.timeouts import times_out
 from totora import Client, ConfigurationError, Node, RaftError, RaftNode, Settings, Unavailable
-from totora.aio.links.tcp import Links
-from totora.aio.system import network
+from totora.raft.links.tcp import Links
+from totora.raft.system import network
+from totora.raft.wire.handshake import encode_handshake
 from totora.types import NodeId
-from totora.wire.handshake import encode_handshake
 
 LOOPS: Final = pytest.mark.parametrize(
     "uvloop", [False, pytest.param(True, marks=pytest.mark.ci)], ids=["asyncio", "uvloop"]
@@ -153,7 +153,7 @@ def test_wrong_certificate_excludes_only_that_node(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """Both sides show the reason in their status, and log it only once, although they try again."""
-    monkeypatch.setattr("totora.aio.links.tcp.BACKOFF_MAX_NS", 100_000_000)
+    monkeypatch.setattr("totora.raft.links.tcp.BACKOFF_MAX_NS", 100_000_000)
     nodes = free_addresses(3)
 
     async def scenario() -> None:

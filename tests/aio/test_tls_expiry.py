@@ -19,11 +19,11 @@ from support.ports import free_addresses
 from support.waiting import eventually, run
 from tests.logs import events
 from totora import Client, Node, tls_contexts, tls_server_context
-from totora.aio.system import expiry
-from totora.aio.system.certificate_fields import read_certificate
-from totora.aio.system.tls import current_context
 from totora.etcd import Etcd
 from totora.monitoring import Monitor
+from totora.raft.system import expiry
+from totora.raft.system.certificate_fields import read_certificate
+from totora.raft.system.tls import current_context
 
 PEM = serialization.Encoding.PEM
 ROLES = "node-1", "node-2", "client", "etcd", "http", "ca", "intermediate"

@@ -16,7 +16,7 @@ from cryptography.hazmat.primitives.serialization import (
 
 from tests.aio.certificates import Authority
 from totora import ConfigurationError
-from totora.aio.system.tls import tls_contexts
+from totora.raft.system.tls import tls_contexts
 
 POSITIONS = {"certificate": 0, "key": 1, "authority": 2}
 

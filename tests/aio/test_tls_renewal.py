@@ -17,8 +17,8 @@ from support.waiting import run
 from tests.aio.certificates import Authority, refusal, with_tls
 from tests.logs import events
 from totora import Client, tls_contexts
-from totora.aio.system import expiry
-from totora.aio.system.tls import current_context, tls_failure
+from totora.raft.system import expiry
+from totora.raft.system.tls import current_context, tls_failure
 
 DAY = dt.timedelta(days=1)
 

@@ -7,7 +7,7 @@ import threading
 
 import pytest
 
-from totora.aio.system.worker import ThreadWorker, on_worker
+from totora.raft.system.worker import ThreadWorker, on_worker
 
 
 @pytest.mark.parametrize("use_pipe", [False, True])

@@ -8,8 +8,8 @@ import msgspec
 import pytest
 
 from totora import NodeStatus, PeerStatus, RaftError, Unavailable
-from totora.aio.remote.diagnosis import describe_margins, diagnose, why_unavailable
 from totora.cli.commands.status import report
+from totora.raft.client.diagnosis import describe_margins, diagnose, why_unavailable
 from totora.types import RoleName
 
 NODES = {1: ("127.0.0.1", 7001), 2: ("127.0.0.1", 7002), 3: ("node-three.example.org", 7003)}

@@ -9,9 +9,9 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from support.waiting import HANG_S
-from totora.aio.system.log_messages import log_event
 from totora.cli.support import log_printer
 from totora.cli.support.log_printer import LogPrinter
+from totora.raft.system.log_messages import log_event
 
 RECORD = logging.makeLogRecord(
     {"name": "totora", "levelname": "INFO", "event": "waiting", "fields": {"why": "x" * 50_000}}

@@ -9,7 +9,7 @@ from threading import Thread
 from support.ports import free_addresses
 from tests.aio.certificates import Authority
 from tests.cli.shell import started, totora
-from totora.aio.system.tls import tls_contexts
+from totora.raft.system.tls import tls_contexts
 from totora.types import format_address
 
 

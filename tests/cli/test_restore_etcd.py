@@ -15,13 +15,13 @@ from tests.cli.shell import totora
 from tests.etcd.recorded.requests import ranged
 from tests.etcd.snapshot_files import exported, random_store
 from totora import ConfigurationError, Node, Settings, check_upgrade, state_at
-from totora.aio.system.disk import RealDisk
 from totora.cli.support.etcd_import import Imported
 from totora.cli.support.served_objects import served_objects
 from totora.etcd import Etcd
 from totora.etcd.store import Store
-from totora.storage.frozen import frozen
-from totora.storage.identity import IDENTITY
+from totora.raft.storage.frozen import frozen
+from totora.raft.storage.identity import IDENTITY
+from totora.raft.system.disk import RealDisk
 
 SETTINGS = Settings(**TIMEOUTS | {"request_timeout_s": HANG_S})
 ALONE = "--id", "1", "--address", "127.0.0.1:7001"

@@ -12,12 +12,12 @@ from support.waiting import run
 from tests.aio.backups import copied
 from tests.cli.in_process import invoke
 from tests.transactions.stock import migrated, node, program
-from totora.aio.system.disk import RealFile
-from totora.machines.classes.tables.attribute import RowAttribute
-from totora.machines.store.containers.rows import CHUNK_MAX
-from totora.machines.store.database import Database
-from totora.machines.values.large_dicts import PIECE_ITEMS
-from totora.storage import snapshot_format
+from totora.classes.declaring.tables.attribute import RowAttribute
+from totora.classes.store.containers.rows import CHUNK_MAX
+from totora.classes.store.database import Database
+from totora.classes.values.large_dicts import PIECE_ITEMS
+from totora.raft.storage import snapshot_format
+from totora.raft.system.disk import RealFile
 
 pytestmark = pytest.mark.ci
 

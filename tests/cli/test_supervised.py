@@ -12,12 +12,12 @@ from support.ports import free_addresses
 from support.waiting import HANG_S, eventually_in_thread
 from tests.cli.shell import started, totora
 from totora import ConfigurationError, StorageError
-from totora.aio.server.replica.opening import cannot_listen
 from totora.cli.support.exits import MISCONFIGURED, Failed, Misconfigured
 from totora.cli.support.log_printer import LogPrinter
 from totora.cli.support.node_running import reporting
 from totora.cli.support.supervised import NodeCommand, is_permanent, note_start
 from totora.errors import ReplayMismatch
+from totora.raft.state.replica.opening import cannot_listen
 from totora.types import format_address
 
 pytestmark = pytest.mark.ci

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from totora.core import effects as fx
-from totora.core import events as ev
-from totora.core.configuration import Change, Wanted
+from totora.raft.core import effects as fx
+from totora.raft.core import events as ev
+from totora.raft.core.configuration import Change, Wanted
 
 from .cluster import Cluster
 

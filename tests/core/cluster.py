@@ -14,13 +14,13 @@ from typing import TypeVar
 
 from tests.core import invariants
 from totora.config import Settings
-from totora.core import effects as fx
-from totora.core import events as ev
-from totora.core.batch import Batch, Kind, join_payloads
-from totora.core.configuration import Configuration, Member
-from totora.core.effects import HardState, Persist, RequestKey, Send
-from totora.core.log import Recovered
-from totora.core.messages import (
+from totora.raft.core import effects as fx
+from totora.raft.core import events as ev
+from totora.raft.core.batch import Batch, Kind, join_payloads
+from totora.raft.core.configuration import Configuration, Member
+from totora.raft.core.effects import HardState, Persist, RequestKey, Send
+from totora.raft.core.log import Recovered
+from totora.raft.core.messages import (
     AppendAccepted,
     AppendEntries,
     AppendRejected,
@@ -48,10 +48,10 @@ from totora.core.messages import (
     VoteAccepted,
     VoteRejected,
 )
-from totora.core.quorum import has_quorum
-from totora.core.raft import Raft
-from totora.core.roles import Leader
-from totora.core.summary import LogSummary, Snapshot
+from totora.raft.core.quorum import has_quorum
+from totora.raft.core.raft import Raft
+from totora.raft.core.roles import Leader
+from totora.raft.core.summary import LogSummary, Snapshot
 from totora.sim import recorder
 from totora.trace.records import Record
 from totora.types import RoleName

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import MutableMapping, Sequence
 
-from totora.core.batch import Batch
+from totora.raft.core.batch import Batch
 from totora.types import LogIndex, NodeId, Term
 
 __all__ = [

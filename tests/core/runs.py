@@ -13,11 +13,11 @@ from dataclasses import dataclass, field
 from typing import Literal
 
 from totora.config import Settings
-from totora.core import effects as fx
-from totora.core import events as ev
-from totora.core.configuration import Change, Wanted
-from totora.core.effects import Persist
-from totora.core.rules import Rule
+from totora.raft.core import effects as fx
+from totora.raft.core import events as ev
+from totora.raft.core.configuration import Change, Wanted
+from totora.raft.core.effects import Persist
+from totora.raft.core.rules import Rule
 
 from .cluster import Cluster
 

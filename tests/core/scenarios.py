@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from totora.config import Settings
-from totora.core import effects as fx
-from totora.core.effects import Refused
+from totora.raft.core import effects as fx
+from totora.raft.core.effects import Refused
 
 from .changes import in_force
 from .cluster import Cluster

@@ -5,10 +5,11 @@ from __future__ import annotations
 import pytest
 
 from totora.config import Settings
-from totora.core import effects as fx
-from totora.core import events as ev
-from totora.core.configuration import Change, Wanted
-from totora.core.messages import (
+from totora.errors import ProtocolError
+from totora.raft.core import effects as fx
+from totora.raft.core import events as ev
+from totora.raft.core.configuration import Change, Wanted
+from totora.raft.core.messages import (
     AppendAccepted,
     AppendEntries,
     RequestPreVote,
@@ -17,8 +18,7 @@ from totora.core.messages import (
     VoteAccepted,
     VoteRejected,
 )
-from totora.core.roles import Candidate, Follower
-from totora.errors import ProtocolError
+from totora.raft.core.roles import Candidate, Follower
 
 from .cluster import MS, Cluster, chosen, sent
 

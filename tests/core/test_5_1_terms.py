@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from totora.core import effects as fx
-from totora.core.effects import HardState
-from totora.core.messages import (
+from totora.errors import ProtocolError
+from totora.raft.core import effects as fx
+from totora.raft.core.effects import HardState
+from totora.raft.core.messages import (
     AppendAccepted,
     AppendEntries,
     AppendRejected,
@@ -16,7 +17,6 @@ from totora.core.messages import (
     VoteAccepted,
     VoteRejected,
 )
-from totora.errors import ProtocolError
 from totora.types import RoleName
 
 from .cluster import Cluster, chosen, entries, sent

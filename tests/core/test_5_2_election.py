@@ -6,11 +6,12 @@ import pytest
 
 from tests.levels import by_level
 from totora.config import Settings
-from totora.core import effects as fx
-from totora.core import events as ev
-from totora.core.configuration import Configuration, Member
-from totora.core.effects import HardState
-from totora.core.messages import (
+from totora.errors import ProtocolError
+from totora.raft.core import effects as fx
+from totora.raft.core import events as ev
+from totora.raft.core.configuration import Configuration, Member
+from totora.raft.core.effects import HardState
+from totora.raft.core.messages import (
     AppendEntries,
     PreVoteAccepted,
     PreVoteRejected,
@@ -19,7 +20,6 @@ from totora.core.messages import (
     VoteAccepted,
     VoteRejected,
 )
-from totora.errors import ProtocolError
 
 from .cluster import MS, Cluster, chosen, sent, terms
 

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import pytest
 
-from totora.core import effects as fx
-from totora.core import events as ev
-from totora.core.batch import Batch, Kind, join_payloads
-from totora.core.configuration import Configuration
-from totora.core.effects import HardState
-from totora.core.messages import AppendAccepted, AppendEntries, AppendRejected
-from totora.core.roles import Leader
 from totora.errors import ConfigurationError, ProtocolError
+from totora.raft.core import effects as fx
+from totora.raft.core import events as ev
+from totora.raft.core.batch import Batch, Kind, join_payloads
+from totora.raft.core.configuration import Configuration
+from totora.raft.core.effects import HardState
+from totora.raft.core.messages import AppendAccepted, AppendEntries, AppendRejected
+from totora.raft.core.roles import Leader
 
 from .cluster import MS, Cluster, chosen, entries, entry, founded, noop, sent, terms
 

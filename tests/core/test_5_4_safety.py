@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from totora.core import effects as fx
-from totora.core.effects import HardState
-from totora.core.messages import (
+from totora.raft.core import effects as fx
+from totora.raft.core.effects import HardState
+from totora.raft.core.messages import (
     AppendAccepted,
     AppendEntries,
     PreVoteRejected,
@@ -15,7 +15,7 @@ from totora.core.messages import (
     VoteAccepted,
     VoteRejected,
 )
-from totora.core.progress import APPEND_BYTES_MAX
+from totora.raft.core.progress import APPEND_BYTES_MAX
 
 from .cluster import Cluster, Envelope, entry, sent, terms
 

@@ -10,12 +10,12 @@ from collections.abc import Iterable
 import pytest
 
 from totora.config import Settings
-from totora.core import effects as fx
-from totora.core import events as ev
-from totora.core.batch import Kind
-from totora.core.configuration import Change, Configuration, Wanted
-from totora.core.leases import LEASE_USED
-from totora.core.messages import (
+from totora.raft.core import effects as fx
+from totora.raft.core import events as ev
+from totora.raft.core.batch import Kind
+from totora.raft.core.configuration import Change, Configuration, Wanted
+from totora.raft.core.leases import LEASE_USED
+from totora.raft.core.messages import (
     AppendAccepted,
     AppendEntries,
     AppendRejected,
@@ -27,7 +27,7 @@ from totora.core.messages import (
     VoteAccepted,
     VoteRejected,
 )
-from totora.core.roles import LEASE_ROUNDS_MAX, Candidate, Follower
+from totora.raft.core.roles import LEASE_ROUNDS_MAX, Candidate, Follower
 
 from .cluster import MS, Cluster, sent, store_id
 

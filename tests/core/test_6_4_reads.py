@@ -7,9 +7,9 @@ from __future__ import annotations
 
 import pytest
 
-from totora.core import effects as fx
-from totora.core import reads
-from totora.core.messages import AppendAccepted, AppendEntries
+from totora.raft.core import effects as fx
+from totora.raft.core import reads
+from totora.raft.core.messages import AppendAccepted, AppendEntries
 
 from .cluster import Cluster
 

@@ -11,14 +11,14 @@ import pytest
 
 from tests.levels import by_level
 from totora.config import Settings
-from totora.core import effects as fx
-from totora.core import events as ev
-from totora.core.batch import Batch, Kind, join_payloads
-from totora.core.configuration import MEMBERS_MAX, Change, Configuration, Member, Wanted
-from totora.core.membership import CHANGE_KEYS_MAX, ROUNDS_MAX, STALL_TIMEOUTS
-from totora.core.messages import AppendAccepted, AppendEntries, TimeoutNow
-from totora.core.quorum import has_quorum
-from totora.core.roles import Follower, Leader
+from totora.raft.core import effects as fx
+from totora.raft.core import events as ev
+from totora.raft.core.batch import Batch, Kind, join_payloads
+from totora.raft.core.configuration import MEMBERS_MAX, Change, Configuration, Member, Wanted
+from totora.raft.core.membership import CHANGE_KEYS_MAX, ROUNDS_MAX, STALL_TIMEOUTS
+from totora.raft.core.messages import AppendAccepted, AppendEntries, TimeoutNow
+from totora.raft.core.quorum import has_quorum
+from totora.raft.core.roles import Follower, Leader
 
 from .changes import ask, wanted
 from .cluster import Cluster, Envelope, chosen, founded, store_id

@@ -5,22 +5,22 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from totora.core import effects as fx
-from totora.core import events as ev
-from totora.core import progress
-from totora.core.batch import Batch, Kind, join_payloads
-from totora.core.effects import HardState
-from totora.core.messages import (
+from totora.errors import ProtocolError
+from totora.raft.core import effects as fx
+from totora.raft.core import events as ev
+from totora.raft.core import progress
+from totora.raft.core.batch import Batch, Kind, join_payloads
+from totora.raft.core.effects import HardState
+from totora.raft.core.messages import (
     AppendAccepted,
     AppendEntries,
     AppendRejected,
     InstallSnapshot,
     RequestChunk,
 )
-from totora.core.roles import Leader
-from totora.core.snapshots import STALL_TIMEOUTS
-from totora.core.summary import LogSummary, Snapshot
-from totora.errors import ProtocolError
+from totora.raft.core.roles import Leader
+from totora.raft.core.snapshots import STALL_TIMEOUTS
+from totora.raft.core.summary import LogSummary, Snapshot
 
 from .cluster import MS, Cluster, chosen, entry, founded, noop, sent, terms
 from .snapshots import PAYLOAD, STEP_BYTES, cluster, fill, left_behind
@@ -72,7 +72,7 @@ def test_7_snapshot_is_due_by_log_age() -> None:
 
 def test_7_large_state_is_snapshotted_less_often(monkeypatch: pytest.MonkeyPatch) -> None:
     """Snapshots must not be the largest part of all writes. The remaining marks are a subset of those for a small state."""
-    monkeypatch.setattr("totora.core.state.SNAPSHOT_BYTES", 2 * STEP_BYTES)
+    monkeypatch.setattr("totora.raft.core.state.SNAPSHOT_BYTES", 2 * STEP_BYTES)
     c = cluster()
     fill(c)
     c.take_snapshot(1, 8 * STEP_BYTES)

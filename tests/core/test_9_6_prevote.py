@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from totora.core import effects as fx
-from totora.core.effects import HardState
-from totora.core.messages import AppendEntries, PreVoteAccepted, PreVoteRejected, RequestPreVote
+from totora.raft.core import effects as fx
+from totora.raft.core.effects import HardState
+from totora.raft.core.messages import AppendEntries, PreVoteAccepted, PreVoteRejected, RequestPreVote
 
 from .cluster import Cluster, chosen, sent
 

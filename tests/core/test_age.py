@@ -8,8 +8,8 @@ from __future__ import annotations
 import pytest
 
 from totora import Settings
-from totora.core import events as ev
-from totora.core.batch import Kind, LogClock
+from totora.raft.core import events as ev
+from totora.raft.core.batch import Kind, LogClock
 
 from .cluster import APART_NS, MS, Cluster, sent
 

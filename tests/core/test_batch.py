@@ -10,8 +10,8 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 import totora
-from totora.core.batch import HEADER_BYTES, Batch, Kind, join_payloads, split_payloads
 from totora.errors import ProtocolError
+from totora.raft.core.batch import HEADER_BYTES, Batch, Kind, join_payloads, split_payloads
 
 GOLDEN = bytes.fromhex(
     "751d1c47"  # checksum

@@ -6,9 +6,9 @@ from __future__ import annotations
 
 import pytest
 
-from totora.core import events as ev
-from totora.core.effects import HardState
-from totora.core.messages import AppendAccepted, AppendEntries
+from totora.raft.core import events as ev
+from totora.raft.core.effects import HardState
+from totora.raft.core.messages import AppendAccepted, AppendEntries
 
 from .cluster import Cluster, entry, sent
 

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from totora.core import effects as fx
-from totora.core import events as ev
-from totora.core import proposals
-from totora.core.batch import Kind, join_payloads
-from totora.core.proposals import is_new
+from totora.raft.core import effects as fx
+from totora.raft.core import events as ev
+from totora.raft.core import proposals
+from totora.raft.core.batch import Kind, join_payloads
+from totora.raft.core.proposals import is_new
 
 from .cluster import Cluster
 from .scenarios import answers, elected_cluster, redeployed

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.core import invariants
-from totora.core.batch import Batch
+from totora.raft.core.batch import Batch
 
 from .cluster import entries, entry
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 
 from totora.config import Settings
-from totora.core import effects as fx
-from totora.core import events as ev
-from totora.core.election import hears_leader
-from totora.core.messages import (
+from totora.raft.core import effects as fx
+from totora.raft.core import events as ev
+from totora.raft.core.election import hears_leader
+from totora.raft.core.messages import (
     AppendAccepted,
     AppendEntries,
     AppendRejected,
@@ -19,8 +19,8 @@ from totora.core.messages import (
     RequestVote,
     VoteRejected,
 )
-from totora.core.roles import PreCandidate
-from totora.core.summary import Snapshot
+from totora.raft.core.roles import PreCandidate
+from totora.raft.core.summary import Snapshot
 
 from .cluster import MS, Cluster, entry, sent, store_id
 

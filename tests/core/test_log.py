@@ -8,11 +8,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from totora.core import log as log_module
-from totora.core.batch import Batch
-from totora.core.effects import HardState
-from totora.core.log import RaftLog, Recovered
-from totora.core.summary import LogSummary
+from totora.raft.core import log as log_module
+from totora.raft.core.batch import Batch
+from totora.raft.core.effects import HardState
+from totora.raft.core.log import RaftLog, Recovered
+from totora.raft.core.summary import LogSummary
 
 from .cluster import entries, entry, founded
 

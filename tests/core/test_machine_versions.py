@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from totora.core import effects as fx
-from totora.core.batch import Kind
 from totora.errors import ConfigurationError
+from totora.raft.core import effects as fx
+from totora.raft.core.batch import Kind
 
 from .changes import ask, in_force, upgraded, wanted
 from .cluster import Cluster

@@ -7,15 +7,15 @@ from dataclasses import replace
 import pytest
 
 from totora.config import Settings
-from totora.core import effects as fx
-from totora.core import events as ev
-from totora.core import log as log_module
-from totora.core import progress as progress_module
-from totora.core import replication
-from totora.core.batch import join_payloads
-from totora.core.effects import HardState
-from totora.core.messages import AppendAccepted, AppendEntries, AppendRejected
-from totora.core.progress import APPEND_BYTES_MAX, IN_FLIGHT_MESSAGES_MAX, Progress
+from totora.raft.core import effects as fx
+from totora.raft.core import events as ev
+from totora.raft.core import log as log_module
+from totora.raft.core import progress as progress_module
+from totora.raft.core import replication
+from totora.raft.core.batch import join_payloads
+from totora.raft.core.effects import HardState
+from totora.raft.core.messages import AppendAccepted, AppendEntries, AppendRejected
+from totora.raft.core.progress import APPEND_BYTES_MAX, IN_FLIGHT_MESSAGES_MAX, Progress
 
 from .cluster import MS, Cluster, entry, terms
 

@@ -12,9 +12,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from totora.core.configuration import Configuration, Member
-from totora.core.quorum import committed_index, has_quorum
 from totora.errors import ProtocolError
+from totora.raft.core.configuration import Configuration, Member
+from totora.raft.core.quorum import committed_index, has_quorum
 
 IDS = range(1, 8)
 
@@ -128,7 +128,7 @@ def test_sets_that_collide_are_encoded_in_the_same_order() -> None:
 def test_encoding_is_independent_of_hash_seed() -> None:
     """The test uses other processes with other values of PYTHONHASHSEED."""
     code = (
-        "from totora.core.configuration import *;"
+        "from totora.raft.core.configuration import *;"
         "print(Configuration(tuple(Member(i, 'h', i, b's') for i in (3, 99, 17, 4, 12)),"
         "frozenset((3, 99, 17)), frozenset((17, 4, 12)), b'c').encode().hex())"
     )

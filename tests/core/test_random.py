@@ -16,7 +16,7 @@ import pytest
 
 from tests.core.runs import Run, digest
 from tests.levels import by_level
-from totora.core import log, progress, replication, summary
+from totora.raft.core import log, progress, replication, summary
 
 STEPS = 300
 BLOCK = by_level(quick=5, ci=25)

@@ -5,8 +5,8 @@ from copy import deepcopy
 import pytest
 
 from tests.core.cluster import Cluster
-from totora.core import effects as fx
-from totora.core.messages import AppendEntries, AppendRejected
+from totora.raft.core import effects as fx
+from totora.raft.core.messages import AppendEntries, AppendRejected
 
 
 @pytest.mark.parametrize("lost", [1, 5])

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from totora.core.batch import Batch, Kind, join_payloads
-from totora.core.summary import LogSummary
+from totora.raft.core.batch import Batch, Kind, join_payloads
+from totora.raft.core.summary import LogSummary
 
 from .changes import ask, wanted
 from .cluster import Cluster

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import pytest
 
-from totora.core import effects as fx
-from totora.core import proposals, reads, summary
-from totora.core.batch import UNCOMMITTED_BYTES_MAX
-from totora.core.effects import Refused
-from totora.core.messages import AppendAccepted, AppendEntries
-from totora.core.summary import session_number
+from totora.raft.core import effects as fx
+from totora.raft.core import proposals, reads, summary
+from totora.raft.core.batch import UNCOMMITTED_BYTES_MAX
+from totora.raft.core.effects import Refused
+from totora.raft.core.messages import AppendAccepted, AppendEntries
+from totora.raft.core.summary import session_number
 
 from .cluster import chosen
 from .scenarios import answers, elected_cluster

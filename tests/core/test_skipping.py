@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from totora.core.batch import Batch, Kind
-from totora.core.skipping import FAR, require_reached, resume_index, skip, skips_to
 from totora.errors import Compacted
+from totora.raft.core.batch import Batch, Kind
+from totora.raft.core.skipping import FAR, require_reached, resume_index, skip, skips_to
 
 DECEMBER_2027_NS = 1_827_619_200_000_000_000
 

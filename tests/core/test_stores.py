@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from totora.core import effects as fx
-from totora.core import events as ev
-from totora.core.batch import Batch, Kind, join_payloads
-from totora.core.configuration import Configuration, Member
-from totora.core.messages import AppendEntries
+from totora.raft.core import effects as fx
+from totora.raft.core import events as ev
+from totora.raft.core.batch import Batch, Kind, join_payloads
+from totora.raft.core.configuration import Configuration, Member
+from totora.raft.core.messages import AppendEntries
 
 from .cluster import CLUSTER_ID, Cluster, chosen, founding, store_id
 

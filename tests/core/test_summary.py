@@ -7,10 +7,10 @@ import random
 import msgspec
 import pytest
 
-from totora.core import summary as summary_module
-from totora.core.batch import Batch, Kind, join_payloads
-from totora.core.configuration import Configuration, Member
-from totora.core.summary import RUNS_MAX, LogSummary, session_number
+from totora.raft.core import summary as summary_module
+from totora.raft.core.batch import Batch, Kind, join_payloads
+from totora.raft.core.configuration import Configuration, Member
+from totora.raft.core.summary import RUNS_MAX, LogSummary, session_number
 
 from .cluster import entry, founded, noop
 

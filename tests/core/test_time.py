@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from totora.config import Settings
-from totora.core import events as ev
-from totora.core.messages import AppendEntries, RequestPreVote
+from totora.raft.core import events as ev
+from totora.raft.core.messages import AppendEntries, RequestPreVote
 
 from .cluster import MS, Cluster, sent
 

@@ -5,12 +5,12 @@ from __future__ import annotations
 import pytest
 
 from totora.config import Settings
-from totora.core import effects as fx
-from totora.core import events as ev
-from totora.core.batch import Batch, Kind
-from totora.core.rules import Rule
-from totora.core.version_numbers import library_of, program_of
-from totora.core.versions import may_have_older_members
+from totora.raft.core import effects as fx
+from totora.raft.core import events as ev
+from totora.raft.core.batch import Batch, Kind
+from totora.raft.core.rules import Rule
+from totora.raft.core.version_numbers import library_of, program_of
+from totora.raft.core.versions import may_have_older_members
 
 from .changes import ask, in_force
 from .cluster import Cluster, chosen, store_id

@@ -6,10 +6,10 @@ from __future__ import annotations
 
 import pytest
 
-from totora.core import events as ev
-from totora.core import versions
-from totora.core.version_numbers import includes, joined, library_of, library_version, program_of
 from totora.errors import ConfigurationError
+from totora.raft.core import events as ev
+from totora.raft.core import versions
+from totora.raft.core.version_numbers import includes, joined, library_of, library_version, program_of
 
 from .changes import in_force, upgraded
 from .cluster import Cluster

@@ -8,12 +8,12 @@ from typing import Final
 import pytest
 
 from support.counts import Count, count
-from totora.aio.api.log_api import WAKE_MAX
 from totora.config import Settings
+from totora.raft.api.log_api import WAKE_MAX
+from totora.raft.wire.entries import EntryCodec
 from totora.sim.env.disk import MemoryFile
 from totora.sim.env.network import _End
 from totora.sim.world import Host, World
-from totora.wire.entries import EntryCodec
 
 COMMITS: Final = 2_048
 LARGE_BYTES: Final = 60_000

@@ -10,10 +10,10 @@ from typing import Final, TypeVar
 
 from support.counts import Profiler
 from tests.sim.clients import client_elsewhere
-from totora.aio.remote.client_link import POLL_NS
+from totora.raft.client.client_link import POLL_NS
+from totora.raft.wire import codec
+from totora.raft.wire.client import AwaitCommit, CommitReached
 from totora.sim.world import Host, World
-from totora.wire import codec
-from totora.wire.client import AwaitCommit, CommitReached
 
 R = TypeVar("R")
 
@@ -76,8 +76,8 @@ def test_watcher_wakes_once_per_commit() -> None:
         watching = [asyncio.ensure_future(follow()) for _ in range(WATCHERS)]
         await world.sleep(1)
         calls = await calls_of(host)
-        assert calls["aio/api/commits.py Watchers.committed"] == COMMITS
-        for what in ("aio/api/commits.py Watchers.wait", "aio/server/apply/reading.py LogReader.page"):
+        assert calls["raft/api/commits.py Watchers.committed"] == COMMITS
+        for what in ("raft/api/commits.py Watchers.wait", "raft/state/apply/reading.py LogReader.page"):
             assert WATCHERS * (COMMITS - 1) <= calls[what] <= WATCHERS * COMMITS
         assert of_watching(calls) <= 14 * WATCHERS * COMMITS
         for each in watching:

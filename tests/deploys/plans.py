@@ -13,7 +13,7 @@ from difflib import unified_diff
 from tests.deploys.edits import ADDITIONS, KINDS, PARTS, Edit, edited
 from tests.deploys.programs import smallest
 from tests.deploys.source import outline
-from totora.core.rules import RULES
+from totora.raft.core.rules import RULES
 
 
 @dataclass(frozen=True)

@@ -6,8 +6,8 @@ from uuid import UUID
 
 from tests import probe
 from totora import Context, Events, Settings, Table, Transactional, command, not_yet, query, wake
+from totora.classes.declaring.tables.store import stores_of
 from totora.machines import Objects
-from totora.machines.classes.tables.store import stores_of
 from totora.objects import Locks, Queue
 from totora.sim import World
 

@@ -11,11 +11,11 @@ from tests import probe
 from tests.levels import by_level
 from tests.sim.releases import back_up_and_restore, logged
 from totora import ConfigurationError, Replicated, Settings, Table, Transactional, command, query
+from totora.classes.declaring.tables.store import stores_of
+from totora.classes.effects import row_ranges
+from totora.classes.saving.footer import check_restored, footer_of
+from totora.classes.store.equal_rows import ALL
 from totora.machines import Objects
-from totora.machines.classes.tables.store import stores_of
-from totora.machines.effects import row_ranges
-from totora.machines.saving.footer import check_restored, footer_of
-from totora.machines.store.equal_rows import ALL
 from totora.sim import World
 
 DECODED = Counter()

@@ -7,8 +7,8 @@ import pytest
 from support.ports import free_addresses
 from tests.effects.ledger import RUNS, Ledger, Ledgers, Overdrawn, kinds
 from totora import CommandInterrupted, ConfigurationError, EntryTooLarge, KeyReused, Node, Replicated, command
-from totora.aio.server.execution import appender, job, stages
-from totora.core.batch import Kind
+from totora.classes.node.execution import appender, job, stages
+from totora.raft.core.batch import Kind
 
 SECOND_NS = 10**9
 

@@ -6,8 +6,8 @@ import pytest
 
 from tests import probe
 from tests.effects.ledger import Ledgers, kinds
-from totora.aio.server.execution import appender
-from totora.core.batch import Kind
+from totora.classes.node.execution import appender
+from totora.raft.core.batch import Kind
 
 
 @pytest.fixture

@@ -5,8 +5,8 @@ import pytest
 from tests import probe
 from tests.effects.ledger import Ledgers
 from totora import CommandInterrupted
-from totora.aio.host.naming import Activity
-from totora.aio.host.supervisor import SupervisedCall, Terms
+from totora.raft.state.supervision.naming import Activity
+from totora.raft.state.supervision.supervisor import SupervisedCall, Terms
 
 SECOND_NS = 10**9
 

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from types import SimpleNamespace
 
-from totora.aio.server.execution.order import CallOrder
-from totora.aio.server.execution.work import Work
-from totora.core.batch import join_payloads
-from totora.core.events import Proposed
-from totora.core.summary import session_number
+from totora.classes.node.execution.order import CallOrder
+from totora.classes.node.execution.work import Work
+from totora.raft.core.batch import join_payloads
+from totora.raft.core.events import Proposed
+from totora.raft.core.summary import session_number
 
 LAST_ENTRY = 7, 1
 

@@ -9,11 +9,11 @@ from tests.effects.ledger import Ledger, Ledgers, kinds
 from tests.effects.mill import PLACES, client_at, run, work
 from tests.levels import by_level
 from totora import CommandInterrupted, OutcomeUnknown, Overloaded
-from totora.aio.remote.connection import ClusterConnection
-from totora.aio.server.execution import appender
-from totora.aio.server.execution.executor import Executor
-from totora.core.batch import Kind
+from totora.classes.node.execution import appender
+from totora.classes.node.execution.executor import Executor
 from totora.objects import Locks, Queue
+from totora.raft.client.connection import ClusterConnection
+from totora.raft.core.batch import Kind
 from totora.sim.simulation import Plan, simulate
 
 

@@ -23,12 +23,12 @@ from totora import (
     query,
     wake,
 )
-from totora.aio.host.attempts import ENDS_MAX, Attempts
-from totora.aio.server.execution import job
+from totora.classes.effects.recorder import INTERRUPTED_MAX, TimerSuspected
+from totora.classes.node.execution import job
+from totora.classes.ready_made.queues import Job
 from totora.machines import Objects
-from totora.machines.builtin.queues import Job
-from totora.machines.effects.recorder import INTERRUPTED_MAX, TimerSuspected
 from totora.objects import Queue
+from totora.raft.state.supervision.attempts import ENDS_MAX, Attempts
 from totora.sim import World
 
 LIMIT_S = 1.0
@@ -244,7 +244,7 @@ def test_call_that_blocks_the_event_loop_is_noted_and_fails_after_two_lost_leade
 
 
 def test_suspected_timer_runs_later(monkeypatch):
-    monkeypatch.setattr("totora.machines.effects.recorder.SUSPENDED_NS", 1_000_000)
+    monkeypatch.setattr("totora.classes.effects.recorder.SUSPENDED_NS", 1_000_000)
     suspicions = [TimerSuspected("it has blocked")]
 
     def begin(_, call, *__, **___):

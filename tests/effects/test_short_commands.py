@@ -8,15 +8,15 @@ import pytest
 
 from tests import probe
 from totora import Settings, Table, Transactional, command
-from totora.aio.host.naming import Naming
-from totora.aio.host.user_code.short_code import is_short
-from totora.core.rules import RULES
+from totora.classes.declaring.tables.store import Store
+from totora.classes.effects.leader_state import LeaderState
+from totora.classes.effects.recorder import Recorder, roles_of
+from totora.classes.node.user_code.short_code import is_short
+from totora.classes.transactions.draft import Draft
+from totora.classes.transactions.running import CurrentCall
 from totora.machines import Objects
-from totora.machines.classes.tables.store import Store
-from totora.machines.effects.leader_state import LeaderState
-from totora.machines.effects.recorder import Recorder, roles_of
-from totora.machines.transactions.draft import Draft
-from totora.machines.transactions.running import CurrentCall
+from totora.raft.core.rules import RULES
+from totora.raft.state.supervision.naming import Naming
 from totora.sim import Cluster
 from totora.sim.env import call_threads
 

@@ -10,12 +10,12 @@ import pytest
 
 from tests.effects.mill import client_at
 from totora import Context, Transactional, command, query
-from totora.aio.remote.diagnosis import diagnose
-from totora.core.rules import Rule
+from totora.classes.declaring.timers import REPEATING_IDS, Timers
+from totora.classes.effects import timer_pauses
+from totora.classes.effects.timer_pauses import TimerPauses
 from totora.machines import Objects
-from totora.machines.classes.timers import REPEATING_IDS, Timers
-from totora.machines.effects import timer_pauses
-from totora.machines.effects.timer_pauses import TimerPauses
+from totora.raft.client.diagnosis import diagnose
+from totora.raft.core.rules import Rule
 from totora.sim import World
 from totora.sim.env.sleepers import Sleepers
 

@@ -26,10 +26,10 @@ from totora import (
     query,
     state_at,
 )
-from totora.aio.server.execution import appender
-from totora.aio.server.replica.checkpoints import Checkpoints
-from totora.core.batch import Kind
+from totora.classes.node.execution import appender
 from totora.objects import Queue
+from totora.raft.core.batch import Kind
+from totora.raft.state.replica.checkpoints import Checkpoints
 
 SETTINGS = Settings(request_timeout_s=HANG_S)
 HOSTILE = "a\x1b[2J\r\n\x07\x7f\x9b\u202e\u2028z {place}"

@@ -7,8 +7,8 @@ import pytest
 from tests.aio.clients import link
 from tests.effects.mill import PLACES, client_at, run, work
 from totora import Client, CommandInterrupted
-from totora.aio.server.execution import usage, waiting
-from totora.aio.server.execution.order import CONFIRMATION_NS, CallOrder
+from totora.classes.node.execution import usage, waiting
+from totora.classes.node.execution.order import CONFIRMATION_NS, CallOrder
 
 SHAPES = {"one proposal": 1_000, "several": 7, "single calls": 1}
 """How many calls of a flood are started together."""

@@ -16,7 +16,7 @@ from tests.etcd.logins import asked, enable, login
 from tests.etcd.serving import GRPC, Member
 from tests.http.clients import Client2, connected
 from totora import Node, Replicated, Settings
-from totora.aio.api.eager import eager
+from totora.classes.caller.eager import eager
 from totora.etcd import Etcd
 from totora.etcd.server import readiness
 from totora.etcd.server.auth import passwords

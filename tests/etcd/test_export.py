@@ -14,7 +14,7 @@ from tests.etcd.serving import Member, serving, subscribed
 from tests.etcd.snapshot_files import imported
 from tests.http.clients import Client1, connected
 from totora import Node
-from totora.aio.settled_state import between_commands
+from totora.classes.node.settled_state import between_commands
 from totora.etcd import Etcd, PutRequest
 from totora.etcd.server import snapshots
 from totora.etcd.server.auth import passwords

@@ -24,8 +24,8 @@ from totora.cli.etcd.configuration import translate
 from totora.cli.etcd.listening import with_chosen_ports
 from totora.cli.etcd.members import find_members
 from totora.cli.support.exits import Failed, Unusable
-from totora.storage import restoring
-from totora.storage.file_names import is_of_a_node
+from totora.raft.storage import restoring
+from totora.raft.storage.file_names import is_of_a_node
 
 SETTINGS = Settings(**TIMEOUTS | {"request_timeout_s": HANG_S})
 OF_TOOLS = (

@@ -11,12 +11,12 @@ from support.ports import free_addresses
 from support.waiting import HANG_S
 from tests.etcd.certificates import Authority
 from totora import Node
-from totora.aio.remote.client_stream import status_of
-from totora.aio.system.host_certificates import HostCheck
-from totora.aio.system.loops import new_event_loop
-from totora.aio.system.real import real_ports
 from totora.cli.etcd.flags import Flags
 from totora.cli.etcd.security import peer_contexts
+from totora.raft.client.client_stream import status_of
+from totora.raft.system.host_certificates import HostCheck
+from totora.raft.system.loops import new_event_loop
+from totora.raft.system.real import real_ports
 from totora.types import NodeStatus
 
 HERE, ELSEWHERE = "127.0.0.1", "127.0.0.9"

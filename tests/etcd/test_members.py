@@ -9,7 +9,7 @@ from support.ports import free_addresses
 from support.waiting import eventually, run
 from tests.etcd.serving import ask, serving
 from totora import ConfigurationError, Node, OutcomeUnknown, Settings
-from totora.aio.api.execution import marked
+from totora.classes.caller.execution import marked
 from totora.etcd import Etcd
 from totora.etcd.server import listener
 from totora.etcd.server.members import Members

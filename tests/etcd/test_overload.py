@@ -22,17 +22,17 @@ from tests.aio.strangers import hello
 from tests.etcd.channel import channel, framed
 from tests.http.clients import Client1, connected
 from totora import Client
-from totora.core.batch import join_payloads
-from totora.core.messages import Propose
 from totora.etcd import Etcd
 from totora.etcd.wire import kv
 from totora.etcd.wire.gateway_json import to_json
 from totora.etcd.wire.health import HealthCheckRequest
 from totora.etcd.wire.protobuf import encode
-from totora.wire import codec
-from totora.wire.client import AskMachine, ReadRanges, TakeSnapshot
-from totora.wire.frames import FRAME_BYTES_MAX, frame
-from totora.wire.handshake import encode_handshake
+from totora.raft.core.batch import join_payloads
+from totora.raft.core.messages import Propose
+from totora.raft.wire import codec
+from totora.raft.wire.client import AskMachine, ReadRanges, TakeSnapshot
+from totora.raft.wire.frames import FRAME_BYTES_MAX, frame
+from totora.raft.wire.handshake import encode_handshake
 
 pytestmark = pytest.mark.ci
 

@@ -8,7 +8,8 @@ from typing import Any
 import pytest
 
 from tests.etcd.recorded.requests import ask, put, restored, state
-from totora.aio.api.execution import marked
+from totora.classes.caller.execution import marked
+from totora.classes.transactions.running import running_here
 from totora.etcd.store import Answer, Store, guard, users
 from totora.etcd.store.rights import Access, TokenAddRequest
 from totora.etcd.store.users import TOKENS_MAX
@@ -17,7 +18,6 @@ from totora.etcd.wire.auth import PermissionType
 from totora.etcd.wire.message import M, Message
 from totora.etcd.wire.protobuf import decode, encode
 from totora.etcd.wire.status import Code
-from totora.machines.transactions.running import running_here
 
 DENIED = (Code.PERMISSION_DENIED, "etcdserver: permission denied")
 

@@ -7,11 +7,11 @@ import tracemalloc
 import pytest
 
 from tests.etcd.recorded.requests import ask, put, restored
+from totora.classes.objects import Objects
 from totora.etcd.store import Store
 from totora.etcd.wire import kv
 from totora.etcd.wire.protobuf import decode
 from totora.etcd.wire.status import EtcdError
-from totora.machines.objects import Objects
 
 
 def events(store: Store, after: int, *, prev_kv: bool = True) -> list[kv.Event]:

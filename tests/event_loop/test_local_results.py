@@ -12,10 +12,10 @@ from support.ports import free_addresses
 from support.waiting import HANG_S
 from tests.nodes import QUICK
 from totora import DecodeFailed, Node, OutcomeUnknown, Transactional, Unavailable, command, query
-from totora.aio.server.apply.calls import KeptResults
 from totora.errors import CommandFailed
 from totora.objects import Dict
-from totora.wire.results import encode_results
+from totora.raft.state.apply.calls import KeptResults
+from totora.raft.wire.results import encode_results
 
 BEGAN = threading.Event()
 MAY_END = threading.Event()

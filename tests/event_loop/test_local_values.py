@@ -10,7 +10,7 @@ from support.ports import free_addresses
 from support.waiting import HANG_S
 from tests.nodes import QUICK
 from totora import Node, NodeStopped, Unavailable
-from totora.aio.host.local_values import JOB_THREADS_MAX
+from totora.classes.node.threads.local_values import JOB_THREADS_MAX
 from totora.objects import Dict, Queue
 
 IS_ARMED = threading.Event()
@@ -72,7 +72,7 @@ def test_hanging_value_delays_no_other_value_or_job(is_cancelled):
 
 
 def test_threads_are_limited_for_each_object(monkeypatch):
-    monkeypatch.setattr("totora.aio.host.local_values.THREADS_MAX", 2)
+    monkeypatch.setattr("totora.classes.node.threads.local_values.THREADS_MAX", 2)
     mails = Dict(Mail, "mails")
     others = Dict(Mail, "others")
 
@@ -136,7 +136,7 @@ async def abandon_all_threads_of_a_job(jobs):
 
 
 def test_threads_of_one_job_count_as_one(monkeypatch):
-    monkeypatch.setattr("totora.aio.host.local_values.THREADS_MAX", 2)
+    monkeypatch.setattr("totora.classes.node.threads.local_values.THREADS_MAX", 2)
     jobs = Queue(Mail, "jobs", ttl_s=60)
 
     async def scenario():
@@ -191,7 +191,7 @@ def test_no_job_is_taken_without_a_thread(monkeypatch):
         await until_hanging(1)
         take.cancel()
         await asyncio.wait([take])
-        monkeypatch.setattr("totora.aio.host.local_values.THREADS_MAX", 1)
+        monkeypatch.setattr("totora.classes.node.threads.local_values.THREADS_MAX", 1)
         for _ in range(10):
             with pytest.raises(Unavailable, match="takes no further job"):
                 await jobs.try_take()

@@ -17,9 +17,9 @@ from typing_extensions import TypedDict
 
 from tests.event_loop import program
 from totora import NotYet
-from totora.aio.host.user_code import core_schemas
-from totora.aio.host.user_code.core_schemas import Unproven, values_in_schema
-from totora.aio.host.user_code.passive import is_passive, is_passive_value, passive_error
+from totora.classes.node.user_code import core_schemas
+from totora.classes.node.user_code.core_schemas import Unproven, values_in_schema
+from totora.classes.node.user_code.passive import is_passive, is_passive_value, passive_error
 
 
 class Color(enum.StrEnum):

@@ -6,7 +6,7 @@ import sys
 import textwrap
 
 from tests.event_loop.loading import MODULE, load
-from totora.aio.host.user_code.short_code import is_short
+from totora.classes.node.user_code.short_code import is_short
 from totora.machines import Objects
 
 HEAD = """

@@ -12,7 +12,7 @@ from tests.frameworks.recipe import PAGE
 from tests.pages import ROOT, Terminal, block
 from totora.cli.support.exits import Failed
 from totora.cli.support.user_code import import_service
-from totora.wire.exceptions import decode_exception, encode_exception
+from totora.raft.wire.exceptions import decode_exception, encode_exception
 
 FILES = {
     "shop/state.py": "py",

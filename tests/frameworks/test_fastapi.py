@@ -83,8 +83,8 @@ def test_request_without_majority_has_no_effect(service, monkeypatch):
     from examples.booking_service import Bookings, Mail, Queue
 
     # The client sends it only once. If a retry were unanswered at the timeout, its outcome would be unknown.
-    monkeypatch.setattr("totora.session.proposals.RETRY_NS", 10**12)
-    monkeypatch.setattr("totora.aio.remote.progress.ATTEMPT_NS", 10**12)
+    monkeypatch.setattr("totora.raft.session.proposals.RETRY_NS", 10**12)
+    monkeypatch.setattr("totora.raft.client.progress.ATTEMPT_NS", 10**12)
     nodes = free_addresses(2)
     monkeypatch.setenv("TOTORA_NODES", "1={}:{}".format(*nodes[1]))
     with (

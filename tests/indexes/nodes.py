@@ -2,8 +2,8 @@
 
 import msgspec
 
+from totora.classes.store.changes import RecordChange
 from totora.machines import Objects
-from totora.machines.store.changes import RecordChange
 from totora.sim import World
 
 encode = msgspec.msgpack.encode

@@ -6,9 +6,9 @@ import pytest
 from pydantic import BaseModel
 
 from totora import Page
-from totora.aio.api.machine_api import ValueDecoder
-from totora.schema.decoding import decoder_of
-from totora.schema.models import encode
+from totora.raft.api.machine_api import ValueDecoder
+from totora.raft.schema.decoding import decoder_of
+from totora.raft.schema.models import encode
 
 
 class Visit(BaseModel):

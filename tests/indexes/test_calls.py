@@ -25,13 +25,13 @@ from totora import (
     migration,
     query,
 )
-from totora.aio.host.user_code.short_code import is_short
+from totora.classes.declaring.state_version import StateVersion
+from totora.classes.declaring.tables.store import stores_of
+from totora.classes.node.user_code.short_code import is_short
+from totora.classes.store.containers.rows import Rows
+from totora.classes.transactions.indexes import entries, own_changes, sorting
+from totora.classes.transactions.running import CurrentCall
 from totora.machines import Objects
-from totora.machines.classes.state_version import StateVersion
-from totora.machines.classes.tables.store import stores_of
-from totora.machines.store.containers.rows import Rows
-from totora.machines.transactions.indexes import entries, own_changes, sorting
-from totora.machines.transactions.running import CurrentCall
 
 
 @dataclass

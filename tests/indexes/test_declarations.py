@@ -17,7 +17,7 @@ import pytest
 
 from tests.transactions.machines import Running, holder
 from totora import ConfigurationError, Index, InvalidRequest, Table, Transactional, evolved
-from totora.machines.classes.tables.store import stores_of
+from totora.classes.declaring.tables.store import stores_of
 
 T = TypeVar("T")
 

@@ -14,8 +14,8 @@ from tests.levels import by_level
 from tests.marks import LEAVES_COROUTINES
 from tests.transactions.machines import Machine
 from totora import NotUnique, Table, Transactional, command, query
-from totora.machines.store.containers import rows as rows_module
-from totora.machines.transactions.indexes import sorting
+from totora.classes.store.containers import rows as rows_module
+from totora.classes.transactions.indexes import sorting
 from totora.sim.simulation import Plan, simulate
 
 

@@ -8,8 +8,8 @@ from typing import ClassVar, Final
 
 import msgspec
 
-from totora.machines.classes.replicated import Replicated, command, query
-from totora.machines.store.containers.buckets import Buckets
+from totora.classes.declaring.replicated import Replicated, command, query
+from totora.raft.machine.buckets import Buckets
 
 
 class Colour(enum.Enum):

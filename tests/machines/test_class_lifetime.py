@@ -6,7 +6,7 @@ import weakref
 import pytest
 
 from totora import Replicated, Transactional, command
-from totora.machines.classes.state_guard import guard
+from totora.classes.declaring.state_guard import guard
 
 
 @pytest.mark.parametrize("base", [Replicated, Transactional])

@@ -28,11 +28,11 @@ from totora import (
     query,
     stored,
 )
-from totora.aio.server.stored.data import Commands, Run
-from totora.core import versions
-from totora.core.rules import Rule
 from totora.machines import LeaseHolder, Objects
-from totora.session.requests import IndexRange
+from totora.raft.core import versions
+from totora.raft.core.rules import Rule
+from totora.raft.session.requests import IndexRange
+from totora.raft.state.stored.data import Commands, Run
 from totora.sim import Cluster, check_stored_machine
 from totora.sim.world import World
 

@@ -15,9 +15,9 @@ from tests.nodes import QUICK
 from tests.pages import ROOT
 from tests.upgrades.edits import objects_of
 from totora import Client, Node
-from totora.aio.remote.diagnosis import diagnose
 from totora.monitoring import Monitor
 from totora.monitoring.exposition import to_text
+from totora.raft.client.diagnosis import diagnose
 
 RULES = ROOT / "deploy/alerts.yaml"
 DASHBOARD = ROOT / "deploy/grafana.json"

@@ -32,10 +32,10 @@ from tests.monitoring.alerting import (
 from tests.nodes import QUICK
 from tests.upgrades.edits import objects_of
 from totora import Client, Overloaded, RaftError, SnapshotFailed, TransferFailed, Unavailable
-from totora.aio.server.health import delays, faults
-from totora.aio.system.disk import RealFile
 from totora.monitoring import Monitor
-from totora.storage.snapshots import SnapshotFiles
+from totora.raft.node.health import delays, faults
+from totora.raft.storage.snapshots import SnapshotFiles
+from totora.raft.system.disk import RealFile
 from totora.types import BEHIND, format_address
 
 pytestmark = pytest.mark.ci
@@ -254,7 +254,7 @@ async def client_asks_too_much(site, monkeypatch):
     objects = objects_of(SHOP)
     async with Client(site.addresses, objects=objects, settings=QUICK):
         await objects[0].count()
-        monkeypatch.setattr("totora.aio.server.requests.requests.QUERIES_BYTES_MAX", -1)
+        monkeypatch.setattr("totora.raft.node.requests.requests.QUERIES_BYTES_MAX", -1)
         with pytest.raises(Overloaded):
             await objects[0].count()
 
@@ -266,7 +266,7 @@ def refusals(site, reason):
 @causes("RequestsRefused", says="has refused requests or clients")
 async def too_many_clients_connect(site, monkeypatch):
     with monkeypatch.context() as patch:
-        patch.setattr("totora.aio.links.tcp.CLIENTS_MAX", 0)
+        patch.setattr("totora.raft.links.tcp.CLIENTS_MAX", 0)
         async with Client(site.addresses) as client:
             with pytest.raises(Unavailable, match="clients already"):
                 await client.read_index(timeout_s=1)

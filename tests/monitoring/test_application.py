@@ -9,9 +9,9 @@ from types import SimpleNamespace
 import pytest
 
 from totora import Context, NotYet, Settings, Table, Transactional, command, not_yet, query
-from totora.aio.server.health.waiting_times import MARKS_MAX, WaitingTimes
+from totora.classes.node.health.waiting_times import MARKS_MAX, WaitingTimes
+from totora.classes.store.containers.fifo import Fifo
 from totora.machines import Objects
-from totora.machines.store.containers.fifo import Fifo
 from totora.objects import Queue
 from totora.sim import World
 

@@ -10,9 +10,9 @@ from support.waiting import eventually, run
 from tests import probe
 from tests.monitoring.cluster import cluster
 from totora import Node
-from totora.aio.server.health.recent import RecentCount
-from totora.aio.server.health.taken_times import TRACKED_MAX, TakenTimes
-from totora.aio.system import own_name
+from totora.classes.node.health.taken_times import TRACKED_MAX, TakenTimes
+from totora.raft.node.health.recent import RecentCount
+from totora.raft.system import own_name
 
 
 def test_rise_of_a_counter_is_forgotten_after_the_window():

@@ -37,7 +37,7 @@ def values(monitor: Monitor) -> dict[str, float]:
 
 def test_metrics_count_operations(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(
-        "totora.aio.server.health.measures.PAUSE_NS", 0
+        "totora.raft.node.health.measures.PAUSE_NS", 0
     )  # All writes could fit between two samples.
 
     async def scenario() -> None:

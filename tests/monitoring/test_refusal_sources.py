@@ -10,13 +10,13 @@ SOURCE = ROOT / "src/totora"
 REFUSES = re.compile(r'\bOverloaded\(|RESOURCE_EXHAUSTED|too many requests"|requests_too_many\(|"full",')
 
 COUNTED_AS = {
-    "client_connection": ["aio/links/tcp.py"],
+    "client_connection": ["raft/links/tcp.py"],
     "client_read": [
-        "aio/server/requests/requests.py",
-        "aio/server/replica/snapshots.py",
-        "aio/server/apply/reading.py",
+        "raft/node/requests/requests.py",
+        "raft/state/replica/snapshots.py",
+        "raft/state/apply/reading.py",
     ],
-    "deadline": ["machines/effects/recorder.py"],
+    "deadline": ["classes/effects/recorder.py"],
     "etcd_request": [
         "etcd/server/admission.py",
         "etcd/server/auth/passwords.py",
@@ -29,8 +29,8 @@ COUNTED_AS = {
         "etcd/store/limits.py",
         "etcd/store/store.py",
     ],
-    "node_queue": ["session/pending.py", "session/proposals.py", "session/reads.py"],
-    "results_queue": ["aio/server/apply/call_gate.py"],
+    "node_queue": ["raft/session/pending.py", "raft/session/proposals.py", "raft/session/reads.py"],
+    "results_queue": ["raft/state/apply/call_gate.py"],
 }
 """The files that refuse clients, by the `reason` in `totora_refused_requests_total`."""
 
@@ -39,16 +39,16 @@ NOT_COUNTED = {
         "errors.py",
         "etcd/api.py",
         "etcd/wire/status.py",
-        "wire/client.py",
-        "wire/handshake.py",
+        "raft/wire/client.py",
+        "raft/wire/handshake.py",
     ],
     "the request itself is too large": ["etcd/server/grpc.py", "etcd/store/users.py"],
     "the limit is in the caller's own process": [
-        "aio/api/commits.py",
-        "aio/api/delayed.py",
-        "aio/remote/client_link.py",
-        "session/channel.py",
-        "threads/node.py",
+        "raft/api/commits.py",
+        "raft/api/delayed.py",
+        "raft/client/client_link.py",
+        "raft/session/channel.py",
+        "raft/channels/node.py",
     ],
 }
 

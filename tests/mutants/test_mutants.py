@@ -18,7 +18,7 @@ from tests.mutants.bug import InvalidPatch
 from tests.mutants.detectors import DETECTED_MIN, in_make_test, locations
 from tests.mutants.hunt import FREQUENT, Catch, hunt
 from tests.mutants.named_tests import ROOT
-from totora.core import quorum
+from totora.raft.core import quorum
 
 # A run that ends at a violation leaves coroutines that are never awaited.
 pytestmark = [

@@ -78,7 +78,7 @@ def test_click_explains_an_event(broken: Page) -> None:
     assert broken.run("current === run.rows[1]")
     assert "starts as a follower" in broken.text("why")
     assert "Figure 2" in broken.text("source")
-    assert "totora.core.raft.Raft.__init__" in broken.text("source")
+    assert "totora.raft.core.raft.Raft.__init__" in broken.text("source")
 
 
 def test_notes_lead_through_a_run(page: Page, tmp_path: Path) -> None:

@@ -10,7 +10,7 @@ import msgspec
 from support.processes import Processes
 from support.waiting import eventually
 from totora import Node, NodeStatus, Settings
-from totora.aio.system.loops import new_event_loop
+from totora.raft.system.loops import new_event_loop
 
 REPORT_S = 0.1
 

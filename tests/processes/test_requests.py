@@ -32,8 +32,8 @@ from totora import (
     Response,
     append_request,
 )
-from totora.aio.api.log_api import LogApi
-from totora.core.batch import HEADER_BYTES
+from totora.raft.api.log_api import LogApi
+from totora.raft.core.batch import HEADER_BYTES
 
 ENTRY_MAX: Final = QUICK.entry_max_bytes
 """The maximum size of an entry. Batches have the same limit here, so a request above the limit needs two entries."""

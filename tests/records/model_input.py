@@ -5,11 +5,11 @@ from dataclasses import dataclass
 from inspect import Parameter, Signature
 
 from totora import Table, Transactional
+from totora.classes.program.records.sources import sources_of
 from totora.cli.records.line_format import Formats
 from totora.cli.records.methods import Callee, arguments_of
-from totora.machines.program.records.sources import sources_of
-from totora.schema.copies import copied
-from totora.schema.models import encode
+from totora.raft.schema.copies import copied
+from totora.raft.schema.models import encode
 
 
 def called(model, data):

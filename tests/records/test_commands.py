@@ -9,12 +9,12 @@ import pytest
 
 from support.waiting import eventually_in_thread
 from tests.records.shop import Account, Ledger, running, saved
+from totora.classes.program.records.records import CHANGES_MAX
+from totora.classes.store.containers.pages import PAGE_MAX
 from totora.cli.records.cluster import Cluster
 from totora.cli.records.line_format import LineFormat
-from totora.machines.program.records.records import CHANGES_MAX
-from totora.machines.store.containers.pages import PAGE_MAX
 from totora.objects import Dict
-from totora.schema.depth import DEPTH_MAX
+from totora.raft.schema.depth import DEPTH_MAX
 
 
 @pytest.fixture

@@ -9,8 +9,8 @@ import pytest
 from msgspec.msgpack import encode
 
 from totora import InvalidRequest, Settings, Table, Transactional, command, not_yet, query
+from totora.classes.store.changes import RecordChange
 from totora.machines import Objects
-from totora.machines.store.changes import RecordChange
 from totora.objects import Dict
 from totora.sim import World
 

@@ -9,10 +9,10 @@ from support.ports import free_addresses
 from support.waiting import HANG_S
 from tests.records.shop import Account, Running, running, saved
 from totora import Node, Replicated, Settings, Since, Table, Transactional, command
+from totora.classes.program.records.exports import PIECE_BYTES
+from totora.classes.program.records.uploads import Uploads
 from totora.cli.records.line_memory import excess_mib
 from totora.config import ENTRY_BYTES_MAX
-from totora.machines.program.records.exports import PIECE_BYTES
-from totora.machines.program.records.uploads import Uploads
 from totora.objects import Counter, Dict
 
 

@@ -12,13 +12,13 @@ from tests.records.model_input import Person, Rows, called, called_with
 from tests.records.samples import SAMPLES, Cat
 from tests.records.shop import running
 from totora import evolved
+from totora.classes.program.records.sources import sources_of
+from totora.classes.schema.json_values import JsonForm
 from totora.cli.records.line_format import Formats
 from totora.cli.support.exits import Failed
-from totora.machines.program.records.sources import sources_of
 from totora.objects import Dict, Set
-from totora.schema.json_scalars import parse
-from totora.schema.json_values import JsonForm
-from totora.schema.models import encode
+from totora.raft.schema.json_scalars import parse
+from totora.raft.schema.models import encode
 
 
 @dataclass(frozen=True)

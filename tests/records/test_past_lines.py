@@ -19,9 +19,9 @@ from tests.pages import ROOT
 from tests.records.bank import Ledger, Names, capitals, first, running
 from tests.records.shop import saved
 from totora import Baseline, Context, command, migration
-from totora.aio.points import find_point
 from totora.cli.records import importing, line_memory
 from totora.objects import Counter
+from totora.raft.offline.points import find_point
 
 
 @pytest.fixture(autouse=True)

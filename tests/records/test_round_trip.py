@@ -9,7 +9,7 @@ from tests.levels import by_level
 from tests.records.samples import SAMPLES, described, integer, pair, text
 from tests.records.shop import running
 from totora import Table, Transactional, command
-from totora.machines.classes.tables.store import stores_of
+from totora.classes.declaring.tables.store import stores_of
 from totora.objects import Counter, Dict, Set
 
 KEYS = [

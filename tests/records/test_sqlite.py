@@ -19,12 +19,12 @@ import pytest
 
 from tests.records.shop import Account, Ledger, running
 from totora import Table, Transactional, command
+from totora.classes.program.records.sources import sources_of
 from totora.cli.records.line_format import Formats, LineFormat
 from totora.cli.records.sqlite_file import sqlite_file
 from totora.cli.support.exits import Failed
-from totora.machines.program.records.sources import sources_of
 from totora.objects import Dict
-from totora.schema.models import encode
+from totora.raft.schema.models import encode
 
 
 @pytest.fixture

@@ -14,9 +14,9 @@ import pytest
 
 from tests.levels import by_level
 from totora import Leased
-from totora.aio.node import Node
 from totora.config import Settings
 from totora.errors import OutcomeUnknown, RaftError, SessionExpired, StorageError, TransferFailed
+from totora.raft.node.node import Node
 from totora.sim import Cluster
 from totora.sim.cluster import Pending
 from totora.sim.workloads.key_value import Command, Get, KeyValue, Put

@@ -128,8 +128,8 @@ def mirror_in_children():
 
 def check_that_closing_is_not_deferred():
     """gevent's list of deferred descriptors is shared by all threads, which then get EBADF at random."""
-    descriptors = import_module("totora.aio.system.descriptors")
-    disk = import_module("totora.aio.system.disk").RealDisk(".")
+    descriptors = import_module("totora.raft.system.descriptors")
+    disk = import_module("totora.raft.system.disk").RealDisk(".")
     import_module("gevent").get_hub()
     before = os.listdir("/dev/fd")
     for use in descriptors.has_spare, descriptors.make_room, disk.sync_dir:
@@ -150,7 +150,7 @@ def leading_in_greenlets():
     """The node has a real thread, and wakes greenlets of this one. A greenlet that waits lets the others run."""
     patch()
     gevent, totora = import_module("gevent"), import_module("totora")
-    import_module("totora.aio.api.flag").SIGNAL_CHECK_S = 3_600  # Only a notice ends a wait.
+    import_module("totora.raft.api.flag").SIGNAL_CHECK_S = 3_600  # Only a notice ends a wait.
     nodes = import_module("support.ports").free_addresses(1)
     entered = import_module("gevent.event").Event()
 
@@ -209,7 +209,7 @@ def exit_while_waiting():
     """Exit from a signal handler while the main thread waits for a lock."""
     shop, waiting = new_shop(), import_module("support.waiting")
     import_module("totora.objects.acquiring").UNDO_NS = round(waiting.HANG_S * 1e9)
-    import_module("totora.aio.api.cleanups").CLEANUP_S = waiting.HANG_S
+    import_module("totora.raft.api.cleanups").CLEANUP_S = waiting.HANG_S
 
     def exit_if_waiting(_, frame):
         if shop.locks._keeper._held and frame.f_code.co_name == "wait":
@@ -230,7 +230,7 @@ def _require_one_client(shop, count):
 
 def reentered():
     """Make a call at each step of the service while it opens its client, as a signal handler may."""
-    service, objects = import_module("totora").Service, import_module("totora.machines.objects").Objects
+    service, objects = import_module("totora").Service, import_module("totora.classes.objects").Objects
     steps_of = [
         each.__code__ for each in (service._connect, service._start_client, objects.__init__, objects.attach)
     ]

@@ -6,7 +6,7 @@ from typing import ClassVar, Protocol, runtime_checkable
 import pytest
 
 from totora import ConfigurationError, Transactional, command, migration, query
-from totora.machines.objects import Objects
+from totora.classes.objects import Objects
 
 
 def bare(function):

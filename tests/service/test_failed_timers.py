@@ -18,8 +18,8 @@ from totora import (
     command,
     query,
 )
+from totora.classes.declaring import late_chains
 from totora.errors import RemoteError
-from totora.machines.classes import late_chains
 
 
 class OddError(Exception):

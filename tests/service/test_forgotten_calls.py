@@ -36,8 +36,8 @@ from totora import (
     command,
     query,
 )
-from totora.aio.api.members import Members
 from totora.objects import Once, Queue
+from totora.raft.api.members import Members
 from totora.sim.workloads.key_value import Command, KeyValue, Put
 
 

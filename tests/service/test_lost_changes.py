@@ -12,7 +12,7 @@ from support.ports import free_addresses
 from support.waiting import run
 from tests.nodes import QUICK
 from totora import Node, Service, command
-from totora.aio.remote.diagnosis import describe_calls, diagnose
+from totora.raft.client.diagnosis import describe_calls, diagnose
 
 PROGRAM = """
 import dataclasses, functools, typing

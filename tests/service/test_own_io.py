@@ -20,12 +20,6 @@ from support.ports import free_addresses
 from support.waiting import HANG_S, eventually_in_thread
 from tests.aio.interrupts import SOURCE, AlarmError, Injector
 from totora import Node, Replicated, Service, Settings, Stale, command, query, tls_contexts
-from totora.aio.api.portal import Portal
-from totora.aio.remote import lender, own_io
-from totora.aio.remote.loan import OwnRequest
-from totora.aio.server.apply.query_runner import QueryRunner
-from totora.aio.system.loops import new_event_loop
-from totora.aio.system.shared_socket import SharedSocket
 from totora.errors import (
     ConfigurationError,
     EntryTooLarge,
@@ -36,7 +30,13 @@ from totora.errors import (
     Unavailable,
 )
 from totora.objects import Dict, Locks, Queue
-from totora.wire.frames import FRAME_BYTES_MAX
+from totora.raft.api.portal import Portal
+from totora.raft.client import lender, own_io
+from totora.raft.client.loan import OwnRequest
+from totora.raft.state.apply.query_runner import QueryRunner
+from totora.raft.system.loops import new_event_loop
+from totora.raft.system.shared_socket import SharedSocket
+from totora.raft.wire.frames import FRAME_BYTES_MAX
 
 TRACED = (str(SOURCE),)
 

@@ -6,11 +6,11 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from totora import ConfigurationError, Context, Replicated, Service, Settings, Transactional, command, query
-from totora.aio.api.execution import marked
-from totora.aio.host.user_code.short_code import is_short
-from totora.core.rules import Rule
+from totora.classes.caller.execution import marked
+from totora.classes.declaring.replicated import moment_of
+from totora.classes.node.user_code.short_code import is_short
 from totora.machines import Objects
-from totora.machines.classes.replicated import moment_of
+from totora.raft.core.rules import Rule
 from totora.sim import World
 
 DAY = timedelta(days=1)

@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 
 from totora import Context, InvalidRequest, Service, Settings, Transactional, command, query
+from totora.classes.declaring import schedules
+from totora.classes.objects import Objects
 from totora.environment import DEV_NODES
-from totora.machines.classes import schedules
-from totora.machines.objects import Objects
 from totora.objects import Queue
 from totora.sim import Cluster
 

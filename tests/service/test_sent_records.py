@@ -8,8 +8,8 @@ from dataclasses import dataclass, field
 import pytest
 
 from totora import Context, Events, InvalidRequest, Service, Transactional, command, query
+from totora.classes.transactions.sent_records import WATCHERS, check_sent
 from totora.environment import DEV_NODES
-from totora.machines.transactions.sent_records import WATCHERS, check_sent
 from totora.objects import Dict, Queue
 
 

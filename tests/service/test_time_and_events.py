@@ -26,8 +26,8 @@ from totora import (
     command,
     query,
 )
-from totora.machines.classes import idempotency
-from totora.machines.classes.events import EventLog
+from totora.classes.declaring import idempotency
+from totora.classes.declaring.events import EventLog
 from totora.objects import Dict, Jobs, Locks, Once, Queue
 
 HOUR = 3_600
@@ -254,7 +254,7 @@ def test_timers_can_be_cancelled_without_a_cluster():
 
 
 def test_number_of_timers_is_limited(program, monkeypatch):
-    monkeypatch.setattr("totora.machines.classes.timers.TIMERS_MAX", 1)
+    monkeypatch.setattr("totora.classes.declaring.timers.TIMERS_MAX", 1)
     program.jobs.put.wait("first", delay_s=HOUR)
     with pytest.raises(OverflowError, match="timers are pending"):
         program.jobs.put.wait("second", delay_s=HOUR)
@@ -262,7 +262,7 @@ def test_number_of_timers_is_limited(program, monkeypatch):
 
 
 def test_size_of_all_timers_is_limited(program, monkeypatch):
-    monkeypatch.setattr("totora.machines.classes.timers.CALLS_BYTES_MAX", 2_500, raising=False)
+    monkeypatch.setattr("totora.classes.declaring.timers.CALLS_BYTES_MAX", 2_500, raising=False)
     timer, _ = program.alarms.set.wait("a" * 1_000, HOUR)
     program.alarms.set.wait("b" * 1_000, 60)
     with pytest.raises(OverflowError, match="2,500 bytes"):

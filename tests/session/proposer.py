@@ -5,12 +5,12 @@ from __future__ import annotations
 import random
 from itertools import count
 
-from totora.core.messages import ProposeRejected, RefusalReason
 from totora.errors import (
     RaftError,
 )
-from totora.session.groups import Appended, Proposal
-from totora.session.proposals import Proposals
+from totora.raft.core.messages import ProposeRejected, RefusalReason
+from totora.raft.session.groups import Appended, Proposal
+from totora.raft.session.proposals import Proposals
 from totora.types import LogIndex, Term
 
 FAR = 10**12

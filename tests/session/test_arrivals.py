@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from tests.session.cluster import MS, Cluster, S, TrackedRequest, is_kind, is_to
-from totora.core.batch import join_payloads
-from totora.core.messages import AppendEntries, Propose, ProposeRejected
-from totora.session.arrivals import HELD_BYTES_MAX, HOLD_NS
+from totora.raft.core.batch import join_payloads
+from totora.raft.core.messages import AppendEntries, Propose, ProposeRejected
+from totora.raft.session.arrivals import HELD_BYTES_MAX, HOLD_NS
 
 
 @pytest.fixture

@@ -11,11 +11,11 @@ import pytest
 from msgspec.structs import replace
 
 from tests.levels import by_level
-from totora.core.configuration import Member
 from totora.errors import ConfigurationError
-from totora.session.bootstrap import ADDRESSES_MAX, Begin, Bootstrap, Join, Promise, Step, Wait
+from totora.raft.core.configuration import Member
+from totora.raft.session.bootstrap import ADDRESSES_MAX, Begin, Bootstrap, Join, Promise, Step, Wait
+from totora.raft.wire.presence import Present, digest_of, match_member
 from totora.types import Address
-from totora.wire.presence import Present, digest_of, match_member
 
 EXPECT: Final = 3
 IDS: Final = range(EXPECT)

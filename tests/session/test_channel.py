@@ -13,7 +13,7 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, 
 
 from tests.levels import by_level
 from totora.errors import Overloaded
-from totora.session.channel import Channel, Ticket
+from totora.raft.session.channel import Channel, Ticket
 
 
 def is_read(request: str) -> bool:

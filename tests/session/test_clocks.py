@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from tests.session.cluster import MS, Clock, Cluster, S, is_kind
-from totora.core.messages import ClockAnswer, ClockReport, RequestClock
-from totora.core.rules import RULES, Rule
-from totora.session.clocks import ASK_NS, CHECK_NS, RECENT_NS, REPORT_NS, Clocks
+from totora.raft.core.messages import ClockAnswer, ClockReport, RequestClock
+from totora.raft.core.rules import RULES, Rule
+from totora.raft.session.clocks import ASK_NS, CHECK_NS, RECENT_NS, REPORT_NS, Clocks
 from totora.types import FAR_NS
 
 HOUR = 3_600 * S

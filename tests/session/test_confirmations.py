@@ -6,7 +6,7 @@ from random import Random
 
 import pytest
 
-from totora.session.confirmations import CONFIRM_EVERY_NS, CONFIRMATIONS_MAX, Confirmations
+from totora.raft.session.confirmations import CONFIRM_EVERY_NS, CONFIRMATIONS_MAX, Confirmations
 
 
 @pytest.mark.parametrize("backlog_s", [0, 5, 3 * CONFIRMATIONS_MAX])

@@ -8,9 +8,9 @@ from itertools import count
 
 import pytest
 
-from totora.core.messages import ProposeRejected
-from totora.session.proposals import RETRY_NS, Proposals
-from totora.session.reads import ReadIndexes
+from totora.raft.core.messages import ProposeRejected
+from totora.raft.session.proposals import RETRY_NS, Proposals
+from totora.raft.session.reads import ReadIndexes
 
 
 def proposal_steps(retransmit_ns, outcomes):

@@ -10,17 +10,6 @@ import pytest
 
 from tests.session.cluster import MS, Client, Cluster, Envelope, S, TrackedRequest, is_kind, is_to
 from totora.config import Settings
-from totora.core import summary
-from totora.core.batch import HEADER_BYTES, join_payloads
-from totora.core.messages import (
-    AppendEntries,
-    Propose,
-    ProposeAccepted,
-    ProposeRejected,
-    ReadAccepted,
-    ReadRejected,
-    RequestRead,
-)
 from totora.errors import (
     LogMismatch,
     NodeStopped,
@@ -30,10 +19,21 @@ from totora.errors import (
     SessionExpired,
     Unavailable,
 )
-from totora.session import forwarded as module
-from totora.session import proposals
-from totora.session.groups import Appended
-from totora.session.proposals import RETRY_NS
+from totora.raft.core import summary
+from totora.raft.core.batch import HEADER_BYTES, join_payloads
+from totora.raft.core.messages import (
+    AppendEntries,
+    Propose,
+    ProposeAccepted,
+    ProposeRejected,
+    ReadAccepted,
+    ReadRejected,
+    RequestRead,
+)
+from totora.raft.session import forwarded as module
+from totora.raft.session import proposals
+from totora.raft.session.groups import Appended
+from totora.raft.session.proposals import RETRY_NS
 
 UDP = Settings(transport="udp")
 
@@ -657,7 +657,7 @@ def test_6_4_deposed_leader_confirms_no_read(cluster: Cluster) -> None:
 
 
 def test_reads_over_leader_limit_are_retried(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    from totora.core import reads as core_reads
+    from totora.raft.core import reads as core_reads
 
     monkeypatch.setattr(core_reads, "READS_WAITING_MAX", 0)
     local, remote = cluster.read(1), cluster.read(2)
@@ -813,7 +813,7 @@ def test_future_condition_does_not_displace_other_request(cluster: Cluster) -> N
 
 
 def test_lagging_follower_is_served_from_storage(monkeypatch: pytest.MonkeyPatch) -> None:
-    from totora.core import log as core_log
+    from totora.raft.core import log as core_log
 
     monkeypatch.setattr(core_log, "TAIL_BYTES_MAX", 1)
     cluster = Cluster()

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from tests.session.cluster import Cluster
-from totora.core.batch import Kind
-from totora.core.events import EffectsProposed, Proposed
+from totora.raft.core.batch import Kind
+from totora.raft.core.events import EffectsProposed, Proposed
 
 
 class Executor:

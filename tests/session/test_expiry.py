@@ -5,8 +5,8 @@ from __future__ import annotations
 from itertools import count
 
 from totora.errors import Unavailable
-from totora.session.expiry import FEW, SCAN_NS, next_scan_ns
-from totora.session.reads import ReadIndexes
+from totora.raft.session.expiry import FEW, SCAN_NS, next_scan_ns
+from totora.raft.session.reads import ReadIndexes
 from totora.types import FAR_NS
 
 

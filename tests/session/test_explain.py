@@ -5,11 +5,11 @@ from __future__ import annotations
 import pytest
 
 from tests.session.cluster import Cluster, S, is_kind
-from totora.core.configuration import Change
-from totora.core.messages import AppendAccepted, AppendEntries
-from totora.core.roles import Leader
-from totora.session import explain as module
-from totora.session.explain import explain, explain_version
+from totora.raft.core.configuration import Change
+from totora.raft.core.messages import AppendAccepted, AppendEntries
+from totora.raft.core.roles import Leader
+from totora.raft.session import explain as module
+from totora.raft.session.explain import explain, explain_version
 
 
 def why(cluster: Cluster, id: int) -> str | None:

@@ -13,12 +13,12 @@ import pytest
 from tests.levels import by_level
 from tests.session.cluster import MS, Client, Cluster, Envelope, TrackedRequest
 from totora.config import Settings
-from totora.core import summary
-from totora.core.batch import Kind
-from totora.core.messages import Propose
 from totora.errors import LogMismatch, NotAppended, SessionExpired
-from totora.session import proposals
-from totora.session.groups import Appended
+from totora.raft.core import summary
+from totora.raft.core.batch import Kind
+from totora.raft.core.messages import Propose
+from totora.raft.session import proposals
+from totora.raft.session.groups import Appended
 from totora.types import NodeId
 
 STEPS = 2_500

@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 
 from tests.session.proposer import FAR, Harness
-from totora.core.batch import HEADER_BYTES, join_payloads
 from totora.errors import EntryTooLarge, NodeStopped, OutcomeUnknown, Overloaded, RaftError, Unavailable
-from totora.session import proposals as limits
-from totora.session.groups import LENGTH_BYTES, Appended, RequestGroup
+from totora.raft.core.batch import HEADER_BYTES, join_payloads
+from totora.raft.session import proposals as limits
+from totora.raft.session.groups import LENGTH_BYTES, Appended, RequestGroup
 
 
 class Groups:

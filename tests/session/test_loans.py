@@ -6,8 +6,8 @@ import pytest
 
 from tests.session.proposer import FAR, Harness
 from totora.errors import OutcomeUnknown, RaftError
-from totora.session.groups import Appended
-from totora.session.proposals import RENEW_NS, Position
+from totora.raft.session.groups import Appended
+from totora.raft.session.proposals import RENEW_NS, Position
 
 
 @pytest.fixture

@@ -5,8 +5,6 @@ from __future__ import annotations
 import pytest
 
 from tests.session.proposer import FAR, Harness
-from totora.core.batch import HEADER_BYTES, join_payloads
-from totora.core.messages import RefusalReason
 from totora.errors import (
     EntryTooLarge,
     LogMismatch,
@@ -18,9 +16,11 @@ from totora.errors import (
     SessionExpired,
     Unavailable,
 )
-from totora.session import proposals as module
-from totora.session.groups import Appended, Proposal
-from totora.session.proposals import RENEW_NS, RETRY_NS
+from totora.raft.core.batch import HEADER_BYTES, join_payloads
+from totora.raft.core.messages import RefusalReason
+from totora.raft.session import proposals as module
+from totora.raft.session.groups import Appended, Proposal
+from totora.raft.session.proposals import RENEW_NS, RETRY_NS
 from totora.types import FAR_NS
 
 

@@ -10,8 +10,8 @@ from itertools import count
 import pytest
 
 from totora.errors import NodeStopped, Overloaded, RaftError, Unavailable
-from totora.session import reads as module
-from totora.session.reads import RETRY_NS, ReadIndexes
+from totora.raft.session import reads as module
+from totora.raft.session.reads import RETRY_NS, ReadIndexes
 from totora.types import FAR_NS, LogIndex
 
 FAR = 10**12

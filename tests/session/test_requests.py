@@ -9,7 +9,7 @@ import pytest
 
 from totora.config import SECONDS_MAX
 from totora.errors import InvalidRequest, Overloaded
-from totora.session.requests import (
+from totora.raft.session.requests import (
     AppendRequest,
     Err,
     IndexRange,

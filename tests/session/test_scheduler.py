@@ -5,9 +5,9 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from totora.core.effects import HardState, Persist, Send, WriteToken
-from totora.core.messages import VoteAccepted
-from totora.session.scheduler import Scheduler
+from totora.raft.core.effects import HardState, Persist, Send, WriteToken
+from totora.raft.core.messages import VoteAccepted
+from totora.raft.session.scheduler import Scheduler
 
 
 def write(token: WriteToken) -> Persist:

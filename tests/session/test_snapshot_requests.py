@@ -6,10 +6,10 @@ Each request gets one outcome, whichever other snapshots are being taken.
 from __future__ import annotations
 
 from tests.session.cluster import MS, Cluster, Host
-from totora.core import effects as fx
-from totora.core.summary import Snapshot
 from totora.errors import NodeStopped, Overloaded, RaftError, SnapshotFailed
-from totora.session.pending import PENDING_MAX as PENDING_SNAPSHOTS_MAX
+from totora.raft.core import effects as fx
+from totora.raft.core.summary import Snapshot
+from totora.raft.session.pending import PENDING_MAX as PENDING_SNAPSHOTS_MAX
 
 
 class SnapshotHarness:

@@ -7,11 +7,11 @@ from itertools import count
 from typing import Final
 
 from totora.config import CHUNK_BYTES, Settings
-from totora.core.configuration import Configuration, Member
-from totora.core.messages import ChunkAccepted, ChunkRejected, Message, RequestChunk
-from totora.core.summary import LogSummary, Snapshot
-from totora.session.engine import Engine
-from totora.session.snapshots import (
+from totora.raft.core.configuration import Configuration, Member
+from totora.raft.core.messages import ChunkAccepted, ChunkRejected, Message, RequestChunk
+from totora.raft.core.summary import LogSummary, Snapshot
+from totora.raft.session.engine import Engine
+from totora.raft.session.snapshots import (
     CHUNK_WINDOW,
     CHUNKS_WAITING_MAX,
     STUCK_TIMEOUTS,

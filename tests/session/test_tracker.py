@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from totora.session.scheduler import CommitTracker
+from totora.raft.session.scheduler import CommitTracker
 
 
 def test_answers_come_in_the_order_of_the_log_once_committed() -> None:

@@ -3,7 +3,7 @@
 from dataclasses import replace
 
 from totora import Replicated, command, query
-from totora.machines.objects import Objects
+from totora.classes.objects import Objects
 from totora.sim import Cluster
 
 

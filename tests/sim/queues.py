@@ -3,8 +3,8 @@
 from typing import Any
 
 from tests import probe
-from totora.core.version_numbers import library_of
 from totora.objects import Queue
+from totora.raft.core.version_numbers import library_of
 from totora.sim import Cluster
 
 

@@ -1,12 +1,12 @@
 """Steps of scenarios in which a `World` runs several releases of a program."""
 
 from totora import Client
-from totora.aio.remote.backup import back_up
 from totora.machines import Objects
+from totora.raft.client.backup import back_up
+from totora.raft.storage.backup import BackupWriter, open_backup
+from totora.raft.storage.restoring import plan, restore
 from totora.sim.env.disk import MemoryDisk
 from totora.sim.world import Gate
-from totora.storage.backup import BackupWriter, open_backup
-from totora.storage.restoring import plan, restore
 
 
 async def deploy(world, kind, *ids, program):

@@ -5,9 +5,9 @@ import asyncio
 import pytest
 
 from totora import LeaseLost, NotYet, RaftError, Unavailable
-from totora.aio.server.apply import call_gate
-from totora.machines.objects import Objects
+from totora.classes.objects import Objects
 from totora.objects import Locks, Queue
+from totora.raft.state.apply import call_gate
 from totora.sim import Cluster
 
 TTL_S = 3_600

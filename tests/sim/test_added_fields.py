@@ -13,8 +13,8 @@ import pytest
 from tests.machines.records import NAMED, RECORDS, in_state
 from tests.sim.bookings import Service
 from totora import Replicated, command, evolved
+from totora.classes.values.unset_fields import completed, set_added_fields
 from totora.machines import Buckets, Objects
-from totora.machines.values.unset_fields import completed, set_added_fields
 
 PAID, CURRENCY = ("paid", int), ("currency", str, "EUR")
 KINDS = {name: make for name, make in RECORDS.items() if name != "typed dict"} | {

@@ -6,8 +6,8 @@ import pytest
 
 from tests import probe
 from totora import Settings
-from totora.aio.server.apply import applier
-from totora.core.batch import Kind
+from totora.raft.core.batch import Kind
+from totora.raft.state.apply import applier
 from totora.sim import Cluster
 from totora.sim.workloads.key_value import Get, KeyValue, Put
 

@@ -8,10 +8,10 @@ import pytest
 from tests import probe
 from tests.sim.bookings import Service, release
 from totora import Unavailable
-from totora.aio.remote import backup
+from totora.raft.client import backup
+from totora.raft.storage.backup import BackupWriter
+from totora.raft.wire.client import BeginBackup
 from totora.sim.env.disk import MemoryDisk
-from totora.storage.backup import BackupWriter
-from totora.wire.client import BeginBackup
 
 
 def back_up(service, timeout_s=30, **options):

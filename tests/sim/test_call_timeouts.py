@@ -8,8 +8,8 @@ import pytest
 
 from tests import probe
 from totora import Client, Replicated, Settings, command, query
+from totora.classes.objects import Objects
 from totora.errors import OutcomeUnknown
-from totora.machines.objects import Objects
 from totora.sim.env.gate import spend_command_time
 from totora.sim.world import World
 
@@ -60,9 +60,9 @@ def test_node_waits_as_long_as_its_client(size):
 
 def test_client_asks_a_node_of_an_earlier_release_again(monkeypatch):
     """Such a node has rules 5, and does not remember the timeout of a client."""
-    monkeypatch.setattr("totora.core.versions.RULES", 5)
+    monkeypatch.setattr("totora.raft.core.versions.RULES", 5)
     forgotten = property(lambda self: 0, lambda self, value: None)
-    monkeypatch.setattr("totora.aio.links.streams.Accepted.waits_until_ns", forgotten, raising=False)
+    monkeypatch.setattr("totora.raft.links.streams.Accepted.waits_until_ns", forgotten, raising=False)
 
     async def scenario(world, importer):
         assert await backlog(importer, 60) == list(range(1, 201))

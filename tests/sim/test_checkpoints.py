@@ -8,9 +8,9 @@ from tests import probe
 from tests.levels import by_level
 from tests.sim.bookings import Service, release
 from totora import Baseline, ReplayMismatch, Replicated, command
-from totora.aio.server.apply import calls
-from totora.aio.server.replica import checkpoints
-from totora.machines.objects import Objects
+from totora.classes.objects import Objects
+from totora.raft.state.apply import calls
+from totora.raft.state.replica import checkpoints
 from totora.sim.world import Host
 
 each_command = pytest.mark.parametrize("method", ["book", "reserve"])

@@ -9,14 +9,14 @@ import pytest
 
 from tests.aio.clients import link
 from totora import Client, Replicated, Stale, query
-from totora.aio.links import tcp
-from totora.aio.remote.leader_checks import CHECK_NS
-from totora.aio.server.requests.requests import Requests
+from totora.classes.objects import Objects
 from totora.errors import RaftError
-from totora.machines.objects import Objects
 from totora.objects import Counter
+from totora.raft.client.leader_checks import CHECK_NS
+from totora.raft.links import tcp
+from totora.raft.node.requests.requests import Requests
+from totora.raft.wire.client import MachineAnswered
 from totora.sim.world import World
-from totora.wire.client import MachineAnswered
 
 
 def run(scenario, seed=1, *, begins_at_leader=False):

@@ -13,13 +13,13 @@ from msgspec.structs import replace
 from tests import probe
 from tests.aio.clients import begin_with, link
 from totora import Client, NotYet, RaftError, Replicated, Stale, Unavailable, command, query
-from totora.aio.remote import client_stream
-from totora.aio.remote.routine import ANSWERS_MIN, QUERIES_MAX, RoutineQueries
-from totora.aio.server.requests import client_access, running_queries
-from totora.core.rules import Rule
-from totora.machines.objects import Objects
+from totora.classes.objects import Objects
+from totora.raft.client import client_stream
+from totora.raft.client.routine import ANSWERS_MIN, QUERIES_MAX, RoutineQueries
+from totora.raft.core.rules import Rule
+from totora.raft.node.requests import client_access, running_queries
+from totora.raft.wire.client import AskMachine, MachineAnswered, QueryState, RequestStatus
 from totora.sim.world import Host, World
-from totora.wire.client import AskMachine, MachineAnswered, QueryState, RequestStatus
 
 HOOKS: dict[str, Any] = {}
 

@@ -12,7 +12,7 @@ from uuid import UUID, uuid1, uuid4
 import pytest
 
 from totora import Settings, Table, Transactional, command, query
-from totora.machines.effects.applying import EffectsApplier
+from totora.classes.effects.applying import EffectsApplier
 from totora.sim import Cluster, Divergence, NondeterminismError
 from totora.sim.env.clock import EPOCH_NS
 

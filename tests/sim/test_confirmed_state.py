@@ -9,8 +9,8 @@ import pytest
 
 from tests import probe
 from totora import Leased, Replicated, Settings, Stale, Unavailable, command, query
-from totora.core.messages import ReadAccepted
-from totora.machines.objects import Objects
+from totora.classes.objects import Objects
+from totora.raft.core.messages import ReadAccepted
 from totora.sim.env.gate import spend_command_time
 from totora.sim.world import World
 
@@ -196,7 +196,7 @@ def test_node_with_the_maximum_of_reads_keeps_running(monkeypatch):
     async def scenario(world, follower, visits):
         world.network.set_distance(follower.name, world.leader().name, 40_000_000)
         await world.until(lambda: not probe.engine(follower.running).reads.pending)
-        monkeypatch.setattr("totora.session.reads.PENDING_READS_MAX", 1)
+        monkeypatch.setattr("totora.raft.session.reads.PENDING_READS_MAX", 1)
         for _ in range(50):
             assert await visits.total.using(read=Leased())() == 1
         assert not probe.engine(follower.running).reads.failures

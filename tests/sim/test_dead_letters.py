@@ -12,8 +12,8 @@ import pytest
 
 from tests.sim.queues import listed, required
 from totora import ConfigurationError, DecodeFailed, InvalidRequest, Settings, VersionTooNew
-from totora.core import versions
 from totora.objects import Jobs, Queue
+from totora.raft.core import versions
 from totora.sim import Cluster
 
 SMALL = Settings(segment_bytes=64 << 10, snapshot_bytes=2_000)

@@ -13,13 +13,13 @@ from typing import Any, TypeVar
 import pytest
 
 from tests.levels import by_level
-from totora.aio.api.discovery_names import Discovery
-from totora.aio.node import Node
-from totora.core.configuration import Configuration
 from totora.errors import ConfigurationError, NodeStopped
+from totora.raft.api.discovery_names import Discovery
+from totora.raft.core.configuration import Configuration
+from totora.raft.node.node import Node
+from totora.raft.storage.identity import read_identity
 from totora.sim.env.gate import Gate
 from totora.sim.world import PORT, Host, World, read_all
-from totora.storage.identity import read_identity
 from totora.types import Address
 
 R = TypeVar("R")

@@ -9,11 +9,11 @@ from tests import probe
 from tests.levels import by_level
 from tests.sim.bookings import Extra, Service, release
 from totora import RepairFailed, ReplayMismatch, Replicated, Unavailable, command, migration
-from totora.aio.server.replica.verdict import decide
-from totora.core.configuration import Configuration, Member
-from totora.core.messages import StateReport, StateView
-from totora.machines.objects import Objects
+from totora.classes.objects import Objects
 from totora.objects import Dict
+from totora.raft.core.configuration import Configuration, Member
+from totora.raft.core.messages import StateReport, StateView
+from totora.raft.state.replica.verdict import decide
 
 
 @pytest.mark.parametrize(

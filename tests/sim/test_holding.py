@@ -9,11 +9,11 @@ from typing import Any
 
 import pytest
 
+from totora.classes.objects import Objects
+from totora.classes.ready_made.locks import Locks as LocksMachine
+from totora.classes.store.containers import pages
 from totora.config import Settings
 from totora.errors import LeaseLost, NotYet
-from totora.machines.builtin.locks import Locks as LocksMachine
-from totora.machines.objects import Objects
-from totora.machines.store.containers import pages
 from totora.objects import Barriers, Held, Jobs, Locks, Queue, Task
 from totora.sim import Cluster
 from totora.sim.cluster import Pending

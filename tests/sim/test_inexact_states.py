@@ -13,10 +13,10 @@ import pytest
 from tests.machines.holders import CONTAINERS, holder
 from tests.sim.bookings import Service
 from totora import Context, ReplayMismatch, Replicated, SnapshotFailed, command, query
-from totora.aio.server.apply.checksum_entries import ChecksumEntry
-from totora.core import versions
-from totora.core.rules import Rule
 from totora.machines import Objects
+from totora.raft.core import versions
+from totora.raft.core.rules import Rule
+from totora.raft.state.apply.checksum_entries import ChecksumEntry
 
 
 class Status(StrEnum):
@@ -201,9 +201,7 @@ def details(value):
 @pytest.mark.parametrize("name", CHANGED)
 def test_dropped_detail_is_reported_and_survives_a_restart(name, wait_s, monkeypatch):
     # Without this, the start would execute the log anyway, because of the table above.
-    monkeypatch.setattr(
-        "totora.aio.host.user_code.every_node.completeness.Completeness.holds", lambda _: True
-    )
+    monkeypatch.setattr("totora.classes.node.user_code.completeness.Completeness.holds", lambda _: True)
     hint, make = CHANGED[name]
     with Service(1) as service:
         service.deploy(keeper(hint, name)).ask(1, "add")

@@ -9,7 +9,7 @@ from collections.abc import Callable
 import pytest
 
 from totora import Settings, config
-from totora.core import replication
+from totora.raft.core import replication
 from totora.sim.workloads.key_value import Command, Get, KeyValue, Put
 from totora.sim.world import Host, World
 

@@ -7,9 +7,9 @@ import pytest
 from tests.sim.queues import required
 from tests.sim.releases import logged
 from totora import Context, Transactional, command
-from totora.core import versions
-from totora.machines.classes import late_chains
-from totora.machines.classes.late_chains import CHAINS_MAX, LINKS, LateChains
+from totora.classes.declaring import late_chains
+from totora.classes.declaring.late_chains import CHAINS_MAX, LINKS, LateChains
+from totora.raft.core import versions
 from totora.sim import Cluster
 
 SECOND = timedelta(seconds=1)

@@ -11,10 +11,10 @@ from tests import probe
 from tests.sim.bookings import Service, release
 from totora import CommandFailed, LeaseLost, NodeStopped
 from totora.objects import Counter
+from totora.raft.storage.rescue import rescue
 from totora.sim import Cluster
 from totora.sim.env.clock import EPOCH_NS
 from totora.sim.world import World
-from totora.storage.rescue import rescue
 
 
 class Count:

@@ -11,12 +11,12 @@ import pytest
 
 from tests.aio.clients import link
 from totora import Client, Replicated, Settings, command, query
-from totora.aio.remote.lender import LONE_CALLS_MIN
-from totora.aio.remote.loan import REPORTED, OwnRequest
-from totora.machines.objects import Objects
-from totora.session.requests import LINEARIZABLE
+from totora.classes.objects import Objects
+from totora.raft.client.lender import LONE_CALLS_MIN
+from totora.raft.client.loan import REPORTED, OwnRequest
+from totora.raft.session.requests import LINEARIZABLE
+from totora.raft.wire.frames import PREFIX_BYTES
 from totora.sim.world import World
-from totora.wire.frames import PREFIX_BYTES
 
 TIMEOUT_S = 60
 

@@ -2,15 +2,15 @@
 
 from collections import Counter
 
+from totora.raft.storage.segment import number_of
 from totora.sim.workloads.key_value import Command, KeyValue, Put
 from totora.sim.world import SEGMENT_BYTES, World
-from totora.storage.segment import number_of
 
 FILES_MAX = 2
 
 
 def test_long_log_is_removed_completely_and_in_parts(monkeypatch):
-    monkeypatch.setattr("totora.storage.wal.REMOVAL_BYTES", FILES_MAX * SEGMENT_BYTES)
+    monkeypatch.setattr("totora.raft.storage.wal.REMOVAL_BYTES", FILES_MAX * SEGMENT_BYTES)
 
     async def scenario(world):
         await world.start_all()

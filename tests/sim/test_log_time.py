@@ -11,9 +11,9 @@ from typing import Any
 import msgspec
 import pytest
 
-from totora.aio.server.apply.timekeeping import INTERVAL_MIN_NS, STEP_NS, wait_ns
 from totora.config import Settings
 from totora.errors import NotYet
+from totora.raft.state.apply.timekeeping import INTERVAL_MIN_NS, STEP_NS, wait_ns
 from totora.sim import Cluster
 from totora.sim.cluster import CHAOS
 

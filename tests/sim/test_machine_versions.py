@@ -12,7 +12,7 @@ import pytest
 from tests import probe
 from tests.levels import by_level
 from totora import ConfigurationError, Entry, Node, Replicated, Settings, VersionTooNew, command
-from totora.core import versions
+from totora.raft.core import versions
 from totora.sim import Cluster
 from totora.trace.spec.specification import Violation
 

@@ -13,11 +13,11 @@ import pytest
 from tests import probe
 from tests.sim.clients import client_elsewhere
 from totora import Replicated, Settings, Table, Transactional, command
-from totora.aio.server.apply.calls import Calls
-from totora.core.batch import Kind
-from totora.machines.objects import Objects
+from totora.classes.objects import Objects
 from totora.objects import Queue
-from totora.session import arrivals
+from totora.raft.core.batch import Kind
+from totora.raft.session import arrivals
+from totora.raft.state.apply.calls import Calls
 from totora.sim.world import World
 
 CLIENTS, CALLS = 12, 12

@@ -9,9 +9,7 @@ import pytest
 
 from tests import probe
 from tests.sim.clients import client_of
-from totora.aio.remote.diagnosis import diagnose
 from totora.config import Settings
-from totora.core.configuration import Wanted
 from totora.errors import (
     AlreadyInEffect,
     ChangeFailed,
@@ -20,9 +18,11 @@ from totora.errors import (
     RaftError,
     Unavailable,
 )
+from totora.raft.client.diagnosis import diagnose
+from totora.raft.core.configuration import Wanted
+from totora.raft.storage.rescue import rescue
 from totora.sim.env.disk import MemoryDisk
 from totora.sim.world import PORT, Host, World
-from totora.storage.rescue import rescue
 from totora.types import Membership
 
 R = TypeVar("R")

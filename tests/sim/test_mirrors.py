@@ -10,9 +10,9 @@ import pytest
 from tests.levels import by_level
 from tests.sim.clients import client_elsewhere
 from totora import ConfigurationError, InvalidRequest, RaftError, Unavailable
-from totora.machines.builtin import dictionary
-from totora.machines.objects import Objects
-from totora.machines.store.containers import pages
+from totora.classes.objects import Objects
+from totora.classes.ready_made import dictionary
+from totora.classes.store.containers import pages
 from totora.objects import Dict
 from totora.sim import Cluster
 from totora.sim.world import World

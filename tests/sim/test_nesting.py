@@ -9,12 +9,12 @@ from pydantic import BaseModel
 from support.ports import free_addresses
 from support.waiting import HANG_S
 from totora import CommandFailed, Context, Events, InvalidRequest, Node, Replicated, Settings, command, query
-from totora.core.rules import Rule
-from totora.core.version_numbers import library_of
 from totora.machines import Objects
 from totora.objects import Dict, Queue, Set
-from totora.schema.depth import DEPTH_MAX
-from totora.schema.models import encode
+from totora.raft.core.rules import Rule
+from totora.raft.core.version_numbers import library_of
+from totora.raft.schema.depth import DEPTH_MAX
+from totora.raft.schema.models import encode
 from totora.sim import Cluster
 
 
@@ -138,7 +138,7 @@ def test_nodes_refuse_what_an_earlier_client_sends(key):
 def test_data_of_earlier_rules_has_no_limit(monkeypatch):
     with Cluster(1, machine=Documents) as cluster:
         with monkeypatch.context() as patch:
-            patch.setattr("totora.core.versions.RULES", Rule.DEPTH_LIMIT - 1)
+            patch.setattr("totora.raft.core.versions.RULES", Rule.DEPTH_LIMIT - 1)
             documents = cluster.start().attach(Documents())
             documents.emit.wait(DEPTH_MAX + 20)
             documents.put_later.wait(DEPTH_MAX + 20)

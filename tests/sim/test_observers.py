@@ -6,13 +6,13 @@ import pytest
 
 from tests import probe
 from totora import Context, Table, Transactional, command
-from totora.aio.server.apply.timekeeping import Timekeeper
-from totora.aio.server.observers import Observer, Observers
-from totora.aio.server.timer_runner import TimerRunner
-from totora.core.rules import RULES
-from totora.core.version_numbers import library_of, library_version
+from totora.classes.node.timers.timer_runner import TimerRunner
+from totora.classes.program.versions import Versions
 from totora.machines import Objects
-from totora.machines.program.versions import Versions
+from totora.raft.core.rules import RULES
+from totora.raft.core.version_numbers import library_of, library_version
+from totora.raft.state.apply.timekeeping import Timekeeper
+from totora.raft.state.observers import Observer, Observers
 from totora.sim import Cluster
 from totora.sim.checks.waiting import REGISTERED, check_observers
 

@@ -16,10 +16,10 @@ from totora import (
     command,
     migration,
 )
-from totora.aio.server.apply.local_machine import LocalMachine
 from totora.etcd import Etcd
 from totora.etcd.wire import auth
 from totora.etcd.wire.protobuf import encode
+from totora.raft.state.apply.local_machine import LocalMachine
 from totora.sim.world import World, read_all
 
 
@@ -342,7 +342,7 @@ def test_new_member_serves_no_restricted_user_before_it_has_a_state(monkeypatch)
                     await add_users(objects[-1].machine)
         await deploy(world, Third, 2, program=with_etcd)
         # The simulated network has no certificates.
-        monkeypatch.setattr("totora.aio.links.streams.StreamEnd.peer_common_name", "app")
+        monkeypatch.setattr("totora.raft.links.streams.StreamEnd.peer_common_name", "app")
         await world.hosts[1].running.members.add(2, world.addresses[2], voter=False)
         await world.until(lambda: logged(world, "diverged"))
         assert not logged(world, "repaired")

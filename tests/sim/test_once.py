@@ -6,7 +6,7 @@ from datetime import UTC, datetime
 import pytest
 
 from totora import ConfigurationError, InvalidRequest, LeaseLost, NotYet
-from totora.machines.objects import Objects
+from totora.classes.objects import Objects
 from totora.objects import Dict, Locks, Once
 from totora.sim import Cluster
 

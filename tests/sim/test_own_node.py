@@ -10,11 +10,11 @@ import pytest
 
 from tests.aio.clients import link
 from totora import Client, Settings, Stale
-from totora.aio.remote.leader_checks import REQUESTS_MIN
+from totora.classes.objects import Objects
 from totora.cli.records.cluster import Cluster
 from totora.errors import RaftError, Unavailable
-from totora.machines.objects import Objects
 from totora.objects import Counter
+from totora.raft.client.leader_checks import REQUESTS_MIN
 from totora.sim.world import Host, World
 
 FAR_NS = 40_000_000

@@ -10,10 +10,10 @@ import pytest
 
 from tests.sim.bookings import Service
 from totora import ConfigurationError, Replicated, command, migration
+from totora.classes.objects import Objects
+from totora.classes.saving.footer import check_restored, footer_of
+from totora.classes.values.attributes import PART
 from totora.machines import Buckets
-from totora.machines.objects import Objects
-from totora.machines.saving.footer import check_restored, footer_of
-from totora.machines.values.attributes import PART
 
 
 @dataclass(order=True)
@@ -227,7 +227,7 @@ def test_assigned_field_of_a_model_stays_unset(model, fields, cache):
 
 def test_prepare_that_only_reads_causes_no_encoding(monkeypatch):
     original = filled(timers("self.count = len(self.heap)"))
-    monkeypatch.delattr("totora.machines.every_node.preparing.Capture")
+    monkeypatch.delattr("totora.classes.plain.preparing.Capture")
     assert restored(original).count == 3
 
 

@@ -7,9 +7,9 @@ import asyncio
 import pytest
 
 from totora import Client, Settings
-from totora.aio.remote.connection import BACKOFF_MAX_NS
-from totora.machines.objects import Objects
+from totora.classes.objects import Objects
 from totora.objects import Counter
+from totora.raft.client.connection import BACKOFF_MAX_NS
 from totora.sim.world import World
 
 

@@ -6,9 +6,9 @@ import pytest
 
 from tests import probe
 from totora import Settings
-from totora.core import replication
+from totora.raft.core import replication
+from totora.raft.storage.rescue import rescue
 from totora.sim.world import World
-from totora.storage.rescue import rescue
 
 
 async def write(host):

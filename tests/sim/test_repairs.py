@@ -9,15 +9,15 @@ from tests import probe
 from tests.levels import by_level
 from tests.sim.bookings import Extra, Service, release
 from totora import ConfigurationError, NotYet, Replicated, Unavailable, command, query
-from totora.aio.remote.backup import back_up
-from totora.aio.server.apply.applier import SLICE_STEPS_MAX
-from totora.aio.server.replica.repair import Repair
 from totora.machines import Objects
+from totora.raft.client.backup import back_up
+from totora.raft.state.apply.applier import SLICE_STEPS_MAX
+from totora.raft.state.replica.repair import Repair
+from totora.raft.storage.backup import BackupWriter, open_backup
+from totora.raft.storage.rescue import inspect, rescue
 from totora.sim.env.disk import MemoryDisk
 from totora.sim.simulation import Plan, simulate
 from totora.sim.world import World
-from totora.storage.backup import BackupWriter, open_backup
-from totora.storage.rescue import inspect, rescue
 
 
 def diverging(service, **settings):
@@ -56,7 +56,7 @@ def test_queries_wait_until_a_repaired_node_has_caught_up(is_undone, monkeypatch
     downloads, downloaded = [], Repair.downloaded
     monkeypatch.setattr(Repair, "downloaded", lambda *arguments: downloads.append(arguments))
     if is_undone:
-        monkeypatch.setattr("totora.aio.server.replica.repair.restore_difference", lambda _: "it differs")
+        monkeypatch.setattr("totora.raft.state.replica.repair.restore_difference", lambda _: "it differs")
     with Service(settings=probe.Limits(limits={SLICE_STEPS_MAX: 1})) as service:
         service.deploy(Bookings).settle().ask(2, "book", 1)
         node = service.host(1).running

@@ -10,10 +10,10 @@ import pytest
 
 from tests import probe
 from totora import Client, Settings
-from totora.core.messages import RequestRead
+from totora.classes.objects import Objects
 from totora.errors import TransferFailed
-from totora.machines.objects import Objects
 from totora.objects import Counter
+from totora.raft.core.messages import RequestRead
 from totora.sim.env.network import RETRANSMIT_NS
 from totora.sim.world import PORT, World
 
@@ -163,7 +163,7 @@ def test_repeated_transfer_reports_its_success(is_named, moment_s, reset):
 
 def test_messages_that_wait_for_a_handshake_are_limited(monkeypatch):
     async def scenario(scene):
-        monkeypatch.setattr("totora.aio.links.streams.BUFFERED_BYTES_MAX", 1_000)
+        monkeypatch.setattr("totora.raft.links.streams.BUFFERED_BYTES_MAX", 1_000)
         scene.waiting, links = scene.leader, probe.links(scene.leader.running)
         scene.time_out(scene.leader, scene.follower)
         await scene.world.sleep(0.1)

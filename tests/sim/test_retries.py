@@ -11,11 +11,11 @@ import pytest
 from pydantic import BaseModel
 
 from totora import KeyReused, OutcomeUnknown, Replicated, command
-from totora.core.rules import Rule
-from totora.core.version_numbers import library_of
+from totora.classes.declaring import idempotency
 from totora.machines import Objects
-from totora.machines.classes import idempotency
 from totora.objects import Dict, Queue, Set
+from totora.raft.core.rules import Rule
+from totora.raft.core.version_numbers import library_of
 from totora.sim import Cluster
 
 
@@ -125,7 +125,7 @@ def test_usual_calls_do_not_require_new_rules():
 )
 def test_key_of_an_error_with_a_lone_surrogate(rules, error, executions, monkeypatch):
     """Entries with earlier rules keep their effect."""
-    monkeypatch.setattr("totora.core.versions.RULES", int(rules))
+    monkeypatch.setattr("totora.raft.core.versions.RULES", int(rules))
     cluster, (calls, *_) = started()
     with cluster:
         for _ in range(3):
@@ -143,7 +143,7 @@ class Failing(Replicated):
 
 @pytest.mark.parametrize("rules", [Rule.KEYED_STOP_ITERATION - 1, Rule.KEYED_STOP_ITERATION])
 def test_key_does_not_change_the_error(rules, monkeypatch):
-    monkeypatch.setattr("totora.core.versions.RULES", int(rules))
+    monkeypatch.setattr("totora.raft.core.versions.RULES", int(rules))
 
     def error_of(call, name):
         with pytest.raises(Exception, match=r"why|StopIteration") as raised:

@@ -11,9 +11,9 @@ import pytest
 from msgspec import ValidationError
 
 from totora import ConfigurationError, Replicated, Settings, command, query
-from totora.core import versions
 from totora.machines import Objects
 from totora.objects import Dict, Locks
+from totora.raft.core import versions
 from totora.sim import Cluster
 
 

@@ -6,8 +6,8 @@ import pytest
 
 from tests.sim.snapshot_runs import VALUE, events, fill, play, settled
 from totora import Settings
-from totora.core import log
 from totora.errors import RaftError, Unavailable
+from totora.raft.core import log
 from totora.sim.workloads.key_value import Put
 from totora.sim.world import World
 

@@ -6,10 +6,10 @@ import pytest
 
 from tests import probe
 from tests.levels import by_level
-from totora.aio.server.health.delays import CALL_NAMES_MAX
 from totora.config import Settings
-from totora.core import versions
-from totora.core.messages import HealthReport
+from totora.raft.core import versions
+from totora.raft.core.messages import HealthReport
+from totora.raft.node.health.delays import CALL_NAMES_MAX
 from totora.sim import Cluster
 from totora.sim.env.gate import Gate
 from totora.sim.world import World

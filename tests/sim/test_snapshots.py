@@ -11,8 +11,8 @@ import pytest
 from tests import probe
 from tests.sim.snapshot_runs import VALUE, events, fill, play, settled
 from totora import Replicated, Settings, command
-from totora.core.messages import ChunkAccepted
 from totora.errors import Compacted, OutcomeUnknown, RaftError
+from totora.raft.core.messages import ChunkAccepted
 from totora.sim import Cluster
 from totora.sim.workloads.key_value import Command, Get, KeyValue, Put, Value
 from totora.sim.world import Host, World

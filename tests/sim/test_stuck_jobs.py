@@ -8,9 +8,9 @@ import pytest
 from tests.sim.queues import listed, required
 from tests.sim.releases import back_up_and_restore, client, deploy, logged
 from totora import DecodeFailed, Settings
-from totora.core import versions
-from totora.machines.builtin.endings import ERROR_CHARS_MAX, RETURNS_MAX
+from totora.classes.ready_made.endings import ERROR_CHARS_MAX, RETURNS_MAX
 from totora.objects import Queue
+from totora.raft.core import versions
 from totora.sim import Cluster
 from totora.sim.world import World
 

@@ -15,7 +15,7 @@ from typing import Any
 
 import pytest
 
-import totora.storage
+import totora.raft.storage
 from tests.sim.power_failures import append_under_faults
 from tests.sim.witness import Witness
 from tests.storage import (
@@ -31,7 +31,7 @@ from tests.storage.power_failures import live_through_power_failures
 from totora.sim.env.disk import MemoryDisk, MemoryFile
 from totora.sim.world import World
 
-STORAGE = Path(totora.storage.__file__).parent
+STORAGE = Path(totora.raft.storage.__file__).parent
 KNOWN_LIVES = (0, 1, 9, 24, 81)
 """Seeds of random runs that detected a missing sync before. They make the search fast in most cases."""
 KNOWN_OPERATIONS = (0, 75)

@@ -10,8 +10,8 @@ from uuid import UUID
 import pytest
 
 from totora import Context, Events, Replicated, Settings, command
+from totora.classes.objects import Objects
 from totora.errors import Compacted, KeyReused, VersionTooNew
-from totora.machines.objects import Objects
 from totora.sim import FAULTS, Cluster
 from totora.sim.env.clock import EPOCH_NS, S
 from totora.sim.env.gate import spend_command_time
@@ -221,7 +221,7 @@ def test_pause_does_not_set_the_time_back(transport):
 
 def test_timers_catch_up_in_the_order_of_their_times(monkeypatch):
     """With rules 6, also those that are set for the past."""
-    monkeypatch.setattr("totora.core.versions.RULES", 6)
+    monkeypatch.setattr("totora.raft.core.versions.RULES", 6)
     cluster, alarms = started()
     with cluster:
         alarms.set.wait("5.5", 5.5)
@@ -233,7 +233,7 @@ def test_timers_catch_up_in_the_order_of_their_times(monkeypatch):
 
 def test_entries_with_rules_5_keep_their_effect(monkeypatch):
     """A listed timer overtakes a later set one, and a time that is ahead passes at 99 %."""
-    monkeypatch.setattr("totora.core.versions.RULES", 5)
+    monkeypatch.setattr("totora.raft.core.versions.RULES", 5)
     cluster, alarms = started()
     with cluster:
         alarms.set.wait("5.5", 5.5)
@@ -250,7 +250,7 @@ def test_entries_with_rules_5_keep_their_effect(monkeypatch):
 
 
 def test_skipped_entry_removes_the_timer_that_it_would_execute(monkeypatch):
-    monkeypatch.setattr("totora.core.versions.RULES", 6)  # Later, no new timer precedes one that is due.
+    monkeypatch.setattr("totora.raft.core.versions.RULES", 6)  # Later, no new timer precedes one that is due.
 
     def run(skipped):
         with Cluster(1, seed=1, machine=Alarms, settings=Settings(skip_entries=skipped)).start() as cluster:
@@ -302,7 +302,7 @@ def test_timer_runs_while_the_leader_is_busy():
 
 
 def test_timers_keep_up_with_the_commands_that_set_them(monkeypatch):
-    monkeypatch.setattr("totora.aio.server.timer_runner.ENTRIES_MAX", 2)
+    monkeypatch.setattr("totora.classes.node.timers.timer_runner.ENTRIES_MAX", 2)
     cluster, alarms = started(1)
     with cluster:
         cluster.host(1).command_ns = 10_000_000
@@ -440,7 +440,7 @@ def test_restored_cluster_continues_timers_and_repeats_no_id():
 
 
 def test_key_is_refused_by_a_cluster_of_the_previous_release(monkeypatch):
-    monkeypatch.setattr("totora.core.versions.RULES", 3)
+    monkeypatch.setattr("totora.raft.core.versions.RULES", 3)
     cluster, alarms = started(1)
     with cluster, pytest.raises(VersionTooNew, match="every member: the cluster still runs an older one"):
         alarms.note.using(key="k").wait("a")

@@ -13,9 +13,9 @@ import pytest
 
 from tests.sim.bookings import Service, release
 from totora import Events, RepairFailed, Replicated, command, query
-from totora.core import versions
-from totora.machines.every_node.unsaved import CALLS
-from totora.machines.objects import Objects
+from totora.classes.objects import Objects
+from totora.classes.plain.unsaved import CALLS
+from totora.raft.core import versions
 
 
 class Ledger:

@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from totora import ConfigurationError, RemoteError, Replicated, Transactional, command, evolved
-from totora.core.rules import Rule
+from totora.raft.core.rules import Rule
 from totora.sim import Cluster
 
 
@@ -66,7 +66,7 @@ def test_error_says_whether_the_command_took_effect(result, base):
     ("result", "error"), [("without a copy", TypeError), ("in a renamed field", OverflowError)]
 )
 def test_earlier_rules_keep_the_error_that_replicas_compare(result, error, monkeypatch):
-    monkeypatch.setattr("totora.core.versions.RULES", Rule.UNSENT_RESULTS - 1)
+    monkeypatch.setattr("totora.raft.core.versions.RULES", Rule.UNSENT_RESULTS - 1)
     kind = counter(Replicated, result)
     with Cluster(1, machine=kind) as cluster, pytest.raises(error):
         cluster.start().attach(kind()).add.wait()

@@ -9,12 +9,12 @@ import pytest
 
 from tests import probe
 from totora import NotYet, Replicated, Settings, Transactional, command, not_yet, query, wake
-from totora.aio.server.apply.calls import Calls
+from totora.classes.objects import Objects
+from totora.classes.ready_made import dictionary
 from totora.etcd import Etcd
 from totora.etcd.store import keys
-from totora.machines.builtin import dictionary
-from totora.machines.objects import Objects
 from totora.objects import Barriers, Dict, Locks, Queue
+from totora.raft.state.apply.calls import Calls
 from totora.sim import Cluster
 from totora.sim.checks.waiting import WOKEN, check_parked
 

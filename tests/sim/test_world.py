@@ -16,8 +16,8 @@ import pytest
 
 from tests import probe
 from totora.config import Settings
-from totora.core.configuration import Configuration, Member
 from totora.errors import LogMismatch, OutcomeUnknown, RaftError, StorageError, Unavailable
+from totora.raft.core.configuration import Configuration, Member
 from totora.sim.world import Host, World, read_all
 
 R = TypeVar("R")

@@ -11,9 +11,11 @@ import random
 from collections import Counter
 from dataclasses import dataclass
 
-from totora.core.batch import Batch
-from totora.core.effects import HardState
-from totora.core.messages import (
+from totora.errors import ProtocolError
+from totora.ports import Stream
+from totora.raft.core.batch import Batch
+from totora.raft.core.effects import HardState
+from totora.raft.core.messages import (
     AppendAccepted,
     AppendEntries,
     AppendRejected,
@@ -23,16 +25,14 @@ from totora.core.messages import (
     VoteAccepted,
     VoteRejected,
 )
-from totora.errors import ProtocolError
-from totora.ports import Stream
+from totora.raft.storage.identity import Identity, read_identity
+from totora.raft.storage.wal import WriteAheadLog
+from totora.raft.wire import codec
+from totora.raft.wire.frames import FRAME_BYTES_MAX, FrameReader
+from totora.raft.wire.handshake import Hello, Refusal, Welcome, decode_answer, decode_hello
 from totora.sim.env.disk import MemoryDisk
 from totora.sim.world import Host, World
-from totora.storage.identity import Identity, read_identity
-from totora.storage.wal import WriteAheadLog
 from totora.types import LogIndex, NodeId
-from totora.wire import codec
-from totora.wire.frames import FRAME_BYTES_MAX, FrameReader
-from totora.wire.handshake import Hello, Refusal, Welcome, decode_answer, decode_hello
 
 __all__ = ["Kept", "Witness", "kept_by"]
 

@@ -10,7 +10,7 @@ import pytest
 
 from support.waiting import HANG_S
 from tests.sqlite.machines import run
-from totora.aio.server.stored.data import StoredData
+from totora.raft.state.stored.data import StoredData
 
 UP_TO = "WITH RECURSIVE up(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM up LIMIT {})"
 ENDLESS = f"{UP_TO.format(-1)} SELECT count(*) FROM up"

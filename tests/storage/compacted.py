@@ -6,15 +6,15 @@ from collections.abc import Sequence
 
 from tests.storage.directory import SEGMENT_BYTES, WatchedDisk
 from tests.storage.model import CONFIGURATION, STORE_ID, Model, batch, check_summary
-from totora.core.batch import Batch
-from totora.core.effects import Base, HardState, Persist
-from totora.core.log import Recovered
-from totora.core.summary import LogSummary, Snapshot
 from totora.ports import Disk, Random
+from totora.raft.core.batch import Batch
+from totora.raft.core.effects import Base, HardState, Persist
+from totora.raft.core.log import Recovered
+from totora.raft.core.summary import LogSummary, Snapshot
+from totora.raft.storage.memory import MemoryDisk as VolatileDisk
+from totora.raft.storage.snapshots import SnapshotFiles
+from totora.raft.storage.wal import WriteAheadLog
 from totora.sim.env.disk import MemoryDisk
-from totora.storage.memory import MemoryDisk as VolatileDisk
-from totora.storage.snapshots import SnapshotFiles
-from totora.storage.wal import WriteAheadLog
 
 PARTS = (b"a" * 3_000, b"b", bytes(range(256)) * 9)
 """The state of a state machine, in parts."""

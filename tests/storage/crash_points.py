@@ -9,7 +9,7 @@ from typing import Final
 from tests.levels import by_level
 from tests.storage.crashing import CRASHES, Crash, crashes_before, end
 from tests.storage.model import Model, batch, check_integrity, check_summary, contents, open_log
-from totora.core.effects import HardState, Persist
+from totora.raft.core.effects import HardState, Persist
 from totora.sim.env.disk import MemoryDisk
 
 SEGMENT_BYTES: Final = 16 << 10

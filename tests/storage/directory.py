@@ -10,18 +10,24 @@ from dataclasses import dataclass
 from typing import Final
 
 from tests.storage.model import CONFIGURATION, Model, batch, check_summary, contents
-from totora.core.batch import HEADER_BYTES, join_payloads
-from totora.core.configuration import Configuration
-from totora.core.effects import HardState, Persist
-from totora.core.log import Recovered
 from totora.errors import StorageError
-from totora.schema.entry_types import EntryTypes
+from totora.raft.core.batch import HEADER_BYTES, join_payloads
+from totora.raft.core.configuration import Configuration
+from totora.raft.core.effects import HardState, Persist
+from totora.raft.core.log import Recovered
+from totora.raft.schema.entry_types import EntryTypes
+from totora.raft.storage.identity import DataDirectory, open_directory
+from totora.raft.storage.record import RECORD_HEADER_BYTES, RecordType
+from totora.raft.storage.segment import (
+    FIRST_RECORD,
+    FOOTER_PAIR_BYTES,
+    SegmentHeader,
+    is_shortage,
+    read_header,
+)
+from totora.raft.storage.wal import WriteAheadLog
+from totora.raft.wire.entries import EntryCodec
 from totora.sim.env.disk import Inode, MemoryDisk, MemoryFile
-from totora.storage.identity import DataDirectory, open_directory
-from totora.storage.record import RECORD_HEADER_BYTES, RecordType
-from totora.storage.segment import FIRST_RECORD, FOOTER_PAIR_BYTES, SegmentHeader, is_shortage, read_header
-from totora.storage.wal import WriteAheadLog
-from totora.wire.entries import EntryCodec
 
 SEGMENT_BYTES: Final = 8 << 10
 ENTRIES: Final = EntryCodec(bytes)
@@ -68,7 +74,7 @@ def segments_of(files: dict[str, bytes] | MemoryDisk) -> list[str]:
 
 @dataclass
 class Opened:
-    """The objects that `totora.aio.server.replica.opening` opens for a node."""
+    """The objects that `totora.raft.state.replica.opening` opens for a node."""
 
     directory: DataDirectory
     log: WriteAheadLog

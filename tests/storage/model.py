@@ -5,14 +5,14 @@ from __future__ import annotations
 import random
 from dataclasses import dataclass, field
 
-from totora.core.batch import Batch, Kind, join_payloads
-from totora.core.configuration import Configuration, Member
-from totora.core.effects import HardState, Persist
-from totora.core.log import Recovered
-from totora.core.summary import LogSummary
+from totora.raft.core.batch import Batch, Kind, join_payloads
+from totora.raft.core.configuration import Configuration, Member
+from totora.raft.core.effects import HardState, Persist
+from totora.raft.core.log import Recovered
+from totora.raft.core.summary import LogSummary
+from totora.raft.storage.recovery import Kept
+from totora.raft.storage.wal import WriteAheadLog
 from totora.sim.env.disk import MemoryDisk
-from totora.storage.recovery import Kept
-from totora.storage.wal import WriteAheadLog
 
 STORE_ID = b"s" * 16
 CONFIGURATION = Configuration((Member(1, "127.0.0.1", 1), Member(2, "127.0.0.1", 2)), frozenset((1, 2)))

@@ -6,7 +6,7 @@ import random
 from typing import Literal
 
 from tests.storage.model import Model, batch, check_integrity, check_summary, contents, open_log
-from totora.core.effects import HardState, Persist
+from totora.raft.core.effects import HardState, Persist
 from totora.sim.env.disk import Fate, MemoryDisk
 
 

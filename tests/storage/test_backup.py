@@ -11,17 +11,17 @@ import pytest
 
 from tests.storage.crashing import Crash, crashes_before, end
 from tests.storage.directory import WatchedDisk, disk_of, files_of
-from totora.aio.system.disk import RealDisk
-from totora.core.batch import Batch, Kind, join_payloads
-from totora.core.configuration import Configuration, Member
-from totora.core.skipping import resume_index, skips_to
-from totora.core.summary import LogSummary, Snapshot
 from totora.errors import ConfigurationError, RaftError, StorageError
+from totora.raft.core.batch import Batch, Kind, join_payloads
+from totora.raft.core.configuration import Configuration, Member
+from totora.raft.core.skipping import resume_index, skips_to
+from totora.raft.core.summary import LogSummary, Snapshot
+from totora.raft.storage.backup import BackupContents, BackupWriter, Details, open_backup
+from totora.raft.storage.frozen import frozen
+from totora.raft.storage.restoring import plan, restore
+from totora.raft.storage.snapshots import SnapshotFiles
+from totora.raft.system.disk import RealDisk
 from totora.sim.env.disk import Inode, MemoryDisk
-from totora.storage.backup import BackupContents, BackupWriter, Details, open_backup
-from totora.storage.frozen import frozen
-from totora.storage.restoring import plan, restore
-from totora.storage.snapshots import SnapshotFiles
 
 OLD = b"o" * 16
 MEMBERS = tuple(Member(id, "127.0.0.1", 7000 + id, bytes([id]) * 16) for id in (1, 2, 3))

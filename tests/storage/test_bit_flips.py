@@ -23,10 +23,10 @@ from tests.storage.directory import (
     write_sample_log,
 )
 from tests.storage.model import Model, batch
-from totora.core.effects import HardState, Persist
 from totora.errors import ConfigurationError, StorageError
+from totora.raft.core.effects import HardState, Persist
+from totora.raft.storage.record import RecordType
 from totora.sim.env.disk import MemoryDisk
-from totora.storage.record import RecordType
 
 FILES, MODEL = closed_directory()
 SEGMENTS = segments_of(FILES)

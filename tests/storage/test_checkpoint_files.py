@@ -3,8 +3,8 @@
 import random
 
 from tests.storage.crashing import end
+from totora.raft.storage.checkpoints import CheckpointFiles, Label
 from totora.sim.env.disk import MemoryDisk
-from totora.storage.checkpoints import CheckpointFiles, Label
 
 
 def test_removed_checkpoint_stays_removed():

@@ -5,11 +5,11 @@ from dataclasses import replace
 import pytest
 
 from tests.storage.model import batch, open_log
-from totora.core.effects import HardState, Persist
+from totora.raft.core.effects import HardState, Persist
+from totora.raft.storage import recovery, wal
+from totora.raft.storage.closing import CLOSED
+from totora.raft.storage.segment import opened
 from totora.sim.env.disk import MemoryDisk
-from totora.storage import recovery, wal
-from totora.storage.closing import CLOSED
-from totora.storage.segment import opened
 
 SEGMENT_BYTES = 256 << 10
 

@@ -34,14 +34,14 @@ from tests.storage.directory import (
     unchanged,
 )
 from tests.storage.model import Model, batch, contents
-from totora.core.batch import Batch, Kind, join_payloads
-from totora.core.effects import HardState, Persist
-from totora.core.summary import Snapshot
 from totora.errors import ConfigurationError, StorageError
+from totora.raft.core.batch import Batch, Kind, join_payloads
+from totora.raft.core.effects import HardState, Persist
+from totora.raft.core.summary import Snapshot
+from totora.raft.storage.record import RecordType
+from totora.raft.storage.segment import name_of
+from totora.raft.storage.snapshots import snapshot_name
 from totora.sim.env.disk import MemoryDisk
-from totora.storage.record import RecordType
-from totora.storage.segment import name_of
-from totora.storage.snapshots import snapshot_name
 
 REMEDY: Final = "restore the file from a copy of this directory"
 

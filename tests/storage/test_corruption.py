@@ -21,11 +21,11 @@ from tests.storage.directory import (
     unchanged,
 )
 from tests.storage.model import batch
-from totora.core.effects import HardState, Persist
 from totora.errors import ConfigurationError, RaftError, StorageError
+from totora.raft.core.effects import HardState, Persist
+from totora.raft.storage.record import RECORD_HEADER_BYTES, RecordType
+from totora.raft.storage.segment import FIRST_RECORD, TRAILER_BYTES
 from totora.sim.env.disk import MemoryDisk
-from totora.storage.record import RECORD_HEADER_BYTES, RecordType
-from totora.storage.segment import FIRST_RECORD, TRAILER_BYTES
 
 FILES, MODEL = closed_directory()
 SEGMENTS = segments_of(FILES)

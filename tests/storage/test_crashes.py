@@ -10,8 +10,8 @@ import pytest
 from tests.levels import by_level
 from tests.storage.model import batch, open_log
 from tests.storage.power_failures import live_through_power_failures
-from totora.core.effects import Persist
 from totora.errors import StorageError
+from totora.raft.core.effects import Persist
 from totora.sim.env.disk import MemoryDisk
 
 

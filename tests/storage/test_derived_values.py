@@ -18,19 +18,19 @@ from tests.storage.crashing import CRASHES, crashes_before, end
 from tests.storage.directory import segments_of
 from tests.storage.model import CONFIGURATION, STORE_ID, Model, open_log
 from tests.storage.model import batch as batch_at
-from totora.core import summary
-from totora.core.batch import Batch, Kind, join_payloads
-from totora.core.effects import HardState, Persist
-from totora.core.summary import LogSummary, session_number
 from totora.errors import StorageError
+from totora.raft.core import summary
+from totora.raft.core.batch import Batch, Kind, join_payloads
+from totora.raft.core.effects import HardState, Persist
+from totora.raft.core.summary import LogSummary, session_number
+from totora.raft.storage import wal
+from totora.raft.storage.record import RecordType, encode_record
+from totora.raft.storage.recovery import valid_records
+from totora.raft.storage.segment import FIRST_RECORD, Footer, opened, read_footer, read_header
+from totora.raft.storage.snapshots import SnapshotFiles
+from totora.raft.storage.wal import WriteAheadLog
 from totora.sim.checks.plain_summary import PlainSummary
 from totora.sim.env.disk import MemoryDisk
-from totora.storage import wal
-from totora.storage.record import RecordType, encode_record
-from totora.storage.recovery import valid_records
-from totora.storage.segment import FIRST_RECORD, Footer, opened, read_footer, read_header
-from totora.storage.snapshots import SnapshotFiles
-from totora.storage.wal import WriteAheadLog
 
 
 class Run:

@@ -15,7 +15,7 @@ import pytest
 from tests.storage.directory import WatchedDisk, disk_of, files_of
 from tests.storage.typed_logs import SHOP, Add, Take, codec, directory, opened
 from totora.errors import ConfigurationError
-from totora.wire.entries import EntryCodec
+from totora.raft.wire.entries import EntryCodec
 
 
 class TakeFloat(msgspec.Struct, tag="Shop.take", array_like=True):

@@ -28,9 +28,9 @@ from tests.storage.directory import (
     write_samples,
 )
 from tests.storage.model import Model, batch
-from totora.core.effects import HardState, Persist
 from totora.errors import StorageError
-from totora.storage.segment import is_shortage
+from totora.raft.core.effects import HardState, Persist
+from totora.raft.storage.segment import is_shortage
 
 KINDS: Final = (
     "prepare",

@@ -21,14 +21,14 @@ from tests.storage.directory import (
     segments_of,
 )
 from tests.storage.model import CONFIGURATION, batch
-from totora.core.configuration import Configuration
 from totora.errors import ConfigurationError, StorageError
+from totora.raft.core.configuration import Configuration
+from totora.raft.storage.frozen import frozen
+from totora.raft.storage.identity import open_directory
+from totora.raft.storage.record import RecordType
+from totora.raft.storage.segment import FIRST_RECORD
+from totora.raft.storage.snapshots import snapshot_name
 from totora.sim.env.disk import Inode, MemoryDisk
-from totora.storage.frozen import frozen
-from totora.storage.identity import open_directory
-from totora.storage.record import RecordType
-from totora.storage.segment import FIRST_RECORD
-from totora.storage.snapshots import snapshot_name
 
 FILES, MODEL = closed_directory()
 

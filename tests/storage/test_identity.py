@@ -28,13 +28,13 @@ from tests.storage.directory import (
     unchanged,
 )
 from tests.storage.model import CONFIGURATION
-from totora.aio.system.disk import RealDisk
-from totora.core.configuration import Configuration, Member
 from totora.errors import ConfigurationError, RaftError, StorageError
-from totora.schema.entry_types import EntryTypes
+from totora.raft.core.configuration import Configuration, Member
+from totora.raft.schema.entry_types import EntryTypes
+from totora.raft.storage.identity import open_directory, read_identity, require_same_list
+from totora.raft.system.disk import RealDisk
+from totora.raft.wire.entries import EntryCodec
 from totora.sim.env.disk import MemoryDisk
-from totora.storage.identity import open_directory, read_identity, require_same_list
-from totora.wire.entries import EntryCodec
 
 FILES, MODEL = closed_directory()
 

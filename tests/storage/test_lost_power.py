@@ -22,10 +22,10 @@ from tests.storage.directory import (
     write_sample_log,
 )
 from tests.storage.model import Model, batch, contents, open_log
-from totora.core.effects import HardState, Persist
 from totora.errors import StorageError
+from totora.raft.core.effects import HardState, Persist
+from totora.raft.storage.record import RecordType
 from totora.sim.env.disk import Fate, MemoryDisk
-from totora.storage.record import RecordType
 
 FATES: Final[tuple[Fate, ...]] = ("lost", "kept", "torn")
 CHANGES: Final = ("pwrite", "allocate", "sync", "create", "rename", "remove", "sync_dir")

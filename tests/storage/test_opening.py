@@ -13,13 +13,13 @@ import pytest
 from tests.storage.compacted import PARTS, Past, bytes_of, compacted_past
 from tests.storage.directory import ENTRIES, SEGMENT_BYTES, TYPES, WatchedDisk, disk_of, files_of
 from tests.storage.model import CONFIGURATION, batch
-from totora.aio.server.replica.opening import Opened, open_store
-from totora.aio.server.replica.restoring import Restore
 from totora.config import Settings
 from totora.errors import StorageError
 from totora.ports import Disk
-from totora.storage.identity import open_directory
-from totora.storage.snapshots import snapshot_name
+from totora.raft.state.replica.opening import Opened, open_store
+from totora.raft.state.replica.restoring import Restore
+from totora.raft.storage.identity import open_directory
+from totora.raft.storage.snapshots import snapshot_name
 
 
 def opened(disk: Disk | None, restore=None) -> Opened:

@@ -15,10 +15,10 @@ from tests.storage.directory import (
     segments_of,
 )
 from tests.storage.model import Model, batch
-from totora.core.effects import Persist
-from totora.storage.reading import INDEXES_MAX, READ_BYTES
-from totora.storage.recovery import TAIL_BYTES_MAX
-from totora.storage.segment import SPARSE_BYTES
+from totora.raft.core.effects import Persist
+from totora.raft.storage.reading import INDEXES_MAX, READ_BYTES
+from totora.raft.storage.recovery import TAIL_BYTES_MAX
+from totora.raft.storage.segment import SPARSE_BYTES
 
 FILES, MODEL = closed_directory()
 

@@ -9,9 +9,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.storage.model import batch
-from totora.core.effects import HardState
 from totora.errors import ProtocolError
-from totora.storage.record import (
+from totora.raft.core.effects import HardState
+from totora.raft.storage.record import (
     RECORD_HEADER_BYTES,
     RecordType,
     encode_hard_state,
@@ -20,8 +20,8 @@ from totora.storage.record import (
     find_record,
     read_record,
 )
-from totora.storage.recovery import _ZEROS, _filled, _last_salt_end
-from totora.storage.segment import SegmentHeader
+from totora.raft.storage.recovery import _ZEROS, _filled, _last_salt_end
+from totora.raft.storage.segment import SegmentHeader
 from totora.types import NUMBER_MAX
 
 SALT, SEGMENT, OFFSET = 0x11223345, 7, 5_000

@@ -12,14 +12,14 @@ import pytest
 from tests.storage.compacted import bytes_of, compacted_past, receive
 from tests.storage.directory import TYPES, WatchedDisk, closed_directory, disk_of, open_node, unchanged
 from tests.storage.model import CONFIGURATION, batch
-from totora.core.batch import Kind
-from totora.core.configuration import Configuration
-from totora.core.skipping import resume_index, skips_to
 from totora.errors import ConfigurationError
+from totora.raft.core.batch import Kind
+from totora.raft.core.configuration import Configuration
+from totora.raft.core.skipping import resume_index, skips_to
+from totora.raft.storage.frozen import frozen
+from totora.raft.storage.identity import open_directory
+from totora.raft.storage.rescue import inspect, rescue
 from totora.sim.env.disk import MemoryDisk
-from totora.storage.frozen import frozen
-from totora.storage.identity import open_directory
-from totora.storage.rescue import inspect, rescue
 
 FILES, MODEL = closed_directory()
 SEGMENT_BYTES = 64 << 10

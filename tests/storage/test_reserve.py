@@ -22,12 +22,12 @@ from tests.storage.directory import (
     write_sample_log,
 )
 from tests.storage.model import Model, batch
-from totora.core.effects import Persist
 from totora.errors import StorageError
+from totora.raft.core.effects import Persist
+from totora.raft.storage.reserve import SLICE_BYTES
+from totora.raft.storage.segment import name_of, zero_fill
+from totora.raft.storage.wal import SMALL_BYTES
 from totora.sim.env.disk import MemoryDisk
-from totora.storage.reserve import SLICE_BYTES
-from totora.storage.segment import name_of, zero_fill
-from totora.storage.wal import SMALL_BYTES
 
 # -- the reserve
 

@@ -5,8 +5,8 @@ import random
 import pytest
 
 from totora.errors import ConfigurationError
+from totora.raft.storage.scripts import SCRIPTS, ScriptsFile
 from totora.sim.env.disk import MemoryDisk
-from totora.storage.scripts import SCRIPTS, ScriptsFile
 
 CHECKSUMS = {1: "tables", 2: "second", 3: "third"}
 

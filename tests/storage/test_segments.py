@@ -21,10 +21,9 @@ from tests.storage.directory import (
     segments_of,
 )
 from tests.storage.model import STORE_ID, Model
-from totora.aio.system.disk import RealDisk
-from totora.core.effects import HardState
-from totora.storage.record import RECORD_HEADER_BYTES, RecordType
-from totora.storage.segment import (
+from totora.raft.core.effects import HardState
+from totora.raft.storage.record import RECORD_HEADER_BYTES, RecordType
+from totora.raft.storage.segment import (
     FIRST_RECORD,
     FOOTER_BYTES,
     TRAILER_BYTES,
@@ -32,6 +31,7 @@ from totora.storage.segment import (
     name_of,
     number_of,
 )
+from totora.raft.system.disk import RealDisk
 
 HEADER = bytes.fromhex(
     "544f544f5241574c"  # TOTORAWL

@@ -17,12 +17,12 @@ from tests.storage.compacted import Compacted, base_of, bytes_of, take
 from tests.storage.crashing import CRASHES, Crash, Crashed, crashes_before, end
 from tests.storage.directory import WatchedDisk
 from tests.storage.model import Model, batch, check_integrity
-from totora.core.batch import Batch
-from totora.core.effects import HardState, Persist
-from totora.core.summary import Snapshot
 from totora.errors import StorageError
+from totora.raft.core.batch import Batch
+from totora.raft.core.effects import HardState, Persist
+from totora.raft.core.summary import Snapshot
+from totora.raft.storage.snapshots import SnapshotFiles, SnapshotWriter
 from totora.sim.env.disk import MemoryDisk
-from totora.storage.snapshots import SnapshotFiles, SnapshotWriter
 
 PIECE_BYTES: Final = 900
 

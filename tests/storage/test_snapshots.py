@@ -14,12 +14,12 @@ from tests.levels import by_level
 from tests.storage.compacted import PARTS, bytes_of, fold, receive, take
 from tests.storage.directory import WatchedDisk, disk_of, files_of
 from tests.storage.model import CONFIGURATION, batch
-from totora.core.summary import LogSummary, Snapshot
 from totora.errors import ConfigurationError, ProtocolError, StorageError
 from totora.ports import Disk
-from totora.storage.memory import MemoryDisk as VolatileDisk
-from totora.storage.segment import is_shortage
-from totora.storage.snapshot_format import (
+from totora.raft.core.summary import LogSummary, Snapshot
+from totora.raft.storage.memory import MemoryDisk as VolatileDisk
+from totora.raft.storage.segment import is_shortage
+from totora.raft.storage.snapshot_format import (
     PART_BYTES_MAX,
     SAMPLE_BYTES,
     Damage,
@@ -27,7 +27,7 @@ from totora.storage.snapshot_format import (
     encode_header,
     encode_part,
 )
-from totora.storage.snapshots import SYNC_BYTES, SnapshotFiles, index_of, snapshot_name
+from totora.raft.storage.snapshots import SYNC_BYTES, SnapshotFiles, index_of, snapshot_name
 
 HISTORY = [batch(1, count=3), batch(4, session=1 << 40, sequence=1), batch(5, 2)]
 SNAPSHOT, DATA = bytes_of(HISTORY)

@@ -12,16 +12,16 @@ from typing import TypeAlias
 import pytest
 
 from tests.storage.model import CONFIGURATION, STORE_ID, batch
-from totora.aio.system.disk import RealDisk
-from totora.core.batch import Batch
-from totora.core.effects import Base, HardState, Persist
-from totora.core.log import Recovered
-from totora.core.summary import LogSummary
 from totora.ports import Disk
+from totora.raft.core.batch import Batch
+from totora.raft.core.effects import Base, HardState, Persist
+from totora.raft.core.log import Recovered
+from totora.raft.core.summary import LogSummary
+from totora.raft.storage.memory import MemoryStore
+from totora.raft.storage.store import LogStore
+from totora.raft.storage.wal import WriteAheadLog
+from totora.raft.system.disk import RealDisk
 from totora.sim.env.disk import MemoryDisk
-from totora.storage.memory import MemoryStore
-from totora.storage.store import LogStore
-from totora.storage.wal import WriteAheadLog
 
 Make: TypeAlias = Callable[[], LogStore]
 """A function that opens a store with the data of the previous one, if that data is durable."""

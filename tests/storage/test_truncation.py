@@ -26,15 +26,15 @@ from tests.storage.directory import (
     segments_of,
 )
 from tests.storage.model import CONFIGURATION, Model, batch
-from totora.core.batch import Batch, Kind, join_payloads
-from totora.core.configuration import Configuration
-from totora.core.effects import HardState, Persist
 from totora.errors import StorageError
+from totora.raft.core.batch import Batch, Kind, join_payloads
+from totora.raft.core.configuration import Configuration
+from totora.raft.core.effects import HardState, Persist
+from totora.raft.storage import recovery
+from totora.raft.storage.reading import batches_of
+from totora.raft.storage.record import RecordType
+from totora.raft.storage.recovery import Extent
 from totora.sim.env.disk import MemoryDisk
-from totora.storage import recovery
-from totora.storage.reading import batches_of
-from totora.storage.record import RecordType
-from totora.storage.recovery import Extent
 
 LARGE = 64 << 10
 

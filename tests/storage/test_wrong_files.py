@@ -21,12 +21,12 @@ from tests.storage.directory import (
     write_sample_log,
 )
 from tests.storage.model import Model, batch
-from totora.core.batch import Batch, Kind, join_payloads
-from totora.core.effects import HardState, Persist
 from totora.errors import ConfigurationError, RaftError, StorageError
+from totora.raft.core.batch import Batch, Kind, join_payloads
+from totora.raft.core.effects import HardState, Persist
+from totora.raft.storage.record import RecordType, encode_record
+from totora.raft.storage.segment import FIRST_RECORD, TRAILER_BYTES
 from totora.sim.env.disk import MemoryDisk
-from totora.storage.record import RecordType, encode_record
-from totora.storage.segment import FIRST_RECORD, TRAILER_BYTES
 
 FILES, MODEL = closed_directory()
 SEGMENTS = segments_of(FILES)

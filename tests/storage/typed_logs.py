@@ -11,11 +11,11 @@ import msgspec
 
 from tests.storage.directory import WatchedDisk
 from tests.storage.model import CONFIGURATION
-from totora.aio.server.replica.opening import Opened, open_store
 from totora.config import Settings
-from totora.core.batch import Batch, Kind, join_payloads
-from totora.core.effects import HardState, Persist
-from totora.wire.entries import EntryCodec
+from totora.raft.core.batch import Batch, Kind, join_payloads
+from totora.raft.core.effects import HardState, Persist
+from totora.raft.state.replica.opening import Opened, open_store
+from totora.raft.wire.entries import EntryCodec
 
 
 class Take(msgspec.Struct, tag="Shop.take", array_like=True):

@@ -26,13 +26,13 @@ from totora import (
     SnapshotFailed,
     SqliteMachine,
 )
-from totora.aio.remote.backup import back_up
-from totora.aio.server.apply import calls
+from totora.raft.client.backup import back_up
+from totora.raft.state.apply import calls
+from totora.raft.storage import restoring
+from totora.raft.storage.backup import BackupWriter, open_backup
 from totora.sim import Cluster, Divergence, Plan, World, simulate
 from totora.sim.env.clock import EPOCH_NS, MS, S
 from totora.sim.env.disk import MemoryDisk
-from totora.storage import restoring
-from totora.storage.backup import BackupWriter, open_backup
 
 FOREIGN = "belongs to another data directory"
 

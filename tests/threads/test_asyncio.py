@@ -12,7 +12,7 @@ import pytest
 from support.waiting import HANG_S, eventually, run
 from tests.threads.pairs import alone, blocked, channel_of, cut_off, pair_of, received, values
 from totora import Overloaded, Requests, Response, Responses, append_request
-from totora.aio.system.loops import new_event_loop
+from totora.raft.system.loops import new_event_loop
 
 
 def answered(responses: Responses[str], receiving: asyncio.Task[Response[str]]) -> bool:

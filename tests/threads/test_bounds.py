@@ -12,7 +12,7 @@ import pytest
 from support.waiting import HANG_S, eventually, eventually_in_thread, run
 from tests.threads.pairs import alone, blocked, channel_of, cut_off, pair_of, received, values
 from totora import Overloaded, Requests, append_request, index_range
-from totora.session.channel import REQUESTS_MAX, RESPONSES_MAX
+from totora.raft.session.channel import REQUESTS_MAX, RESPONSES_MAX
 
 SOON_S: Final = 0.05
 

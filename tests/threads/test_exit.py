@@ -12,9 +12,9 @@ import pytest
 from support.ports import free_addresses
 from tests.logs import read_log
 from tests.threads.pairs import script
-from totora.aio.system.disk import RealDisk
-from totora.storage.identity import IDENTITY, Identity
-from totora.storage.recovery import recover
+from totora.raft.storage.identity import IDENTITY, Identity
+from totora.raft.storage.recovery import recover
+from totora.raft.system.disk import RealDisk
 
 PRELUDE: Final = """
 import os, sys, threading, warnings
@@ -70,7 +70,7 @@ def test_exit_without_quorum_is_bounded(tmp_path: Path) -> None:
         PRELUDE
         + """
 import dataclasses, json
-import totora.threads.node as threads
+import totora.raft.channels.node as threads
 threads.STOP_AT_EXIT_S = 8  # This also limits the time to close the log.
 nodes = {int(id): tuple(address) for id, address in json.loads(sys.argv[2]).items()}
 settings = dataclasses.replace(QUICK, request_timeout_s=60.0)
@@ -103,7 +103,7 @@ def test_exit_with_host_names_is_silent(use_uvloop: bool, tmp_path: Path) -> Non
         PRELUDE
         + """
 import dataclasses, json
-import totora.threads.node as threads
+import totora.raft.channels.node as threads
 threads.STOP_AT_EXIT_S = 2.5
 nodes = {int(id): tuple(address) for id, address in json.loads(sys.argv[2]).items()}
 settings = dataclasses.replace(QUICK, request_timeout_s=60.0)

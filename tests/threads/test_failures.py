@@ -25,7 +25,7 @@ from totora import (
     append_request,
     index_range,
 )
-from totora.aio.system import disk
+from totora.raft.system import disk
 
 _SYNC: Final = disk._sync
 _PWRITEV: Final = disk._pwritev
@@ -54,8 +54,8 @@ class Syncs:
 @pytest.fixture
 def syncs(monkeypatch: pytest.MonkeyPatch) -> Syncs:
     syncs = Syncs()
-    monkeypatch.setattr("totora.aio.system.disk._sync", syncs.sync)
-    monkeypatch.setattr("totora.aio.system.disk._pwritev", syncs.pwritev)
+    monkeypatch.setattr("totora.raft.system.disk._sync", syncs.sync)
+    monkeypatch.setattr("totora.raft.system.disk._pwritev", syncs.pwritev)
     return syncs
 
 

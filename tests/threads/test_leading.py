@@ -14,10 +14,10 @@ from support.waiting import HANG_S, run
 from tests.nodes import QUICK
 from tests.threads.pairs import alone
 from totora import Client, ConfigurationError, LeaseLost, Node, NodeStopped, Service, StorageError
-from totora.aio.api import flag
-from totora.aio.api.leadership import LeaderFeed, Leaders, Leading
-from totora.aio.api.portal import Portal
 from totora.objects import Counter
+from totora.raft.api import flag
+from totora.raft.api.leadership import LeaderFeed, Leaders, Leading
+from totora.raft.api.portal import Portal
 from totora.types import Leader
 
 

@@ -13,10 +13,10 @@ import pytest
 from tests.core import cluster as cores
 from tests.levels import by_level
 from tests.sim.power_failures import append_under_faults
-from totora.core import effects as fx
-from totora.core import events as ev
-from totora.core.configuration import Change
-from totora.core.messages import AppendAccepted, AppendEntries
+from totora.raft.core import effects as fx
+from totora.raft.core import events as ev
+from totora.raft.core.configuration import Change
+from totora.raft.core.messages import AppendAccepted, AppendEntries
 from totora.sim.cluster import Cluster
 from totora.sim.world import World
 from totora.trace.records import (

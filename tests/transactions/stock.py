@@ -144,7 +144,7 @@ def node(name: str, objects: list, data, nodes=None, id: int = 1, **options) -> 
 def decoded_rows(replica):
     """Count the decoded rows of each attribute."""
     # Release 0.4.0 imports this module too, and has this function in another place.
-    from totora.machines.classes.tables.store import stores_of
+    from totora.classes.declaring.tables.store import stores_of
 
     counts, codecs = Counter(), {name: store.codec for name, store in stores_of(replica).items()}
     former = {name: codec.decode for name, codec in codecs.items()}

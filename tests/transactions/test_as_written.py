@@ -16,9 +16,9 @@ import pytest
 from tests.transactions.generated import BERLIN, Colour, Generator, Point, described
 from tests.transactions.machines import Running, holder
 from totora import Context, Events, InvalidRequest, Table, command, evolved
-from totora.core.rules import RULES, Rule
 from totora.errors import LocalFailure
 from totora.objects import Queue
+from totora.raft.core.rules import RULES, Rule
 
 T = TypeVar("T")
 

@@ -22,8 +22,8 @@ from totora import (
     evolved,
     query,
 )
-from totora.core.rules import RULES, Rule
 from totora.objects import Dict, Queue
+from totora.raft.core.rules import RULES, Rule
 
 
 class Counts(Transactional):

@@ -8,8 +8,8 @@ import pytest
 from tests.levels import by_level
 from tests.transactions.bank import KEYS, STEPS, Bank, Failure, Model, started, state_of
 from totora import InvalidRequest
-from totora.machines.classes.tables.store import stores_of
-from totora.machines.store.containers import rows
+from totora.classes.declaring.tables.store import stores_of
+from totora.classes.store.containers import rows
 
 
 @pytest.mark.parametrize("seed", range(by_level(quick=3, ci=20)))

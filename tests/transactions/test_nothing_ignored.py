@@ -28,12 +28,12 @@ from totora import (
     evolved,
     query,
 )
-from totora.core import versions
-from totora.core.rules import Rule
-from totora.core.version_numbers import library_of
+from totora.classes.values.row_codec import RowCodec
 from totora.machines import Objects
-from totora.machines.values.row_codec import RowCodec
 from totora.objects import Queue
+from totora.raft.core import versions
+from totora.raft.core.rules import Rule
+from totora.raft.core.version_numbers import library_of
 from totora.sim import Cluster
 
 EARLIER = Rule.OWN_VIEWS - 1

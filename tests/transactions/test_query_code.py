@@ -5,8 +5,8 @@ import sys
 
 import pytest
 
-from totora.aio.host.user_code.query_code import may_use_plain_objects
-from totora.aio.host.user_code.short_code import is_short
+from totora.classes.node.user_code.query_code import may_use_plain_objects
+from totora.classes.node.user_code.short_code import is_short
 from totora.machines import Objects
 
 PROGRAM = """

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.levels import by_level
-from totora.machines.classes.metadata import is_ready_made
+from totora.classes.declaring.metadata import is_ready_made
 from totora.sim.simulation import Plan, simulate
 from totora.sim.workloads.accounts import Bank
 

@@ -11,7 +11,7 @@ import msgspec
 import pytest
 
 from tests.transactions.machines import with_table
-from totora.machines.store.containers import rows
+from totora.classes.store.containers import rows
 
 LAST = chr(sys.maxunicode)
 TEXTS = ["".join(each) for length in range(4) for each in product(["a", "\ud7ff", LAST], repeat=length)]

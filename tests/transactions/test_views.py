@@ -15,13 +15,13 @@ import pytest
 from tests.transactions.bank import STEPS, started, state_of
 from tests.transactions.machines import Machine, Running, holder, with_table
 from totora import ConfigurationError, Events, Table, TableView, Transactional, command, query
-from totora.core.rules import Rule
-from totora.machines.classes.state_version import StateVersion
-from totora.machines.store.containers import rows
-from totora.machines.transactions import draft
-from totora.machines.transactions.local import LocalTransaction
-from totora.machines.transactions.running import CurrentCall
+from totora.classes.declaring.state_version import StateVersion
+from totora.classes.store.containers import rows
+from totora.classes.transactions import draft
+from totora.classes.transactions.local import LocalTransaction
+from totora.classes.transactions.running import CurrentCall
 from totora.ports import CallInterrupted
+from totora.raft.core.rules import Rule
 
 EARLIER = Rule.OWN_VIEWS - 1
 

@@ -13,12 +13,12 @@ from typing import Any, Final
 
 from support.waiting import HANG_S, eventually
 from tests import probe
-from totora.aio import Node
-from totora.aio.links.interface import Counters
-from totora.aio.system.network import AsyncioNetwork
-from totora.aio.system.real import real_ports
+from totora import Node
 from totora.config import Settings
 from totora.ports import Datagrams, Listener, Ports, StreamHandler
+from totora.raft.links.interface import Counters
+from totora.raft.system.network import AsyncioNetwork
+from totora.raft.system.real import real_ports
 from totora.types import Address, NodeId, PeerStatus
 
 __all__ = [

@@ -7,10 +7,10 @@ from typing import Any, Final, TypeAlias, get_args
 
 import msgspec
 
-from totora.core.batch import HEADER_BYTES, Batch, Kind, join_payloads
-from totora.core.configuration import Change, Wanted
-from totora.core.messages import Message
-from totora.core.summary import Snapshot
+from totora.raft.core.batch import HEADER_BYTES, Batch, Kind, join_payloads
+from totora.raft.core.configuration import Change, Wanted
+from totora.raft.core.messages import Message
+from totora.raft.core.summary import Snapshot
 from totora.types import Number
 
 _OrNone: TypeAlias = Number | None

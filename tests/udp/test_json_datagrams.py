@@ -13,12 +13,12 @@ import pytest
 from tests.levels import by_level
 from tests.udp.datagrams import KINDS, _OrNone, batch, example, with_checksum
 from totora.config import UDP_BATCH_BYTES_MAX
-from totora.core.batch import HEADER_BYTES
-from totora.core.messages import AppendEntries, Propose, ProposeRejected, RequestVote
 from totora.errors import ProtocolError
+from totora.raft.core.batch import HEADER_BYTES
+from totora.raft.core.messages import AppendEntries, Propose, ProposeRejected, RequestVote
+from totora.raft.wire.handshake import Hello, Refusal
+from totora.raft.wire.json_datagrams import DATAGRAM_BYTES_MAX, Datagram, decode_datagram, encode_datagram
 from totora.types import NUMBER_MAX
-from totora.wire.handshake import Hello, Refusal
-from totora.wire.json_datagrams import DATAGRAM_BYTES_MAX, Datagram, decode_datagram, encode_datagram
 
 HELLO: Final = Hello("totora", 1, 1, "control", b"c" * 16, b"l" * 16, 2, b"s" * 16, 3, b"f" * 16, "h", 1, 1)
 

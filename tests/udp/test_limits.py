@@ -13,7 +13,7 @@ from support.waiting import eventually, run
 from tests.udp.cluster import STABLE, UDP, running, stores_known
 from totora import Client, ConfigurationError, EntryTooLarge, Node
 from totora.config import UDP_BATCH_BYTES_MAX
-from totora.core.batch import HEADER_BYTES
+from totora.raft.core.batch import HEADER_BYTES
 
 LARGEST = UDP_BATCH_BYTES_MAX - HEADER_BYTES - 4
 """The largest entry: alone in a batch of 44 KiB."""

@@ -21,12 +21,12 @@ from tests.levels import by_level
 from tests.udp.cluster import STABLE, Faults, Raw, counters, peer, raw_socket, running
 from tests.udp.datagrams import KINDS, example, with_checksum
 from totora import Node
-from totora.aio.system.rate_limit import CAUSES_MAX
-from totora.core.messages import AppendEntries, RequestVote
+from totora.raft.core.messages import AppendEntries, RequestVote
+from totora.raft.system.rate_limit import CAUSES_MAX
+from totora.raft.wire.entries import EntryCodec
+from totora.raft.wire.handshake import Hello, Refusal, hash_of_list
+from totora.raft.wire.json_datagrams import DATAGRAM_BYTES_MAX, decode_datagram, encode_datagram
 from totora.types import NodeId
-from totora.wire.entries import EntryCodec
-from totora.wire.handshake import Hello, Refusal, hash_of_list
-from totora.wire.json_datagrams import DATAGRAM_BYTES_MAX, decode_datagram, encode_datagram
 
 COUNT: Final = by_level(quick=1_000, ci=10_000)
 AT_A_TIME: Final = 50

@@ -10,13 +10,13 @@ from functools import cache, wraps
 
 from tests.upgrades.edits import objects_of
 from totora import ConfigurationError, Settings, SnapshotFailed, Unavailable
-from totora.aio.remote.backup import back_up
 from totora.machines import Objects
+from totora.raft.client.backup import back_up
+from totora.raft.storage.backup import BackupWriter, open_backup
+from totora.raft.storage.restoring import plan, restore
 from totora.sim import World
 from totora.sim.env.disk import MemoryDisk
 from totora.sim.env.gate import Gate
-from totora.storage.backup import BackupWriter, open_backup
-from totora.storage.restoring import plan, restore
 
 WINDOW_S = 10
 """The time that the guide gives for the window before a crash, and for the detection of a difference."""

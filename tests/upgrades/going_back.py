@@ -7,11 +7,11 @@ from dataclasses import replace
 from tests import probe
 from tests.upgrades.deployment import SETTINGS, Deployment
 from totora import ConfigurationError, SnapshotFailed, VersionTooNew
-from totora.aio.remote.diagnosis import describe_release
 from totora.cli.records.cluster import Cluster
 from totora.cli.records.importing import Choices, Import
 from totora.cli.records.plan import new_plan
 from totora.cli.support.exits import Failed
+from totora.raft.client.diagnosis import describe_release
 
 WAYS = {"the leader executes commands": None, '`execute_on="all"`': "all", "plain class": None}
 """The setting `execute_on` for each way of execution."""

@@ -5,8 +5,8 @@ from dataclasses import replace
 
 from tests.upgrades.deployment import SETTINGS, Deployment
 from totora import Client
-from totora.aio.remote.diagnosis import diagnose
 from totora.monitoring.health import Readiness
+from totora.raft.client.diagnosis import diagnose
 
 SOURCE = """
 from dataclasses import dataclass

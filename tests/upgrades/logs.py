@@ -1,11 +1,11 @@
 """`Log`: the catalog and the agreed types of a cluster, without the cluster. Judging a release takes milliseconds."""
 
-from totora.aio.api.machine_api import codec_of
-from totora.machines.effects.agreement import Agreement
-from totora.machines.effects.catalog_changes import CatalogChanges
-from totora.machines.program.edits.judging import conflicts
-from totora.machines.store.changes import CatalogAgreed, NameRemoved, TypeAgreed
-from totora.schema.catalog import Catalog
+from totora.classes.effects.agreement import Agreement
+from totora.classes.effects.catalog_changes import CatalogChanges
+from totora.classes.program.edits.judging import conflicts
+from totora.classes.store.changes import CatalogAgreed, NameRemoved, TypeAgreed
+from totora.raft.api.machine_api import codec_of
+from totora.raft.schema.catalog import Catalog
 
 
 class Log:

@@ -6,7 +6,7 @@ from tests import probe
 from tests.upgrades.shop import ATTRIBUTE, GOLD, NOTE, OLD, Shops, run, using
 from tests.upgrades.transactional_edits import changed
 from totora import ConfigurationError, VersionTooNew
-from totora.aio.remote.diagnosis import describe_additions
+from totora.raft.client.diagnosis import describe_additions
 from totora.sim.checks.waiting import check_observers
 
 COUPONS = """

@@ -10,7 +10,7 @@ from msgspec.msgpack import encode
 from tests import probe
 from tests.upgrades.callers import Cluster
 from totora import ConfigurationError, InvalidRequest, RaftError
-from totora.machines.store.changes import RecordChange
+from totora.classes.store.changes import RecordChange
 from totora.sim import Host
 
 pytestmark = pytest.mark.ci

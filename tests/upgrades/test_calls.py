@@ -8,7 +8,7 @@ import pytest
 
 from tests.upgrades.callers import SHOP, Cluster
 from totora import InvalidRequest, OutcomeUnknown, RaftError
-from totora.machines.program.possible_copies import PossibleCopies
+from totora.classes.program.possible_copies import PossibleCopies
 
 
 def edited(*changes, source=SHOP):

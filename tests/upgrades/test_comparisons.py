@@ -7,9 +7,9 @@ from tests.levels import by_level
 from tests.upgrades.deployment import WINDOW_S
 from tests.upgrades.ledger import EVERY_NODE, RELEASES, WAYS, Site, unmarked
 from totora import ConfigurationError, RepairFailed, Unavailable, VersionTooNew
-from totora.aio.server.replica import checkpoints, checksum_writer
-from totora.aio.server.upgrader import SLOW_NS
 from totora.monitoring.health import Readiness
+from totora.raft.node.upgrader import SLOW_NS
+from totora.raft.state.replica import checkpoints, checksum_writer
 
 
 @pytest.fixture

@@ -8,8 +8,8 @@ from tests.levels import by_level
 from tests.upgrades.deployment import SETTINGS
 from tests.upgrades.shop import Shops
 from totora import RaftError
-from totora.core import versions
-from totora.core.rules import RULES, Rule
+from totora.raft.core import versions
+from totora.raft.core.rules import RULES, Rule
 
 PLAIN = """
 from totora import Replicated, Table, Transactional, command, query

@@ -8,7 +8,7 @@ from tests.upgrades.deployment import SETTINGS
 from tests.upgrades.edits import objects_of
 from tests.upgrades.releases import Site
 from totora import Client, ConfigurationError, VersionTooNew
-from totora.aio.remote.diagnosis import diagnose
+from totora.raft.client.diagnosis import diagnose
 
 FIRST = """
 import enum

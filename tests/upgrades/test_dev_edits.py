@@ -9,7 +9,7 @@ import pytest
 from support.waiting import HANG_S
 from tests.upgrades.edits import objects_of
 from totora import ConfigurationError, Node, Settings
-from totora.aio.host.user_code.mistakes import checked_objects
+from totora.classes.node.user_code.mistakes import checked_objects
 
 SOURCE = """
 import enum

@@ -10,7 +10,7 @@ import pytest
 
 from tests.upgrades.edits import objects_of
 from tests.upgrades.logs import Log
-from totora.machines.program.program import Program
+from totora.classes.program.program import Program
 
 PROGRAM = """
 from msgspec import Struct

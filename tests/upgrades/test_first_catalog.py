@@ -6,7 +6,7 @@ from tests.sim.releases import logged
 from tests.upgrades.shop import ADDITIONS, ATTRIBUTE, GOLD, LINES, NOTE, OLD, run, using
 from tests.upgrades.transactional_edits import changed
 from totora import ConfigurationError
-from totora.core import versions
+from totora.raft.core import versions
 from totora.sim import Host
 
 SECOND = {"@command\n    def drop": "@command(changed=2)\n    def drop"}

@@ -14,10 +14,10 @@ from tests.upgrades.going_back import WAYS, Held, with_version
 from tests.upgrades.guide import documented, rows
 from tests.upgrades.transactional_edits import OWN_EDITS, changed, transactional
 from totora import ConfigurationError, OutcomeUnknown, Service, VersionTooNew, check_upgrade
-from totora.aio.api.machine_api import codec_of
-from totora.aio.host.user_code.decoding_code import DecodingCode
-from totora.aio.server.apply.stored_values import ObjectValues
+from totora.classes.node.apply.stored_values import ObjectValues
+from totora.classes.node.user_code.decoding_code import DecodingCode
 from totora.machines import Objects
+from totora.raft.api.machine_api import codec_of
 
 ONCE, EVERYWHERE, PLAIN = WAYS
 

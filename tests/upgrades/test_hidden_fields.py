@@ -11,8 +11,8 @@ import pytest
 
 from tests.upgrades.callers import Cluster
 from totora import InvalidRequest, VersionTooNew
-from totora.aio.remote.diagnosis import describe_additions
-from totora.machines.program.possible_copies import PossibleCopies
+from totora.classes.program.possible_copies import PossibleCopies
+from totora.raft.client.diagnosis import describe_additions
 
 PROGRAM = """
 from dataclasses import dataclass

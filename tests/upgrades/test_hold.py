@@ -15,12 +15,12 @@ from tests.upgrades.deployment import SETTINGS, WINDOW_S, Deployment
 from tests.upgrades.edits import objects_of
 from tests.upgrades.releases import AFTER, BEFORE, BROKEN, CORRECTED, FAILURE, FIRST, Site, run
 from totora import ConfigurationError, Node, RaftError, Unavailable, VersionTooNew
-from totora.aio.server.replica.every_node.tentative_migration import TentativeMigration
+from totora.classes.node.replica.tentative_migration import TentativeMigration
 from totora.cli.commands.status import report
-from totora.core import versions
-from totora.core.rules import Rule
-from totora.core.version_numbers import program_of
-from totora.session import engine
+from totora.raft.core import versions
+from totora.raft.core.rules import Rule
+from totora.raft.core.version_numbers import program_of
+from totora.raft.session import engine
 
 
 @pytest.mark.parametrize("transport", ["tcp", "udp"])

@@ -18,15 +18,15 @@ from tests.upgrades.edits import objects_of
 from tests.upgrades.folders import saved
 from tests.upgrades.releases import Site
 from totora import ConfigurationError, Node, RaftError, check_upgrade
-from totora.aio.server.execution import appender
-from totora.core import versions
-from totora.core.batch import Kind
-from totora.core.rules import Rule
-from totora.core.version_numbers import library_of, program_of
-from totora.machines.effects import leader_state, migrating
-from totora.machines.store.containers import rows as rows_module
-from totora.machines.store.containers.rows import Rows
-from totora.session import engine
+from totora.classes.effects import leader_state, migrating
+from totora.classes.node.execution import appender
+from totora.classes.store.containers import rows as rows_module
+from totora.classes.store.containers.rows import Rows
+from totora.raft.core import versions
+from totora.raft.core.batch import Kind
+from totora.raft.core.rules import Rule
+from totora.raft.core.version_numbers import library_of, program_of
+from totora.raft.session import engine
 
 RUNS = []
 """A number for each execution of a migration. So no two of them have the same effect."""

@@ -6,7 +6,7 @@ import pytest
 
 from tests.upgrades.deployment import SETTINGS
 from tests.upgrades.releases import AFTER, CORRECTED, FIRST, run
-from totora.aio.server.replica.every_node.tentative_migration import TentativeMigration
+from totora.classes.node.replica.tentative_migration import TentativeMigration
 
 
 def test_status_says_that_calls_wait_for_migrations():

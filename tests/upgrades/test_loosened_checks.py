@@ -9,7 +9,7 @@ from tests.upgrades.deployment import WINDOW_S
 from tests.upgrades.edits import objects_of
 from tests.upgrades.shop import OLD, changed, run
 from totora import Client, DecodeFailed, Unavailable
-from totora.machines.classes.events import EncodedEvents
+from totora.classes.declaring.events import EncodedEvents
 
 CHECK = """
     def __post_init__(self):

@@ -12,14 +12,14 @@ from tests.upgrades.edits import objects_of
 from tests.upgrades.folders import saved
 from tests.upgrades.logs import Log
 from totora import ConfigurationError, check_upgrade
-from totora.aio.api.machine_api import codec_of
-from totora.core.configuration import Configuration, Member
+from totora.classes.program.program import Program
 from totora.machines import Objects
-from totora.machines.program.program import Program
-from totora.schema.entry_types import NodeTypes
+from totora.raft.api.machine_api import codec_of
+from totora.raft.core.configuration import Configuration, Member
+from totora.raft.schema.entry_types import NodeTypes
+from totora.raft.wire.frames import HANDSHAKE_BYTES_MAX, FrameReader
+from totora.raft.wire.handshake import Local, Refusal, check_hello, decode_hello, encode_handshake
 from totora.sim import World
-from totora.wire.frames import HANDSHAKE_BYTES_MAX, FrameReader
-from totora.wire.handshake import Local, Refusal, check_hello, decode_hello, encode_handshake
 
 SOURCE = """
 from totora import Baseline, Removed, Replicated, Since, Transactional, command, migration

@@ -7,8 +7,8 @@ import pytest
 from tests.upgrades.deployment import SETTINGS
 from tests.upgrades.edits import objects_of
 from totora import ConfigurationError, RaftError
-from totora.core import versions
 from totora.machines import Objects
+from totora.raft.core import versions
 from totora.sim import Host, World
 
 PROGRAM = """

@@ -8,8 +8,8 @@ from tests.upgrades.shop import OLD as SHOP
 from tests.upgrades.shop import run as run_shop
 from tests.upgrades.transactional_edits import changed
 from totora import ConfigurationError, InvalidRequest, KeyReused, VersionTooNew
-from totora.machines.classes.metadata import group_of
-from totora.machines.store.changes import RecordChange
+from totora.classes.declaring.metadata import group_of
+from totora.classes.store.changes import RecordChange
 
 pytestmark = pytest.mark.ci
 

@@ -6,8 +6,8 @@ from tests.levels import by_level
 from tests.upgrades.deployment import WINDOW_S
 from tests.upgrades.ledger import RELEASES, WAYS, Site
 from totora import ConfigurationError
-from totora.aio.remote.diagnosis import describe_release
-from totora.schema.declarations import VERSIONS_MAX, Declarations, Fact
+from totora.raft.client.diagnosis import describe_release
+from totora.raft.schema.declarations import VERSIONS_MAX, Declarations, Fact
 
 
 def replacing(*texts):

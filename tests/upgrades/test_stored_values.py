@@ -13,11 +13,11 @@ from tests.levels import by_level
 from tests.upgrades.deployment import SETTINGS, Deployment
 from tests.upgrades.folders import saved
 from totora import ConfigurationError, Context, Replicated, check_upgrade, command
-from totora.aio.host.user_code.decoding_code import DecodingCode
+from totora.classes.node.user_code.decoding_code import DecodingCode
 from totora.machines import Objects
-from totora.schema.catalog import DECODING_CODES_MAX, Catalog
+from totora.raft.schema.catalog import DECODING_CODES_MAX, Catalog
+from totora.raft.storage.identity import _write, read_identity
 from totora.sim import World
-from totora.storage.identity import _write, read_identity
 
 PROGRAM = """
 from dataclasses import dataclass

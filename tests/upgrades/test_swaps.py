@@ -8,8 +8,8 @@ from msgspec import msgpack
 
 from tests.upgrades.shop import run, with_items
 from totora import InvalidRequest
-from totora.schema import fitting
-from totora.wire.entries import EntryCodec
+from totora.raft.schema import fitting
+from totora.raft.wire.entries import EntryCodec
 
 pytestmark = pytest.mark.ci
 

@@ -9,8 +9,8 @@ from tests.levels import by_level
 from tests.upgrades.deployment import SETTINGS, WINDOW_S
 from tests.upgrades.edits import objects_of
 from totora import Unavailable
-from totora.aio.server.apply.checksum_entries import ChecksumEntry
 from totora.machines import Objects
+from totora.raft.state.apply.checksum_entries import ChecksumEntry
 from totora.sim import World
 
 SOURCE = """

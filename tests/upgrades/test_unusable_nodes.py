@@ -8,7 +8,7 @@ from tests.upgrades.deployment import objects_of
 from tests.upgrades.shop import ADDITIONS, CLOSED, LINES, OLD, run
 from tests.upgrades.transactional_edits import changed
 from totora import Client, InvalidRequest, RaftError, Unavailable, VersionTooNew
-from totora.aio.server.health.handover import Handover
+from totora.raft.node.health.handover import Handover
 from totora.sim import Host
 
 pytestmark = pytest.mark.ci

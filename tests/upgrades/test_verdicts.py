@@ -15,17 +15,17 @@ from tests.upgrades.guide import documented
 from tests.upgrades.logs import Log, directory_catalog
 from tests.upgrades.transactional_edits import OWN_EDITS, transactional
 from totora import ConfigurationError, VersionTooNew
-from totora.core.rules import Rule
-from totora.machines.program.edits import kinds
-from totora.machines.program.edits.judging import conflicts_of_marks
-from totora.machines.program.edits.release_diff import ReleaseDiff
-from totora.machines.program.edits.wording import describe
-from totora.machines.program.previous_release import PreviousRelease
-from totora.machines.program.program import Program
-from totora.machines.store.changes import JobAdded
-from totora.schema.catalog import Release
-from totora.schema.conflicts import Missing
-from totora.schema.upgrade import Upgrade
+from totora.classes.program.edits import kinds
+from totora.classes.program.edits.judging import conflicts_of_marks
+from totora.classes.program.edits.release_diff import ReleaseDiff
+from totora.classes.program.edits.wording import describe
+from totora.classes.program.previous_release import PreviousRelease
+from totora.classes.program.program import Program
+from totora.classes.store.changes import JobAdded
+from totora.raft.core.rules import Rule
+from totora.raft.schema.catalog import Release
+from totora.raft.schema.conflicts import Missing
+from totora.raft.schema.upgrade import Upgrade
 
 
 def program_of(source):

@@ -26,13 +26,13 @@ from tests.pages import block, script_arguments, with_free_ports
 from tests.sqlite.shop import Ledger
 from tests.windows.programs import README
 from totora import Client, ConfigurationError, Node, Service
-from totora.aio.system.disk import RealDisk
-from totora.aio.system.files import read_locked_file, remove_tree, temporary_directory
 from totora.cli.support import ctrl_c, running
 from totora.cli.support.exits import Interrupted
 from totora.cli.support.windows_children import run_server
 from totora.monitoring import Monitor
 from totora.objects import Counter
+from totora.raft.system.disk import RealDisk
+from totora.raft.system.files import read_locked_file, remove_tree, temporary_directory
 from totora.sim import check_stored_machine
 from totora.sqlite.files import DatabaseFile
 from totora.sqlite.flushing import Flushing

@@ -9,12 +9,18 @@ from typing import Any, Final, Literal, get_args, get_origin, get_type_hints
 import msgspec
 from hypothesis import strategies as st
 
-from totora.core import messages as m
-from totora.core.batch import Batch, Kind, join_payloads
-from totora.core.configuration import Change, Wanted
-from totora.core.summary import Snapshot
-from totora.schema.declarations import VERSIONS_MAX, Marks
-from totora.schema.entry_types import CommandDigests
+from totora.raft.core import messages as m
+from totora.raft.core.batch import Batch, Kind, join_payloads
+from totora.raft.core.configuration import Change, Wanted
+from totora.raft.core.summary import Snapshot
+from totora.raft.schema.declarations import VERSIONS_MAX, Marks
+from totora.raft.schema.entry_types import CommandDigests
+from totora.raft.wire import client as c
+from totora.raft.wire import codec
+from totora.raft.wire.codec import WireMessage
+from totora.raft.wire.frames import FRAME_BYTES_MAX, FrameReader
+from totora.raft.wire.handshake import Hello, Refusal, Welcome
+from totora.raft.wire.results import Raised, Results
 from totora.types import (
     Membership,
     MemberStatus,
@@ -24,12 +30,6 @@ from totora.types import (
     SnapshotStatus,
     UpgradeStatus,
 )
-from totora.wire import client as c
-from totora.wire import codec
-from totora.wire.codec import WireMessage
-from totora.wire.frames import FRAME_BYTES_MAX, FrameReader
-from totora.wire.handshake import Hello, Refusal, Welcome
-from totora.wire.results import Raised, Results
 
 __all__ = [
     "HANDSHAKES",

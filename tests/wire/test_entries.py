@@ -16,7 +16,7 @@ from hypothesis import strategies as st
 from tests.levels import by_level
 from tests.wire.samples import any_value
 from totora.errors import ConfigurationError, InvalidRequest
-from totora.wire.entries import EntryCodec
+from totora.raft.wire.entries import EntryCodec
 
 EXAMPLES: Final = by_level(quick=50, ci=100)
 

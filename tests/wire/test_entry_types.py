@@ -8,14 +8,14 @@ from typing import Any, Final
 import msgspec
 import pytest
 
-from totora.core.configuration import Configuration, Member
-from totora.core.version_numbers import library_version
 from totora.errors import InvalidRequest
-from totora.schema.declarations import Declarations, Fact
-from totora.schema.entry_types import COMMANDS_NAMED_MAX, EntryTypes, NodeTypes
-from totora.wire.entries import EntryCodec
-from totora.wire.frames import HANDSHAKE_BYTES_MAX
-from totora.wire.handshake import (
+from totora.raft.core.configuration import Configuration, Member
+from totora.raft.core.version_numbers import library_version
+from totora.raft.schema.declarations import Declarations, Fact
+from totora.raft.schema.entry_types import COMMANDS_NAMED_MAX, EntryTypes, NodeTypes
+from totora.raft.wire.entries import EntryCodec
+from totora.raft.wire.frames import HANDSHAKE_BYTES_MAX
+from totora.raft.wire.handshake import (
     Hello,
     Local,
     Refusal,

@@ -15,7 +15,7 @@ import pytest
 from msgspec.structs import replace
 
 from totora import RemoteError
-from totora.wire.exceptions import ANY_EXCEPTION, decode_exception, encode_exception
+from totora.raft.wire.exceptions import ANY_EXCEPTION, decode_exception, encode_exception
 
 PACKAGES = frozenset((ANY_EXCEPTION, "tests"))
 

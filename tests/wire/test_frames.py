@@ -15,13 +15,13 @@ import pytest
 from tests.levels import by_level
 from tests.wire.samples import HANDSHAKES, SAMPLES, any_value, bits_flipped, framed, receive
 from totora.config import BATCH_BYTES_MAX
-from totora.core.batch import Batch, Kind, join_payloads
-from totora.core.messages import AppendEntries
 from totora.errors import ProtocolError
-from totora.wire import codec
-from totora.wire.codec import WireMessage
-from totora.wire.frames import FRAME_BYTES_MAX, HANDSHAKE_BYTES_MAX, FrameReader, frame
-from totora.wire.handshake import decode_answer, decode_hello, encode_handshake
+from totora.raft.core.batch import Batch, Kind, join_payloads
+from totora.raft.core.messages import AppendEntries
+from totora.raft.wire import codec
+from totora.raft.wire.codec import WireMessage
+from totora.raft.wire.frames import FRAME_BYTES_MAX, HANDSHAKE_BYTES_MAX, FrameReader, frame
+from totora.raft.wire.handshake import decode_answer, decode_hello, encode_handshake
 
 FRAMES: Final = by_level(quick=2_000, ci=5_000)
 PREFIX: Final = struct.Struct("<III")

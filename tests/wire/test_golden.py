@@ -11,7 +11,7 @@ import pytest
 from msgspec.structs import replace
 
 from tests.wire.samples import HANDSHAKES, KINDS, SAMPLES, framed, receive
-from totora.core.messages import (
+from totora.raft.core.messages import (
     AppendAccepted,
     AppendEntries,
     RequestChange,
@@ -19,9 +19,9 @@ from totora.core.messages import (
     RequestVote,
     TimeoutNow,
 )
-from totora.wire.client import BeginBackup, ChangeMembers, MembersReport, ReadRanges, StatusReport
-from totora.wire.frames import HANDSHAKE_BYTES_MAX, FrameReader
-from totora.wire.handshake import (
+from totora.raft.wire.client import BeginBackup, ChangeMembers, MembersReport, ReadRanges, StatusReport
+from totora.raft.wire.frames import HANDSHAKE_BYTES_MAX, FrameReader
+from totora.raft.wire.handshake import (
     VERSION_MAX,
     VERSION_MIN,
     Hello,

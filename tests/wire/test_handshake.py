@@ -13,11 +13,11 @@ from hypothesis import strategies as st
 
 from tests.levels import by_level
 from tests.wire.samples import HANDSHAKES, SAMPLES, any_message, bits_flipped, framed
-from totora.core.configuration import Configuration, Member
 from totora.errors import ProtocolError
-from totora.schema.entry_types import NodeTypes
-from totora.wire.frames import HANDSHAKE_BYTES_MAX, FrameReader
-from totora.wire.handshake import (
+from totora.raft.core.configuration import Configuration, Member
+from totora.raft.schema.entry_types import NodeTypes
+from totora.raft.wire.frames import HANDSHAKE_BYTES_MAX, FrameReader
+from totora.raft.wire.handshake import (
     VERSION_MAX,
     VERSION_MIN,
     Hello,

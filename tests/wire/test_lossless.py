@@ -11,7 +11,7 @@ import msgspec
 import pytest
 
 from totora.errors import InvalidRequest
-from totora.wire.entries import EntryCodec
+from totora.raft.wire.entries import EntryCodec
 
 
 class Animal(msgspec.Struct):

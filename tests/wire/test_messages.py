@@ -17,8 +17,6 @@ from hypothesis import strategies as st
 
 from tests.levels import by_level
 from tests.wire.samples import HANDSHAKES, KINDS, SAMPLES, any_message, framed, receive, sample_of
-from totora.core.batch import HEADER_BYTES, Batch, Kind, join_payloads
-from totora.core.messages import AppendEntries, Propose, ProposeRejected, RequestRead, RequestVote
 from totora.errors import (
     Compacted,
     InvalidRequest,
@@ -32,11 +30,13 @@ from totora.errors import (
     SessionExpired,
     Unavailable,
 )
+from totora.raft.core.batch import HEADER_BYTES, Batch, Kind, join_payloads
+from totora.raft.core.messages import AppendEntries, Propose, ProposeRejected, RequestRead, RequestVote
+from totora.raft.wire import codec
+from totora.raft.wire.client import QUERY_BYTES_MAX, AskMachine, RangesRead, RequestFailed, error_of, failure
+from totora.raft.wire.frames import frame
+from totora.raft.wire.handshake import encode_handshake
 from totora.types import NUMBER_MAX
-from totora.wire import codec
-from totora.wire.client import QUERY_BYTES_MAX, AskMachine, RangesRead, RequestFailed, error_of, failure
-from totora.wire.frames import frame
-from totora.wire.handshake import encode_handshake
 
 EXAMPLES: Final = by_level(quick=25, ci=60)
 WITH_BATCHES: Final = (AppendEntries, RangesRead)
@@ -130,7 +130,7 @@ def eager_threads() -> Generator[None]:
 
 
 def test_decoding_is_thread_safe() -> None:
-    """Each thread gets its own message's batches, never another's (`totora.threads` runs a node per thread)."""
+    """Each thread gets its own message's batches, never another's (`totora.raft.channels` runs a node per thread)."""
 
     def message(number: int) -> AppendEntries:
         body = join_payloads([b"%d" % number * 50])

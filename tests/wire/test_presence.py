@@ -14,11 +14,11 @@ from hypothesis import strategies as st
 
 from tests.levels import by_level
 from tests.wire.samples import bits_flipped
-from totora.core.configuration import Configuration, Member
 from totora.errors import ProtocolError
-from totora.schema.entry_types import NodeTypes
-from totora.wire.frames import HANDSHAKE_BYTES_MAX, FrameReader
-from totora.wire.handshake import (
+from totora.raft.core.configuration import Configuration, Member
+from totora.raft.schema.entry_types import NodeTypes
+from totora.raft.wire.frames import HANDSHAKE_BYTES_MAX, FrameReader
+from totora.raft.wire.handshake import (
     Hello,
     Local,
     Refusal,
@@ -27,7 +27,7 @@ from totora.wire.handshake import (
     encode_handshake,
     hash_of_list,
 )
-from totora.wire.presence import (
+from totora.raft.wire.presence import (
     Present,
     check_discovery_hello,
     decode_presence,

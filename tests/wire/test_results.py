@@ -9,7 +9,7 @@ import msgspec
 import pytest
 
 from totora.errors import CommandFailed, QueryFailed, RemoteError, ResultTooLarge
-from totora.wire.results import KeptOutcome, decode_results, encode_for_client, encode_results
+from totora.raft.wire.results import KeptOutcome, decode_results, encode_for_client, encode_results
 
 
 class SoldOut(Exception):

@@ -10,8 +10,8 @@ from types import ModuleType
 import pytest
 from msgspec.structs import replace
 
-from totora.wire import source_lines
-from totora.wire.exceptions import decode_exception, encode_exception, frames_of
+from totora.raft.wire import source_lines
+from totora.raft.wire.exceptions import decode_exception, encode_exception, frames_of
 
 SOURCE = """\
 def take(count):

@@ -19,7 +19,7 @@ from bench.harness.usage import io_bytes, peak_mib
 from bench.systems.sqlite.elections import ElectionLog, long_durations
 from bench.systems.sqlite.table import BATCH_PUTS, BATCHES_IN_FLIGHT, PUT, TABLE
 from totora import Client, Node, Settings, SqliteMachine
-from totora.aio.system.loops import new_event_loop
+from totora.raft.system.loops import new_event_loop
 
 TIMEOUT_S: Final = 600.0
 ELECTION_LOG: Final = ElectionLog()

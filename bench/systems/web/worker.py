@@ -20,7 +20,7 @@ from typing import Any, Final, NamedTuple
 from bench.systems.web.servers import LEASED, PROGRAMS
 from support.ports import HOST
 from totora import Leased
-from totora.aio.system.loops import new_event_loop
+from totora.raft.system.loops import new_event_loop
 
 KEYS: Final = [f"key{number}" for number in range(1_000)]
 

@@ -11,10 +11,10 @@ from typing import Final, Unpack
 
 from msgspec.structs import replace
 
+from ..classes.declaring.wrapper import Options, checked_options
 from ..config import SECONDS_MAX
 from ..errors import ConfigurationError, InvalidRequest
 from ..http.listening import checked_listener
-from ..machines.classes.wrapper import Options, checked_options
 from ..objects.holding import until_answered
 from ..objects.requests import ReadyMade, Stream, reads, writes
 from ..types import Address

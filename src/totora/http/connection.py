@@ -6,7 +6,7 @@ import asyncio
 import logging
 from typing import Final, Protocol, assert_never
 
-from ..aio.system.log_messages import log_event
+from ..raft.system.log_messages import log_event
 from .buffers import Account, Buffers
 from .exchange import Handler
 from .frames import PREFACE

@@ -15,14 +15,14 @@ from itertools import islice
 from operator import attrgetter
 from typing import Final
 
-from ..aio.system.descriptors import has_spare, refill
-from ..aio.system.expiry import CertificateWatch
-from ..aio.system.log_messages import log_event
-from ..aio.system.rate_limit import RateLimiter
-from ..aio.system.readers import add_reader, remove_reader
-from ..aio.system.resolving import look_up
-from ..aio.system.sockets import all_bound, for_event_loop
-from ..aio.system.tls import current_context
+from ..raft.system.descriptors import has_spare, refill
+from ..raft.system.expiry import CertificateWatch
+from ..raft.system.log_messages import log_event
+from ..raft.system.rate_limit import RateLimiter
+from ..raft.system.readers import add_reader, remove_reader
+from ..raft.system.resolving import look_up
+from ..raft.system.sockets import all_bound, for_event_loop
+from ..raft.system.tls import current_context
 from ..types import Address, format_address
 from .buffers import STALL_CHECK_S, Buffers
 from .connection import Connection

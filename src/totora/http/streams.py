@@ -10,8 +10,8 @@ import ssl
 from contextlib import suppress
 from typing import Final, Protocol, cast
 
-from ..aio.system.sockets import tune
-from ..aio.system.tls import common_name
+from ..raft.system.sockets import tune
+from ..raft.system.tls import common_name
 
 RECORD_BYTES: Final = 16_384
 """Maximum amount of data in a TLS record."""

@@ -5,9 +5,9 @@ from __future__ import annotations
 import asyncio
 from typing import Any, Final
 
-from ..aio.node import Node
 from ..errors import NodeStopped, RaftError
-from ..session.differences import describe_unacknowledged
+from ..raft.node.node import Node
+from ..raft.session.differences import describe_unacknowledged
 from ..types import LogIndex
 
 POLL_INTERVAL_S: Final = 0.01

@@ -1,8 +1,8 @@
 """Replicated objects that are ready to use. Pass them to `Node(..., objects=[...])` and `Client(..., objects=[...])`."""
 
-from ..machines.builtin.locks import Holder
-from ..machines.builtin.plain import Counter
-from ..machines.builtin.queues import Jobs
+from ..classes.ready_made.locks import Holder
+from ..classes.ready_made.plain import Counter
+from ..classes.ready_made.queues import Jobs
 from .barriers import Barriers
 from .batteries import Batteries
 from .collections import Change, Dict, Set, Versioned

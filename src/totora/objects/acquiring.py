@@ -7,14 +7,14 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from typing import Any, Final, Generic, ParamSpec, TypeVar, cast
 
-from ..aio.api.cleanups import start_cleanup
-from ..aio.api.futures import new_future, settle
-from ..aio.api.owners import Owner, current_owner
+from ..classes.declaring.replicated import Call
+from ..classes.declaring.wrapper import Options
 from ..errors import LeaseLost, NotAppended, NotYet, OutcomeUnknown, Unavailable
-from ..machines.classes.replicated import Call
-from ..machines.classes.wrapper import Options
 from ..ports import Clock
-from ..session.requests import timeout_ns_of
+from ..raft.api.cleanups import start_cleanup
+from ..raft.api.futures import new_future, settle
+from ..raft.api.owners import Owner, current_owner
+from ..raft.session.requests import timeout_ns_of
 from ..types import FAR_NS
 from .holding import OUTAGE_S, PAUSE_NS, End, Held, LeaseKeeper, alarm, pause
 from .requests import Request, _Method

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from ..machines.classes.replicated import Replicated
+from ..classes.declaring.replicated import Replicated
 from .barriers import Barriers
 from .collections import Dict
 from .locks import Locks

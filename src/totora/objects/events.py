@@ -6,10 +6,10 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Final, Generic, Self, TypeVar, overload
 
+from ..classes.declaring.events import EventLog
+from ..classes.declaring.metadata import object_name
+from ..classes.declaring.replicated import Replicated
 from ..errors import DecodeFailed, InvalidRequest
-from ..machines.classes.events import EventLog
-from ..machines.classes.metadata import object_name
-from ..machines.classes.replicated import Replicated
 from .feed import feed_of
 from .requests import Stream
 from .values import TypeForm

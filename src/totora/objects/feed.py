@@ -9,10 +9,10 @@ from functools import partial
 from itertools import islice
 from typing import Final, TypeAlias
 
-from ..machines.classes.events import EVENTS, EventLog, EventReader
-from ..machines.classes.metadata import binding_of, group_of, object_name
-from ..machines.classes.replicated import Replicated, attached_caller
-from ..machines.values.attributes import state_of
+from ..classes.declaring.events import EVENTS, EventLog, EventReader
+from ..classes.declaring.metadata import binding_of, group_of, object_name
+from ..classes.declaring.replicated import Replicated, attached_caller
+from ..classes.values.attributes import state_of
 from .holding import until_answered
 
 RECENT_MAX: Final = 4_096

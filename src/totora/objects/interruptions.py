@@ -15,8 +15,8 @@ from inspect import iscoroutinefunction
 from types import MethodType
 from typing import Any, Concatenate, Final, ParamSpec, Protocol, TypeVar, cast
 
-from ..aio.api.eager import error_of_start
-from ..machines.classes.wrapper import Options
+from ..classes.caller.eager import error_of_start
+from ..classes.declaring.wrapper import Options
 from .requests import Request, _Method, writes
 
 P = ParamSpec("P")

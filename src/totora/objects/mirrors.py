@@ -17,11 +17,10 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final, TypeVar
 
-from ..aio.api.futures import new_future, own_copy, settle
-from ..aio.system.contexts import background_context
-from ..aio.system.log_messages import log_event
-from ..aio.system.process_identity import this_process
-from ..aio.system.running_loop import current_loop
+from ..classes.declaring.binding import Caller
+from ..classes.declaring.metadata import binding_of, object_name
+from ..classes.declaring.wrapper import Options
+from ..classes.ready_made.dictionary import Dictionary, Item
 from ..errors import (
     Compacted,
     ConfigurationError,
@@ -35,11 +34,12 @@ from ..errors import (
     RaftError,
     Unavailable,
 )
-from ..machines.builtin.dictionary import Dictionary, Item
-from ..machines.classes.binding import Caller
-from ..machines.classes.metadata import binding_of, object_name
-from ..machines.classes.wrapper import Options
-from ..session.requests import timeout_ns_of
+from ..raft.api.futures import new_future, own_copy, settle
+from ..raft.session.requests import timeout_ns_of
+from ..raft.system.contexts import background_context
+from ..raft.system.log_messages import log_event
+from ..raft.system.process_identity import this_process
+from ..raft.system.running_loop import current_loop
 from .holding import alarm
 from .requests import caller_of, waits
 from .values import Values

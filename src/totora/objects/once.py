@@ -18,11 +18,11 @@ from functools import partial
 from inspect import isawaitable, iscoroutine
 from typing import Final
 
-from ..aio.api.pending import must_be_awaited
-from ..aio.api.portal import Abandonable
-from ..deferred import require_finished
 from ..errors import ConfigurationError, InvalidRequest, LeaseLost, NotAppended, NotYet, RaftError
-from ..session.requests import timeout_ns_of
+from ..raft.api.pending import must_be_awaited
+from ..raft.api.portal import Abandonable
+from ..raft.deferred import require_finished
+from ..raft.session.requests import timeout_ns_of
 from .collections import Dict
 from .holding import OUTAGE_S, PAUSE_NS, TTL_S, Held, pause
 from .locks import Locks

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from typing import Any, TypeVar
 
-from ..core.rules import Rule
+from ..classes.declaring.replicated import Replicated
 from ..errors import InvalidRequest, VersionTooNew
-from ..machines.classes.replicated import Replicated
+from ..raft.core.rules import Rule
 from .requests import Stream
 
 R = TypeVar("R")

@@ -36,14 +36,14 @@ CAPTIONS: Final[dict[str, Caption]] = {
         "Node {node} starts as a follower in term {term}, with the term, the vote and the log that are on"
         " its disk.",
         "Figure 2, State",
-        "core.raft.Raft.__init__",
+        "raft.core.raft.Raft.__init__",
     ),
     "starts_empty": Caption(
         "change",
         "{node} starts, its log is empty",
         "Node {node} starts as a follower, and nothing is on its disk yet.",
         "Figure 2, State",
-        "core.raft.Raft.__init__",
+        "raft.core.raft.Raft.__init__",
     ),
     "starts_wiped": Caption(
         "fault",
@@ -51,7 +51,7 @@ CAPTIONS: Final[dict[str, Caption]] = {
         "Node {node} has lost its disk, so it no longer knows its votes and entries, and must not count as "
         "the member that it was.",
         "Figure 2, State: persistent state on all servers",
-        "core.raft.Raft.__init__",
+        "raft.core.raft.Raft.__init__",
     ),
     "power": Caption(
         "fault",
@@ -81,14 +81,14 @@ CAPTIONS: Final[dict[str, Caption]] = {
         "vote for it in term {next_term}, which changes no term yet, so that a node that cannot win disturbs "
         "nobody.",
         "section 5.2; thesis, section 9.6",
-        "core.election.election_timeout",
+        "raft.core.election.election_timeout",
     ),
     "asks_again": Caption(
         "routine",
         "{node} asks again whether it could win",
         "Node {node} still hears no leader, and asks the others again whether they would vote for it in term {next_term}.",
         "thesis, section 9.6",
-        "core.election.election_timeout",
+        "raft.core.election.election_timeout",
     ),
     "candidate": Caption(
         "important",
@@ -96,7 +96,7 @@ CAPTIONS: Final[dict[str, Caption]] = {
         "Node {node} starts an election: it enters term {term}, votes for itself, and asks all others for"
         " their votes.",
         "Figure 2, Rules for Servers, Candidates",
-        "core.election._campaign",
+        "raft.core.election._campaign",
     ),
     "candidate_by_order": Caption(
         "important",
@@ -104,7 +104,7 @@ CAPTIONS: Final[dict[str, Caption]] = {
         "The leader transfers its leadership: node {node} starts an election in term {term} at once, "
         "without waiting for a timeout.",
         "thesis, section 3.10",
-        "core.election.on_timeout_now",
+        "raft.core.election.on_timeout_now",
     ),
     "leads": Caption(
         "important",
@@ -112,7 +112,7 @@ CAPTIONS: Final[dict[str, Caption]] = {
         "Node {node} has the votes of a majority, so it becomes the leader of term {term}, and tells all "
         "others at once.",
         "Figure 2, Rules for Servers, Candidates",
-        "core.replication.lead",
+        "raft.core.replication.lead",
     ),
     "leads_noop": Caption(
         "important",
@@ -120,7 +120,7 @@ CAPTIONS: Final[dict[str, Caption]] = {
         "Node {node} has the votes of a majority, so it becomes the leader of term {term}; it appends "
         "entry {last} at once, because only an entry of its own term can commit the older ones.",
         "Figure 2, Rules for Servers, Candidates; section 8",
-        "core.replication.lead",
+        "raft.core.replication.lead",
     ),
     "votes": Caption(
         "change",
@@ -128,7 +128,7 @@ CAPTIONS: Final[dict[str, Caption]] = {
         "Node {node} votes for node {sender} in term {term}: it has given no other vote in this term, and"
         " the log of node {sender} is at least as up to date as its own.",
         "Figure 2, RequestVote RPC, receiver 2",
-        "core.election.on_request_vote",
+        "raft.core.election.on_request_vote",
     ),
     "refuses_stale": Caption(
         "change",
@@ -136,7 +136,7 @@ CAPTIONS: Final[dict[str, Caption]] = {
         "Node {node} gives node {sender} no vote, because the request is of term {asked}, and node {node}"
         " is already in term {term}.",
         "Figure 2, RequestVote RPC, receiver 1",
-        "core.election.on_request_vote",
+        "raft.core.election.on_request_vote",
     ),
     "refuses_second": Caption(
         "change",
@@ -144,7 +144,7 @@ CAPTIONS: Final[dict[str, Caption]] = {
         "Node {node} gives node {sender} no vote, because it has already voted for node {voted} in term "
         "{term}.",
         "Figure 2, RequestVote RPC, receiver 2",
-        "core.election.on_request_vote",
+        "raft.core.election.on_request_vote",
     ),
     "refuses_log": Caption(
         "change",
@@ -153,7 +153,7 @@ CAPTIONS: Final[dict[str, Caption]] = {
         "entry {last} of term {last_term}, and that of node {sender} with entry {their_last} of term "
         "{their_last_term}.",
         "section 5.4.1",
-        "core.election._is_up_to_date",
+        "raft.core.election._is_up_to_date",
     ),
     "refuses_led": Caption(
         "change",
@@ -161,7 +161,7 @@ CAPTIONS: Final[dict[str, Caption]] = {
         "Node {node} gives node {sender} no vote, because it still hears from a leader, or has promised "
         "one not to vote for a while.",
         "section 6; thesis, section 4.2.3",
-        "core.election.hears_leader",
+        "raft.core.election.hears_leader",
     ),
     "would_vote": Caption(
         "change",
@@ -169,7 +169,7 @@ CAPTIONS: Final[dict[str, Caption]] = {
         "Node {node} would vote for node {sender} in term {asked}; this is not a vote yet, and changes "
         "nothing.",
         "thesis, section 9.6",
-        "core.election.on_request_pre_vote",
+        "raft.core.election.on_request_pre_vote",
     ),
     "would_not_vote": Caption(
         "change",
@@ -177,28 +177,28 @@ CAPTIONS: Final[dict[str, Caption]] = {
         "Node {node} would not vote for node {sender}, because it {reason}; so node {sender} starts no "
         "election that it cannot win.",
         "thesis, section 9.6",
-        "core.election.on_request_pre_vote",
+        "raft.core.election.on_request_pre_vote",
     ),
     "gets_vote": Caption(
         "change",
         "{node} gets the vote of {sender}",
         "Node {node} counts the vote of node {sender}.",
         "section 5.2",
-        "core.election.on_vote_accepted",
+        "raft.core.election.on_vote_accepted",
     ),
     "gets_late_vote": Caption(
         "routine",
         "{node} gets the vote of {sender}, and needs no more",
         "The vote of node {sender} arrives at node {node}, where the election of that term is already over.",
         "section 5.2",
-        "core.election.on_vote_accepted",
+        "raft.core.election.on_vote_accepted",
     ),
     "gets_refusal": Caption(
         "change",
         "{node} gets no vote from {sender}",
         "Node {node} learns that node {sender} does not vote for it.",
         "section 5.2",
-        "core.election.on_vote_rejected",
+        "raft.core.election.on_vote_rejected",
     ),
     "gets_pre_vote": Caption(
         "routine",
@@ -206,14 +206,14 @@ CAPTIONS: Final[dict[str, Caption]] = {
         "Node {node} learns that node {sender} would vote for it; with a majority of such answers it "
         "starts the election.",
         "thesis, section 9.6",
-        "core.election.on_pre_vote_accepted",
+        "raft.core.election.on_pre_vote_accepted",
     ),
     "gets_late_pre_vote": Caption(
         "routine",
         "{node} learns that {sender} would have voted for it",
         "The answer of node {sender} to a pre-vote arrives at node {node} when it is no longer needed.",
         "thesis, section 9.6",
-        "core.election.on_pre_vote_accepted",
+        "raft.core.election.on_pre_vote_accepted",
     ),
     "gets_pre_refusal": Caption(
         "routine",
@@ -221,28 +221,28 @@ CAPTIONS: Final[dict[str, Caption]] = {
         "Node {node} learns that node {sender} would not vote for it, so it starts no election yet, and "
         "its term stays as it is.",
         "thesis, section 9.6",
-        "core.election.on_pre_vote_rejected",
+        "raft.core.election.on_pre_vote_rejected",
     ),
     "gets_late_refusal": Caption(
         "routine",
         "{node} learns that {sender} did not support it",
         "The answer of node {sender} arrives at node {node} when it is no longer needed.",
         "section 5.2",
-        "core.election.on_vote_rejected",
+        "raft.core.election.on_vote_rejected",
     ),
     "gives_up": Caption(
         "change",
         "{node} is a follower again",
         "Node {node} gives up its attempt to become the leader, and is a follower again.",
         "section 5.2",
-        "core.election._back_to_follower",
+        "raft.core.election._back_to_follower",
     ),
     "steps_down_term": Caption(
         "important",
         "{node} no longer leads: there is a later term {term}",
         "Node {node} led until it received a message of the later term {term}, so now it is a follower.",
         "Figure 2, Rules for Servers, All Servers",
-        "core.transitions.follow",
+        "raft.core.transitions.follow",
     ),
     "steps_down": Caption(
         "important",
@@ -250,28 +250,28 @@ CAPTIONS: Final[dict[str, Caption]] = {
         "Node {node} gives up its leadership, because it got no answers from a majority for an election "
         "timeout, or its disk does not respond.",
         "thesis, section 6.2",
-        "core.replication.check_quorum",
+        "raft.core.replication.check_quorum",
     ),
     "retires": Caption(
         "important",
         "{node} no longer leads: it is no longer a member",
         "Node {node} was removed from the members, so it gives up its leadership.",
         "section 6; thesis, section 4.2.2",
-        "core.transfer.retire",
+        "raft.core.transfer.retire",
     ),
     "later_term": Caption(
         "change",
         "{node} enters term {term}",
         "Node {node} received a message of the later term {term}, so it enters this term as a follower.",
         "Figure 2, Rules for Servers, All Servers",
-        "core.transitions.follow",
+        "raft.core.transitions.follow",
     ),
     "follows": Caption(
         "change",
         "{node} follows {sender}, the leader of term {term}",
         "Node {node} hears from node {sender}, the leader of term {term}, and follows it.",
         "Figure 2, Rules for Servers, Candidates",
-        "core.transitions.follow_leader",
+        "raft.core.transitions.follow_leader",
     ),
     # -- the log
     "proposed": Caption(
@@ -280,14 +280,14 @@ CAPTIONS: Final[dict[str, Caption]] = {
         "A client sent a command to the leader, node {node}, which appends it to its log as {entries} and"
         " sends it to the others.",
         "Figure 2, Rules for Servers, Leaders",
-        "core.proposals.proposed",
+        "raft.core.proposals.proposed",
     ),
     "appends_own": Caption(
         "change",
         "{node} appends {entries}",
         "The leader, node {node}, appends {entries} to its log, and sends this to the others.",
         "Figure 2, Rules for Servers, Leaders",
-        "core.replication.append_own",
+        "raft.core.replication.append_own",
     ),
     "appends": Caption(
         "change",
@@ -295,7 +295,7 @@ CAPTIONS: Final[dict[str, Caption]] = {
         "Node {node} has the entry before it in common with the leader, node {sender}, so it appends "
         "{entries}, and acknowledges this once it is on its disk.",
         "Figure 2, AppendEntries RPC, receiver 4",
-        "core.replication.on_append_entries",
+        "raft.core.replication.on_append_entries",
     ),
     "replaces": Caption(
         "change",
@@ -303,7 +303,7 @@ CAPTIONS: Final[dict[str, Caption]] = {
         "The log of node {node} differs from that of the leader, node {sender}: it deletes all entries "
         "after {kept}, none of which were committed, and appends {entries}.",
         "Figure 2, AppendEntries RPC, receiver 3",
-        "core.replication._store",
+        "raft.core.replication._store",
     ),
     "mismatch": Caption(
         "change",
@@ -312,7 +312,7 @@ CAPTIONS: Final[dict[str, Caption]] = {
         "{prev} of term {prev_term}, which the new entries follow; the leader tries again from an earlier"
         " entry.",
         "Figure 2, AppendEntries RPC, receiver 2",
-        "core.replication.on_append_entries",
+        "raft.core.replication.on_append_entries",
     ),
     "stale_leader": Caption(
         "change",
@@ -320,7 +320,7 @@ CAPTIONS: Final[dict[str, Caption]] = {
         "Node {node} rejects the message of node {sender}, because it is of the old term {asked}, and "
         "node {node} is in term {term}.",
         "Figure 2, AppendEntries RPC, receiver 1",
-        "core.replication.on_append_entries",
+        "raft.core.replication.on_append_entries",
     ),
     "learns_commit": Caption(
         "change",
@@ -328,7 +328,7 @@ CAPTIONS: Final[dict[str, Caption]] = {
         "The leader told node {node} that the entries up to {commit} are committed, so node {node} "
         "executes them, too.",
         "Figure 2, AppendEntries RPC, receiver 5",
-        "core.state.State.commit",
+        "raft.core.state.State.commit",
     ),
     "commits": Caption(
         "change",
@@ -336,7 +336,7 @@ CAPTIONS: Final[dict[str, Caption]] = {
         "The leader, node {node}, commits the entries up to {commit}, because a majority has them on "
         "disk, and the newest of them is of the leader's own term {term}.",
         "Figure 2, Rules for Servers, Leaders; section 5.4.2",
-        "core.replication.advance_commit",
+        "raft.core.replication.advance_commit",
     ),
     "acknowledged": Caption(
         "change",
@@ -344,7 +344,7 @@ CAPTIONS: Final[dict[str, Caption]] = {
         "Node {sender} has the entries up to {match} on its disk; the leader, node {node}, commits an "
         "entry once a majority has it.",
         "Figure 2, Rules for Servers, Leaders",
-        "core.replication.on_append_accepted",
+        "raft.core.replication.on_append_accepted",
     ),
     "acknowledged_old": Caption(
         "important",
@@ -353,7 +353,7 @@ CAPTIONS: Final[dict[str, Caption]] = {
         "commit it before an entry of its own term {term} is on a majority, because until then another "
         "leader can still replace it.",
         "section 5.4.2 and Figure 8",
-        "core.replication.advance_commit",
+        "raft.core.replication.advance_commit",
     ),
     "goes_back": Caption(
         "change",
@@ -361,35 +361,35 @@ CAPTIONS: Final[dict[str, Caption]] = {
         "The log of node {sender} does not match yet, so the leader, node {node}, tries again from an "
         "earlier entry.",
         "Figure 2, Rules for Servers, Leaders",
-        "core.replication.on_append_rejected",
+        "raft.core.replication.on_append_rejected",
     ),
     "heartbeat": Caption(
         "routine",
         "{node} sends heartbeats",
         "The leader, node {node}, sends a message to each follower, so that none of them starts an election.",
         "Figure 2, Rules for Servers, Leaders",
-        "core.replication.heartbeat",
+        "raft.core.replication.heartbeat",
     ),
     "hears": Caption(
         "routine",
         "{node} hears from the leader, {sender}",
         "Node {node} hears from the leader, node {sender}, and waits for another election timeout.",
         "section 5.2",
-        "core.replication.on_append_entries",
+        "raft.core.replication.on_append_entries",
     ),
     "answered": Caption(
         "routine",
         "{sender} answers {node}",
         "Node {sender} answered the leader, node {node}, which knows that it still reaches it.",
         "section 5.3",
-        "core.replication.on_append_accepted",
+        "raft.core.replication.on_append_accepted",
     ),
     "written": Caption(
         "routine",
         "{node} has written to its disk",
         "Data that node {node} wrote is on its disk now, and messages that depend on it may be sent.",
         "Figure 2, State: updated on stable storage before responding to RPCs",
-        "core.state.State.persisted",
+        "raft.core.state.State.persisted",
     ),
     # -- reads
     "reads": Caption(
@@ -398,7 +398,7 @@ CAPTIONS: Final[dict[str, Caption]] = {
         "Node {node} knows that it still leads, so it answers a read with everything up to entry {read}, "
         "without writing to the log.",
         "section 8; thesis, section 6.4",
-        "core.reads.advance_reads",
+        "raft.core.reads.advance_reads",
     ),
     "reads_leased": Caption(
         "routine",
@@ -406,14 +406,14 @@ CAPTIONS: Final[dict[str, Caption]] = {
         "Node {node} answers a read at once, because a majority has promised not to elect another leader "
         "for some time.",
         "thesis, section 6.4.1",
-        "core.leases.holds_lease",
+        "raft.core.leases.holds_lease",
     ),
     "read_asked": Caption(
         "change",
         "{node} is asked to read",
         "A client wants to read; node {node} first makes sure that it still leads, by a round of heartbeats.",
         "section 8; thesis, section 6.4",
-        "core.reads.read_requested",
+        "raft.core.reads.read_requested",
     ),
     # -- snapshots, members, transfer
     "snapshot": Caption(
@@ -422,7 +422,7 @@ CAPTIONS: Final[dict[str, Caption]] = {
         "Node {node} has written its state up to entry {snapshot} to a snapshot, and may remove these "
         "entries from its log.",
         "section 7",
-        "core.snapshots.snapshotted",
+        "raft.core.snapshots.snapshotted",
     ),
     "offered": Caption(
         "change",
@@ -430,7 +430,7 @@ CAPTIONS: Final[dict[str, Caption]] = {
         "Node {node} needs entries that the leader, node {sender}, has already removed from its log, so "
         "the leader offers its snapshot.",
         "section 7, Figure 13",
-        "core.snapshots.on_install_snapshot",
+        "raft.core.snapshots.on_install_snapshot",
     ),
     "installed": Caption(
         "change",
@@ -438,7 +438,7 @@ CAPTIONS: Final[dict[str, Caption]] = {
         "Node {node} replaces its state with the snapshot of the leader, which contains everything up to "
         "entry {snapshot}.",
         "section 7, Figure 13",
-        "core.snapshots.snapshot_fetched",
+        "raft.core.snapshots.snapshot_fetched",
     ),
     "members": Caption(
         "important",
@@ -446,7 +446,7 @@ CAPTIONS: Final[dict[str, Caption]] = {
         "The leader, node {node}, appends {entries}, and uses these members from now on, even before the "
         "entry is committed.",
         "section 6",
-        "core.membership.advance_change",
+        "raft.core.membership.advance_change",
     ),
     "transfer": Caption(
         "change",
@@ -454,7 +454,7 @@ CAPTIONS: Final[dict[str, Caption]] = {
         "Node {node} is asked to transfer its leadership; it first makes sure that the new leader has all"
         " entries.",
         "thesis, section 3.10",
-        "core.transfer.transfer_requested",
+        "raft.core.transfer.transfer_requested",
     ),
     # -- everything else
     "other": Caption(
@@ -462,7 +462,7 @@ CAPTIONS: Final[dict[str, Caption]] = {
         "{node}: {event}",
         "Node {node} handles the event {event}, which changes neither its term nor its log.",
         "no rule of the paper",
-        "core.raft.Raft.step",
+        "raft.core.raft.Raft.step",
     ),
 }
 """All explanations, by the name that `cases.py` uses."""

@@ -6,9 +6,9 @@ import random
 from dataclasses import dataclass
 
 from ..errors import StorageError
-from ..storage.identity import read_identity
-from ..storage.recovery import valid_records
-from ..storage.segment import FIRST_RECORD, read_header
+from ..raft.storage.identity import read_identity
+from ..raft.storage.recovery import valid_records
+from ..raft.storage.segment import FIRST_RECORD, read_header
 from .env.disk import MemoryDisk
 from .env.sampling import between
 

@@ -12,9 +12,9 @@ from collections.abc import Awaitable, Callable, Collection, Coroutine, Sequence
 from functools import partial
 from typing import Any, Final, Protocol, runtime_checkable
 
-from ..core.leases import free_ns
-from ..core.quorum import has_quorum
 from ..errors import SessionExpired
+from ..raft.core.leases import free_ns
+from ..raft.core.quorum import has_quorum
 from ..types import NodeId
 from .env.clock import CLOCK_ERROR, MS, S
 from .env.sampling import pick

@@ -19,7 +19,7 @@ from multiprocessing.connection import Pipe, wait
 from multiprocessing.process import BaseProcess
 from typing import Any, Final, ParamSpec, TypeAlias, TypeVar
 
-from ..aio.system.processes import sigint_blocked
+from ..raft.system.processes import sigint_blocked
 
 __all__ = ["WorkerDied", "Workers"]
 

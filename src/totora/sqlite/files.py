@@ -8,8 +8,8 @@ from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Final
 
-from ..aio.system.disk import sync_directory
-from ..aio.system.files import file_calls, remove_if_present
+from ..raft.system.disk import sync_directory
+from ..raft.system.files import file_calls, remove_if_present
 
 FILE_NAME: Final = "state.sqlite"
 

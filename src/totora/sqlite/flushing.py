@@ -14,7 +14,7 @@ from pathlib import Path
 from threading import Event
 from typing import Final
 
-from ..aio.system.files import CLOSE_RELEASES_ALL_LOCKS, file_calls
+from ..raft.system.files import CLOSE_RELEASES_ALL_LOCKS, file_calls
 
 SYNC_BYTES: Final = 16 << 20
 """A file that grows is synced after this much, so that the syncs of the log do not wait for one long flush."""

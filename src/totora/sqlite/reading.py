@@ -13,7 +13,7 @@ from typing import Final, Generic, NamedTuple, TypeVar
 
 import msgspec
 
-from ..wire.results import listed
+from ..raft.wire.results import listed
 from .layouts import SEQUENCES, Layout, layout_of
 from .own_tables import OWN_TABLES, OwnTables
 from .sql_text import normalized, quoted

@@ -26,7 +26,7 @@ from typing import Any, Final, get_args
 
 import msgspec
 
-from ..aio.system.platforms import IS_POSIX, posix_refusal
+from ..raft.system.platforms import IS_POSIX, posix_refusal
 from ..trace.history.linearizability import Verdict, check_history
 from ..trace.history.operations import Operation, dump_history
 from .maelstrom_clients import Clients

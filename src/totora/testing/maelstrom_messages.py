@@ -81,7 +81,7 @@ class Cas(msgspec.Struct, frozen=True, tag="cas"):
 
 
 class Datagram(msgspec.Struct, frozen=True, tag="totora"):
-    """A message between nodes: a datagram of `wire.json_datagrams`, as text because its checksum covers the exact characters."""
+    """A message between nodes: a datagram of `raft.wire.json_datagrams`, as text because its checksum covers each character."""
 
     datagram: str
 

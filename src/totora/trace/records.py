@@ -25,7 +25,7 @@ VERSION: Final = 1
 class BatchRef(msgspec.Struct, frozen=True, array_like=True):
     """A reference to a batch.
 
-    kind: the type of the entries (`core.batch.Kind`).
+    kind: the type of the entries (`raft.core.batch.Kind`).
     voters: for a configuration, the voters, and the old voters during joint consensus.
     lease_ns: for a configuration, the duration of leases. 0: there are no leases.
     machine_version: the version of the state machine that is in force from this batch on. 0: there is none.

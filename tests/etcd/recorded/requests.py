@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from typing import Any
 
+from totora.classes.objects import Objects
 from totora.etcd.store import Answer, Store
 from totora.etcd.wire import kv
 from totora.etcd.wire.message import Message
 from totora.etcd.wire.protobuf import decode, encode
-from totora.machines.objects import Objects
 
 __all__ = ["ask", "put", "ranged", "restored", "state"]
 

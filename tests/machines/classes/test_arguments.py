@@ -12,9 +12,9 @@ import msgspec
 import pytest
 
 from totora import Replicated, command
+from totora.classes.objects import Objects
 from totora.errors import InvalidRequest
-from totora.machines.objects import Objects
-from totora.wire.entries import EntryCodec
+from totora.raft.wire.entries import EntryCodec
 
 T = TypeVar("T")
 

@@ -9,9 +9,9 @@ from typing import Any
 import pytest
 
 from totora import Replicated, command, query
-from totora.machines.objects import Objects
-from totora.machines.store.containers.buckets import Buckets
+from totora.classes.objects import Objects
 from totora.objects import Dict, Locks, Queue
+from totora.raft.machine.buckets import Buckets
 
 
 class Shop(Replicated):

@@ -12,10 +12,10 @@ import msgspec
 import pytest
 
 from tests.machines.example_store import Colour, Label, Shelf, Store
+from totora.classes.declaring.replicated import Replicated, command, query
+from totora.classes.objects import Objects
+from totora.classes.ready_made.plain import Counter
 from totora.errors import ConfigurationError
-from totora.machines.builtin.plain import Counter
-from totora.machines.classes.replicated import Replicated, command, query
-from totora.machines.objects import Objects
 from totora.sim.workloads.key_value import KeyValue
 
 

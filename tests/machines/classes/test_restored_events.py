@@ -5,9 +5,9 @@ import random
 import pytest
 
 from totora import Compacted, Events, NotYet, Replicated, command
-from totora.aio.api.execution import marked
-from totora.core.rules import Rule
+from totora.classes.caller.execution import marked
 from totora.machines import Objects
+from totora.raft.core.rules import Rule
 
 
 def notes_with(history):

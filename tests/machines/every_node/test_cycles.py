@@ -12,9 +12,9 @@ import pytest
 from tests.levels import by_level
 from tests.machines.holders import Booking, Paid, holder, restart
 from totora import ConfigurationError, SnapshotFailed, evolved
+from totora.classes.values.attributes import PART
 from totora.machines import Buckets, Objects
-from totora.machines.values.attributes import PART
-from totora.schema.type_info import fields_of
+from totora.raft.schema.type_info import fields_of
 
 
 @evolved(renamed={"parent": "above"})

@@ -16,9 +16,9 @@ import pytest
 from tests.levels import by_level
 from tests.machines.holders import CONTAINERS, Booking, Paid, holder, restart
 from totora import Replicated, SnapshotFailed, command
+from totora.classes.plain import scan
+from totora.classes.values.attributes import PART
 from totora.machines import Buckets, Objects
-from totora.machines.every_node import scan
-from totora.machines.values.attributes import PART
 
 
 @pytest.mark.parametrize("first", CONTAINERS)

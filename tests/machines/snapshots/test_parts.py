@@ -5,10 +5,10 @@ import pytest
 
 from tests.machines.holders import holder
 from totora import ConfigurationError, Table, Transactional, command
+from totora.classes.store import pieces
+from totora.classes.values import attributes as state
+from totora.classes.values.attributes import PART, read_part
 from totora.machines import Objects
-from totora.machines.store import pieces
-from totora.machines.values import attributes as state
-from totora.machines.values.attributes import PART, read_part
 
 NAMES = ["", "a", "é" * 15, "a" * 31, "a" * 32, "a" * 255, "a" * 256, "a" * 65_536]
 

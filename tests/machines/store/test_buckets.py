@@ -7,7 +7,7 @@ import zlib
 
 import pytest
 
-from totora.machines.store.containers.buckets import BUCKETS, Buckets
+from totora.raft.machine.buckets import BUCKETS, Buckets
 
 
 def test_mapping_interface() -> None:

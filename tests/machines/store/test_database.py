@@ -11,18 +11,18 @@ import msgspec
 
 from tests import probe
 from totora import Table, Transactional, command
+from totora.classes.store.containers.rows import Rows
+from totora.classes.store.database import Database, StoredTable
 from totora.machines import Objects
-from totora.machines.store.containers.rows import Rows
-from totora.machines.store.database import Database, StoredTable
 from totora.sim import World
 
 APPLY = """
 import json, sys
 import msgspec
-from totora.core.batch import Batch, Kind
-from totora.machines.store.changes import RowsWritten, TableCleared
-from totora.machines.store.database import Database
-from totora.machines.store.effects import EffectsReader, RowRange
+from totora.raft.core.batch import Batch, Kind
+from totora.classes.store.changes import RowsWritten, TableCleared
+from totora.classes.store.database import Database
+from totora.classes.store.effects import EffectsReader, RowRange
 
 sys.modules["tests"] = None
 database, reader = Database({}), EffectsReader()

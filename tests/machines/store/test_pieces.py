@@ -11,8 +11,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from tests.levels import by_level
-from totora.machines.store import pieces
-from totora.machines.store.pieces import split
+from totora.classes.store import pieces
+from totora.classes.store.pieces import split
 
 texts = st.text(st.characters(codec="utf-8"), max_size=30)
 

@@ -13,8 +13,8 @@ import pytest
 
 from tests.transactions.machines import Running, holder
 from totora import Table
-from totora.machines.store.containers import untracking
-from totora.machines.store.containers.untracking import untrack_key
+from totora.classes.store.containers import untracking
+from totora.classes.store.containers.untracking import untrack_key
 
 ROWS = 3_000
 

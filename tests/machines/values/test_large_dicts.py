@@ -6,10 +6,10 @@ import msgspec
 import pytest
 
 from totora import SnapshotFailed
-from totora.machines.builtin.plain import Members
-from totora.machines.objects import Objects
-from totora.machines.store.pieces import LARGE_BYTES
-from totora.machines.values.attributes import state_of
+from totora.classes.objects import Objects
+from totora.classes.ready_made.plain import Members
+from totora.classes.store.pieces import LARGE_BYTES
+from totora.classes.values.attributes import state_of
 
 
 def set_of(count, size_bytes):

@@ -32,20 +32,20 @@ from totora import (
     evolved,
     query,
 )
-from totora.aio.api.execution import Execution
-from totora.aio.api.machine_api import codec_of
-from totora.aio.host.user_code.every_node.completeness import Completeness
+from totora.classes.caller.execution import Execution
+from totora.classes.node.user_code.completeness import Completeness
+from totora.classes.transactions.running import RUNNING
+from totora.classes.values.attributes import state_of
 from totora.errors import SnapshotFailed, VersionTooNew
 from totora.machines import Buckets, Objects
-from totora.machines.transactions.running import RUNNING
-from totora.machines.values.attributes import state_of
 from totora.objects import Dict, Set
-from totora.schema import models
-from totora.schema.compatibility import difference
-from totora.schema.schema_reader import schema_of
-from totora.wire.entries import EntryCodec
-from totora.wire.exceptions import decode_exception, encode_exception
-from totora.wire.results import encode_with_digests
+from totora.raft.api.machine_api import codec_of
+from totora.raft.schema import models
+from totora.raft.schema.compatibility import difference
+from totora.raft.schema.schema_reader import schema_of
+from totora.raft.wire.entries import EntryCodec
+from totora.raft.wire.exceptions import decode_exception, encode_exception
+from totora.raft.wire.results import encode_with_digests
 
 T = TypeVar("T")
 Color = enum.Enum("Color", "RED")

@@ -15,10 +15,10 @@ import msgspec
 import pytest
 
 from tests.machines.example_store import Label, Store
-from totora.core.version_numbers import program_of
+from totora.classes.declaring.replicated import command
 from totora.errors import ConfigurationError, SnapshotFailed
 from totora.machines import Objects, Replicated
-from totora.machines.classes.replicated import command
+from totora.raft.core.version_numbers import program_of
 
 ReplicatedT = TypeVar("ReplicatedT", bound=Replicated)
 

@@ -14,8 +14,8 @@ import pytest
 
 from tests.machines.holders import RECORDS, holder, restart
 from totora import ConfigurationError, Replicated, SnapshotFailed, Table, Transactional, command, evolved
+from totora.classes.values.attributes import PART, state_of
 from totora.machines import Buckets, Objects
-from totora.machines.values.attributes import PART, state_of
 
 VALUES = {
     "large": 2**64,

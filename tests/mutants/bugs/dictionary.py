@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from tests.mutants.bug import Bug
-from totora.machines.builtin.dictionary import Dictionary
+from totora.classes.ready_made.dictionary import Dictionary
 
 __all__ = ["BUGS"]
 

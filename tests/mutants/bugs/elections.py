@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Final
 
 from tests.mutants.bug import Bug
-from totora.core import election, quorum, replication, transitions
-from totora.core.state import State
+from totora.raft.core import election, quorum, replication, transitions
+from totora.raft.core.state import State
 
 __all__ = ["BUGS"]
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 from typing import Final
 
 from tests.mutants.bug import Bug
-from totora.machines.builtin.barriers import Barriers
-from totora.machines.builtin.claims import Claims
-from totora.machines.builtin.leases import Leases
-from totora.machines.builtin.locks import Locks
-from totora.machines.builtin.queues import Queue
+from totora.classes.ready_made.barriers import Barriers
+from totora.classes.ready_made.claims import Claims
+from totora.classes.ready_made.leases import Leases
+from totora.classes.ready_made.locks import Locks
+from totora.classes.ready_made.queues import Queue
 from totora.objects.acquiring import Acquisition
 from totora.objects.holding import Lease, LeaseKeeper
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Final
 
 from tests.mutants.bug import Bug
-from totora.aio.api.leadership import Leading
-from totora.aio.server.leader_notices import LeaderNotices
+from totora.raft.api.leadership import Leading
+from totora.raft.node.leader_notices import LeaderNotices
 
 __all__ = ["BUGS"]
 

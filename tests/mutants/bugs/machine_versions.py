@@ -5,13 +5,13 @@ from __future__ import annotations
 from typing import Final
 
 from tests.mutants.bug import Bug
-from totora.aio.server.apply.applier import Applier
-from totora.aio.server.apply.migration import Migrator
-from totora.aio.server.replica.every_node.tentative_migration import TentativeMigration
-from totora.aio.server.upgrader import Upgrader
-from totora.core import proposals, reads, replication, versions
-from totora.core.raft import Raft
-from totora.machines.saving.saving import Saving
+from totora.classes.node.replica.tentative_migration import TentativeMigration
+from totora.classes.saving.saving import Saving
+from totora.raft.core import proposals, reads, replication, versions
+from totora.raft.core.raft import Raft
+from totora.raft.node.upgrader import Upgrader
+from totora.raft.state.apply.applier import Applier
+from totora.raft.state.apply.migration import Migrator
 
 __all__ = ["BUGS"]
 

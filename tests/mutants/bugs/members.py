@@ -5,13 +5,13 @@ from __future__ import annotations
 from typing import Final
 
 from tests.mutants.bug import Bug
-from totora.aio.links.tcp import Links
-from totora.core import election, membership, quorum, transfer
-from totora.core.configuration import Configuration
-from totora.core.raft import Raft
-from totora.core.state import State
-from totora.core.summary import LogSummary
-from totora.wire import handshake
+from totora.raft.core import election, membership, quorum, transfer
+from totora.raft.core.configuration import Configuration
+from totora.raft.core.raft import Raft
+from totora.raft.core.state import State
+from totora.raft.core.summary import LogSummary
+from totora.raft.links.tcp import Links
+from totora.raft.wire import handshake
 
 __all__ = ["BUGS"]
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 from typing import Final
 
 from tests.mutants.bug import Bug, Mistake
-from totora.aio.remote.client_link import ClientLink
-from totora.aio.server.execution.deadlines import Deadlines
-from totora.aio.server.execution.order import CallOrder
-from totora.aio.server.execution.waiting import Waiting
+from totora.classes.node.execution.deadlines import Deadlines
+from totora.classes.node.execution.order import CallOrder
+from totora.classes.node.execution.waiting import Waiting
+from totora.raft.client.client_link import ClientLink
 
 __all__ = ["BUGS"]
 

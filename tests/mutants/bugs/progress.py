@@ -5,14 +5,14 @@ from __future__ import annotations
 from typing import Final
 
 from tests.mutants.bug import Bug
-from totora.aio.links.tcp import Links
-from totora.aio.remote.client_link import ClientLink
-from totora.aio.remote.connection import ClusterConnection
-from totora.aio.remote.progress import Progress
-from totora.core.transitions import follow_leader
-from totora.machines.builtin.endings import Endings
-from totora.machines.classes.timers import Timers
-from totora.session.pending import LeaderRequests
+from totora.classes.declaring.timers import Timers
+from totora.classes.ready_made.endings import Endings
+from totora.raft.client.client_link import ClientLink
+from totora.raft.client.connection import ClusterConnection
+from totora.raft.client.progress import Progress
+from totora.raft.core.transitions import follow_leader
+from totora.raft.links.tcp import Links
+from totora.raft.session.pending import LeaderRequests
 
 __all__ = ["BUGS"]
 

@@ -5,13 +5,13 @@ from __future__ import annotations
 from typing import Final
 
 from tests.mutants.bug import Bug
-from totora.aio.api.watching import LogCursor
-from totora.aio.server.apply.call_gate import CallGate
-from totora.aio.server.apply.calls import _Range
-from totora.aio.server.apply.committed import CommittedBatches
-from totora.aio.server.requests.requests import Requests
-from totora.core import heartbeat, reads
-from totora.session.reads import ReadIndexes
+from totora.raft.api.watching import LogCursor
+from totora.raft.core import heartbeat, reads
+from totora.raft.node.requests.requests import Requests
+from totora.raft.session.reads import ReadIndexes
+from totora.raft.state.apply.call_gate import CallGate
+from totora.raft.state.apply.calls import _Range
+from totora.raft.state.apply.committed import CommittedBatches
 
 __all__ = ["BUGS"]
 

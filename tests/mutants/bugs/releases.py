@@ -8,22 +8,22 @@ from __future__ import annotations
 from typing import Final
 
 from tests.mutants.bug import Bug, Mistake
-from totora.machines.effects import agreement
-from totora.machines.effects.agreement import Agreement
-from totora.machines.effects.catalog_changes import CatalogChanges
-from totora.machines.effects.hidden_fields import HiddenFields
-from totora.machines.program import release
-from totora.machines.program.edits import judging, release_diff, type_diff
-from totora.machines.program.edits.release_diff import ReleaseDiff
-from totora.machines.program.edits.type_diff import TypeDiff
-from totora.machines.program.previous_release import PreviousRelease
-from totora.machines.program.usability import Usability
-from totora.schema import additions, migration_history
-from totora.schema.catalog import Catalog
-from totora.schema.compatibility import SchemaComparison
-from totora.schema.migration_history import MigrationHistory
-from totora.schema.upgrade import Upgrade
-from totora.storage.identity import DataDirectory
+from totora.classes.effects import agreement
+from totora.classes.effects.agreement import Agreement
+from totora.classes.effects.catalog_changes import CatalogChanges
+from totora.classes.effects.hidden_fields import HiddenFields
+from totora.classes.program import release
+from totora.classes.program.edits import judging, release_diff, type_diff
+from totora.classes.program.edits.release_diff import ReleaseDiff
+from totora.classes.program.edits.type_diff import TypeDiff
+from totora.classes.program.previous_release import PreviousRelease
+from totora.classes.program.usability import Usability
+from totora.raft.schema import additions, migration_history
+from totora.raft.schema.catalog import Catalog
+from totora.raft.schema.compatibility import SchemaComparison
+from totora.raft.schema.migration_history import MigrationHistory
+from totora.raft.schema.upgrade import Upgrade
+from totora.raft.storage.identity import DataDirectory
 
 __all__ = ["BUGS"]
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 from typing import Final
 
 from tests.mutants.bug import Bug
-from totora.aio.server.apply.applier import Applier
-from totora.aio.server.apply.calls import Calls
-from totora.aio.server.replica import restoring
-from totora.aio.server.replica.audit_keeper import AuditKeeper
-from totora.storage.checkpoints import CheckpointFiles
+from totora.raft.state.apply.applier import Applier
+from totora.raft.state.apply.calls import Calls
+from totora.raft.state.replica import restoring
+from totora.raft.state.replica.audit_keeper import AuditKeeper
+from totora.raft.storage.checkpoints import CheckpointFiles
 
 __all__ = ["BUGS"]
 

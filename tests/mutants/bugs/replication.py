@@ -5,11 +5,11 @@ from __future__ import annotations
 from typing import Final
 
 from tests.mutants.bug import Bug
-from totora.core import heartbeat, replication
-from totora.core.log import RaftLog
-from totora.core.progress import Progress
-from totora.core.roles import Candidate
-from totora.core.state import State
+from totora.raft.core import heartbeat, replication
+from totora.raft.core.log import RaftLog
+from totora.raft.core.progress import Progress
+from totora.raft.core.roles import Candidate
+from totora.raft.core.state import State
 
 __all__ = ["BUGS"]
 

@@ -5,13 +5,13 @@ from __future__ import annotations
 from typing import Final
 
 from tests.mutants.bug import Bug
-from totora.core import proposals, reads
-from totora.core.batch import LogClock
-from totora.core.summary import LogSummary, SessionTable
-from totora.session.engine import Engine
-from totora.session.groups import Proposal
-from totora.session.proposals import Proposals
-from totora.session.scheduler import Scheduler
+from totora.raft.core import proposals, reads
+from totora.raft.core.batch import LogClock
+from totora.raft.core.summary import LogSummary, SessionTable
+from totora.raft.session.engine import Engine
+from totora.raft.session.groups import Proposal
+from totora.raft.session.proposals import Proposals
+from totora.raft.session.scheduler import Scheduler
 
 __all__ = ["BUGS"]
 

@@ -5,18 +5,18 @@ from __future__ import annotations
 from typing import Final
 
 from tests.mutants.bug import Bug
-from totora.aio.server.apply.applier import Applier
-from totora.aio.server.apply.progress import Progress
-from totora.aio.server.replica.snapshots import Snapshots
-from totora.core import snapshots
-from totora.core.log import RaftLog
-from totora.core.state import State
-from totora.core.summary import LogSummary, SessionTable
-from totora.machines.store.containers.buckets import Buckets
-from totora.session.engine import Engine
-from totora.session.snapshots import Download
-from totora.storage.snapshots import _Unfinished
-from totora.storage.wal import WriteAheadLog
+from totora.raft.core import snapshots
+from totora.raft.core.log import RaftLog
+from totora.raft.core.state import State
+from totora.raft.core.summary import LogSummary, SessionTable
+from totora.raft.machine.buckets import Buckets
+from totora.raft.session.engine import Engine
+from totora.raft.session.snapshots import Download
+from totora.raft.state.apply.applier import Applier
+from totora.raft.state.apply.progress import Progress
+from totora.raft.state.replica.snapshots import Snapshots
+from totora.raft.storage.snapshots import _Unfinished
+from totora.raft.storage.wal import WriteAheadLog
 
 __all__ = ["BUGS"]
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 from typing import Final
 
 from tests.mutants.bug import Bug
-from totora.core import skipping
-from totora.core.batch import Batch
-from totora.storage import identity, record, recovery, restoring, snapshots
-from totora.storage.wal import WriteAheadLog
-from totora.wire import handshake
+from totora.raft.core import skipping
+from totora.raft.core.batch import Batch
+from totora.raft.storage import identity, record, recovery, restoring, snapshots
+from totora.raft.storage.wal import WriteAheadLog
+from totora.raft.wire import handshake
 
 __all__ = ["BUGS"]
 

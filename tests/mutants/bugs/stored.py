@@ -6,10 +6,10 @@ from collections.abc import Sequence
 from typing import Final
 
 from tests.mutants.bug import Bug, Mistake
-from totora.aio.server.replica.opening import _FilesBesideData
-from totora.aio.server.stored.applier import StoredApplier
-from totora.aio.server.stored.results import StoredGate
-from totora.aio.server.stored.state import StoredState
+from totora.raft.state.replica.opening import _FilesBesideData
+from totora.raft.state.stored.applier import StoredApplier
+from totora.raft.state.stored.results import StoredGate
+from totora.raft.state.stored.state import StoredState
 from totora.sim.workloads.stored import NEEDED, ONCE, RECALLED
 
 __all__ = ["BUGS"]

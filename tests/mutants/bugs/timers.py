@@ -5,16 +5,16 @@ from __future__ import annotations
 from typing import Final
 
 from tests.mutants.bug import Bug, Mistake
-from totora.aio.server.apply.applier import Applier
-from totora.aio.server.requests.requests import Requests
-from totora.aio.server.timer_runner import TimerRunner
-from totora.machines.classes.context import Context
-from totora.machines.classes.events import EventLog
-from totora.machines.classes.idempotency import Keys
-from totora.machines.classes.timers import Timers
-from totora.machines.transactions.randomness import Random
+from totora.classes.declaring.context import Context
+from totora.classes.declaring.events import EventLog
+from totora.classes.declaring.idempotency import Keys
+from totora.classes.declaring.timers import Timers
+from totora.classes.node.timers.timer_runner import TimerRunner
+from totora.classes.transactions.randomness import Random
 from totora.objects.feed import Feed
-from totora.session.clocks import Clocks
+from totora.raft.node.requests.requests import Requests
+from totora.raft.session.clocks import Clocks
+from totora.raft.state.apply.applier import Applier
 
 __all__ = ["BUGS"]
 

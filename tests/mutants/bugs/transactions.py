@@ -5,14 +5,14 @@ from __future__ import annotations
 from typing import Final
 
 from tests.mutants.bug import Bug, Mistake
-from totora.machines.builtin.jobs_of_commands import put_in_transaction
-from totora.machines.classes.events import EventLog
-from totora.machines.classes.tables.store import Store
-from totora.machines.classes.timers import Timers
-from totora.machines.snapshots.tables import TableCapture
-from totora.machines.store.containers.rows import Rows
-from totora.machines.transactions.draft import Draft
-from totora.machines.transactions.transaction import Transaction
+from totora.classes.declaring.events import EventLog
+from totora.classes.declaring.tables.store import Store
+from totora.classes.declaring.timers import Timers
+from totora.classes.ready_made.jobs_of_commands import put_in_transaction
+from totora.classes.snapshots.tables import TableCapture
+from totora.classes.store.containers.rows import Rows
+from totora.classes.transactions.draft import Draft
+from totora.classes.transactions.transaction import Transaction
 
 __all__ = ["BUGS"]
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 from typing import Final
 
 from tests.mutants.bug import Bug
-from totora.core import election, proposals, transfer
-from totora.core.roles import PreCandidate
-from totora.core.state import State
+from totora.raft.core import election, proposals, transfer
+from totora.raft.core.roles import PreCandidate
+from totora.raft.core.state import State
 
 __all__ = ["BUGS"]
 

@@ -5,12 +5,12 @@ from __future__ import annotations
 from typing import Final
 
 from tests.mutants.bug import Bug, Mistake
+from totora.classes.declaring.tables.store import Store
+from totora.classes.effects import imports
+from totora.classes.transactions.draft import Draft
 from totora.cli.records.touches import Touches
 from totora.cli.records.undoing import Undo
 from totora.cli.records.uniqueness import Uniqueness
-from totora.machines.classes.tables.store import Store
-from totora.machines.effects import imports
-from totora.machines.transactions.draft import Draft
 
 __all__ = ["BUGS"]
 

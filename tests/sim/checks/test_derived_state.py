@@ -10,14 +10,14 @@ import pytest
 
 from tests.mutants import seeded_bug
 from totora import Settings
-from totora.core.log import TAIL_BYTES_MAX
-from totora.core.summary import LogSummary
-from totora.session.engine import Engine
+from totora.raft.core.log import TAIL_BYTES_MAX
+from totora.raft.core.summary import LogSummary
+from totora.raft.session.engine import Engine
+from totora.raft.storage import wal
 from totora.sim.faults import Fault
 from totora.sim.simulation import WORKLOADS, Plan, Simulation
 from totora.sim.thresholds import SIZES_BYTES, SmallThresholds
 from totora.sim.workloads import kv as kv_workload
-from totora.storage import wal
 
 # A run that ends at a violation leaves coroutines that are never awaited.
 pytestmark = [

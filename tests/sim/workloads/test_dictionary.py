@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.levels import by_level
-from totora.machines.builtin.dictionary import Item
+from totora.classes.ready_made.dictionary import Item
 from totora.objects import Versioned
 from totora.sim.simulation import Plan, Simulation
 from totora.sim.workloads.dictionary import Call, DictWorkload, Revisions, fits

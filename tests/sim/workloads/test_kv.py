@@ -15,15 +15,15 @@ import pytest
 
 from tests.levels import by_level
 from tests.seeds import starting_with
-from totora.aio.server.apply.calls import Calls
-from totora.aio.server.apply.committed import CommittedBatches
-from totora.aio.server.requests.requests import Requests
-from totora.core import proposals
-from totora.core.batch import Batch
-from totora.core.events import Proposed
-from totora.core.state import State
 from totora.errors import RaftError
-from totora.session.requests import Ok, Result
+from totora.raft.core import proposals
+from totora.raft.core.batch import Batch
+from totora.raft.core.events import Proposed
+from totora.raft.core.state import State
+from totora.raft.node.requests.requests import Requests
+from totora.raft.session.requests import Ok, Result
+from totora.raft.state.apply.calls import Calls
+from totora.raft.state.apply.committed import CommittedBatches
 from totora.sim.simulation import Plan, Report, Simulation, simulate
 from totora.sim.workloads import kv as kv_workload
 from totora.sim.world import Host, World

@@ -9,7 +9,7 @@ import msgspec
 
 from totora import CommandFailed, Entry, Node
 from totora.ports import StateMachine
-from totora.session.requests import Err, Ok, Result
+from totora.raft.session.requests import Err, Ok, Result
 
 
 class Deposit(msgspec.Struct, tag=True):

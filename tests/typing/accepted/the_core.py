@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import assert_never, assert_type
 
-from totora.core.roles import Candidate, Follower, Leader, PreCandidate, Role
+from totora.raft.core.roles import Candidate, Follower, Leader, PreCandidate, Role
 
 
 def follower_to_leader(follower: Follower) -> Leader:

@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import assert_never
 
 from totora import RemoteProcedureCall
-from totora.core.effects import Apply, Effect, Persist, Send
-from totora.core.messages import (
+from totora.raft.core.effects import Apply, Effect, Persist, Send
+from totora.raft.core.messages import (
     AppendEntries,
     InstallSnapshot,
     Propose,

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from totora.core.roles import Candidate, Follower, Leader, PreCandidate, Role
+from totora.raft.core.roles import Candidate, Follower, Leader, PreCandidate, Role
 
 
 def skips_the_election(follower: Follower) -> Leader:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from totora import Accepted, Rejected, RemoteProcedureResponse
-from totora.core.messages import (
+from totora.raft.core.messages import (
     AppendAccepted,
     AppendEntries,
     AppendRejected,

@@ -16,9 +16,9 @@ from typing import Any, Final, TypeAlias
 
 import click
 
-from ...aio.system.files import BINARY
-from ...aio.system.streams import Source
 from ...errors import ConfigurationError, InvalidRequest, NotAppended, RaftError
+from ...raft.system.files import BINARY
+from ...raft.system.streams import Source
 from ...types import Entry
 from ..support.append_view import Display, display_for
 from ..support.cluster_options import ClusterOptions, cluster_options

@@ -13,21 +13,21 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from ...aio.points import Wanted, find_point
-from ...aio.remote.backup import back_up
-from ...aio.system.disk import RealDisk
-from ...aio.system.rate_limit import RateLimiter
-from ...aio.system.real import real_ports
-from ...aio.system.shared_directory import shared_disk
 from ...config import Settings, checked_member
 from ...errors import Compacted, Unavailable
-from ...storage.backup import Backup, BackupWriter, open_backup
-from ...storage.backup_format import BackupContents, Details
-from ...storage.etcd_files import is_etcd_snapshot, refuse_etcd_directory
-from ...storage.identity import LOCK
-from ...storage.restoring import RestorePlan, plan
-from ...storage.restoring import restore as restore_data
-from ...storage.segment import opened
+from ...raft.client.backup import back_up
+from ...raft.offline.points import Wanted, find_point
+from ...raft.storage.backup import Backup, BackupWriter, open_backup
+from ...raft.storage.backup_format import BackupContents, Details
+from ...raft.storage.etcd_files import is_etcd_snapshot, refuse_etcd_directory
+from ...raft.storage.identity import LOCK
+from ...raft.storage.restoring import RestorePlan, plan
+from ...raft.storage.restoring import restore as restore_data
+from ...raft.storage.segment import opened
+from ...raft.system.disk import RealDisk
+from ...raft.system.rate_limit import RateLimiter
+from ...raft.system.real import real_ports
+from ...raft.system.shared_directory import shared_disk
 from ...types import Address, NodeId, NodeStatus, format_address
 from ..etcd.flags import Flags
 from ..etcd.members import data_directory, founders

@@ -7,9 +7,9 @@ from pathlib import Path
 
 import click
 
-from ...aio import upgrade_check
-from ...aio.missing_declarations import Conflicts
-from ...aio.service import Service
+from ...classes.offline.missing_declarations import Conflicts
+from ...raft.offline import upgrade_check
+from ...raft.service.service import Service
 from ..support.exits import Failed
 from ..support.options import json_option
 from ..support.points import source_option

@@ -6,7 +6,7 @@ from typing import Any
 
 import click
 
-from ...aio.client import Client
+from ...raft.client.client import Client
 from ..support.cluster_options import ClusterOptions, cluster_options
 from ..support.exits import Failed
 from ..support.running import ask

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import click
 
+from ...classes.declaring.metadata import name_of_call
+from ...classes.declaring.schedules import Failure, Schedules
+from ...classes.objects import Objects
 from ...errors import InvalidRequest
-from ...machines.classes.metadata import name_of_call
-from ...machines.classes.schedules import Failure, Schedules
-from ...machines.objects import Objects
 from ..inspection.calls import CallReader
 from ..inspection.values import time_of
 from ..records.cluster import client_of

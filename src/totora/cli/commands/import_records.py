@@ -12,10 +12,10 @@ from typing import Final
 
 import click
 
-from ...aio.points import Wanted
-from ...aio.system import streams
+from ...classes.objects import Objects
 from ...errors import VersionTooNew
-from ...machines.objects import Objects
+from ...raft.offline.points import Wanted
+from ...raft.system import streams
 from ..records.batching import entry_limit
 from ..records.cluster import connected
 from ..records.differences import change_lines, shown_value

@@ -11,13 +11,13 @@ from typing import Any, Final, NoReturn, TypeVar
 
 import click
 
-from ...aio.client import Client
-from ...aio.remote.diagnosis import why_unavailable
-from ...aio.system.platforms import require_posix
 from ...errors import LeaseLost, NotYet, RaftError
 from ...objects.batteries import Batteries
 from ...objects.holding import Held
 from ...objects.once import PERIOD_MAX_S, Once, Run, format_period
+from ...raft.client.client import Client
+from ...raft.client.diagnosis import why_unavailable
+from ...raft.system.platforms import require_posix
 from ..support.children import run_job
 from ..support.cluster_options import ClusterOptions, cluster_options
 from ..support.exits import Failed

@@ -11,9 +11,9 @@ import click
 import msgspec
 from click import ParamType
 
-from ...aio.api.members import Members
-from ...aio.client import Client
 from ...errors import ChangeFailed, OutcomeUnknown
+from ...raft.api.members import Members
+from ...raft.client.client import Client
 from ...types import Address, Membership, NodeId, NodeStatus, format_address
 from ..support.cluster_options import ClusterOptions, cluster_options
 from ..support.exits import Commands, Failed

@@ -8,16 +8,16 @@ from typing import Any, Final, NoReturn, TypeAlias
 
 import click
 
-from ...aio.api.discovery_names import Discovery
-from ...aio.node import Node
-from ...aio.server.health.program import ProgramState
-from ...aio.system.descriptors import raise_limit
+from ...classes.declaring.listing import Handle, Since
+from ...classes.declaring.replicated import Replicated
+from ...classes.objects import Objects
 from ...config import Settings
 from ...errors import ConfigurationError
-from ...machines.classes.listing import Handle, Since
-from ...machines.classes.replicated import Replicated
-from ...machines.objects import Objects
 from ...ports import Ports
+from ...raft.api.discovery_names import Discovery
+from ...raft.node.health.program import ProgramState
+from ...raft.node.node import Node
+from ...raft.system.descriptors import raise_limit
 from ..support.children import first_of
 from ..support.exits import Failed
 from ..support.listeners import ListenerOptions, require_separate_ports

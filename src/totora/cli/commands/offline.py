@@ -8,10 +8,10 @@ from typing import Any, Final
 
 import click
 
-from ...aio.system.disk import RealDisk
 from ...errors import StorageError
-from ...storage.frozen import Frozen, frozen
-from ...storage.segment import number_of
+from ...raft.storage.frozen import Frozen, frozen
+from ...raft.storage.segment import number_of
+from ...raft.system.disk import RealDisk
 from ..support.exits import Failed
 from ..support.options import json_option
 from ..support.text import count, escape, to_json

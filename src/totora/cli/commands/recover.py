@@ -10,9 +10,9 @@ from typing import Any
 
 import click
 
-from ...aio.system.disk import RealDisk
 from ...config import Settings
-from ...storage.rescue import RecoveryReport, inspect, rescue
+from ...raft.storage.rescue import RecoveryReport, inspect, rescue
+from ...raft.system.disk import RealDisk
 from ..support.exits import Failed
 from ..support.options import json_option
 from ..support.text import ADD_OTHERS, NEW_NUMBERS, to_json

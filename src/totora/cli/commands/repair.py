@@ -7,7 +7,7 @@ from typing import Any
 import click
 import msgspec
 
-from ...aio.client import Client
+from ...raft.client.client import Client
 from ...types import NodeId
 from ..support.cluster_options import ClusterOptions, cluster_options
 from ..support.options import INDEX

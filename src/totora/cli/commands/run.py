@@ -13,14 +13,14 @@ from typing import Any, Final
 import click
 import msgspec
 
-from ...aio.node import Node
-from ...aio.service import Service, for_new_cluster
-from ...aio.system.breakpoints import dev_ports
-from ...aio.system.platforms import IS_POSIX, require_posix
-from ...aio.system.processes import stop_when_asked
-from ...aio.system.real import node_ports
 from ...config import checked_nodes, is_loopback
 from ...environment import DEV_NODES, REPLACED_ARGUMENTS, ClusterConfig, variable_of
+from ...raft.node.node import Node
+from ...raft.service.service import Service, for_new_cluster
+from ...raft.system.breakpoints import dev_ports
+from ...raft.system.platforms import IS_POSIX, require_posix
+from ...raft.system.processes import stop_when_asked
+from ...raft.system.real import node_ports
 from ...types import Address, NodeId, format_address
 from ..support import running
 from ..support.children import run_server
@@ -187,7 +187,7 @@ def _free_address() -> Address:
 
 def _run_dev_node(service: Service, options: NodeOptions, directory: DevDirectory) -> None:
     """The second process of --dev."""
-    from ...aio.host.user_code.mistakes import checked_objects  # Other nodes do not need it.
+    from ...classes.node.user_code.mistakes import checked_objects  # Other nodes do not need it.
 
     async def report_start(node: Node[Any]) -> int:
         directory.set_status("started")

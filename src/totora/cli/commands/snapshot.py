@@ -7,9 +7,9 @@ from typing import Any
 import click
 import msgspec
 
-from ...aio.client import Client
-from ...aio.remote.diagnosis import format_nodes, why_unreachable
 from ...errors import RaftError
+from ...raft.client.client import Client
+from ...raft.client.diagnosis import format_nodes, why_unreachable
 from ...types import Address, NodeId, SnapshotStatus, format_address
 from ..support.cluster_options import ClusterOptions, cluster_options
 from ..support.exits import Failed

@@ -10,11 +10,11 @@ from typing import Any, get_args
 
 import click
 
-from ...aio.past import execute, execute_for_key
-from ...aio.points import Wanted
-from ...machines.classes.metadata import is_ready_made
-from ...machines.objects import Objects
-from ...machines.values.attributes import Attribute, state_of
+from ...classes.declaring.metadata import is_ready_made
+from ...classes.objects import Objects
+from ...classes.offline.state_at import execute, execute_for_key
+from ...classes.values.attributes import Attribute, state_of
+from ...raft.offline.points import Wanted
 from ..inspection.attributes import AttributeReader, View
 from ..inspection.names import is_selected, require_known
 from ..inspection.values import WantedKey

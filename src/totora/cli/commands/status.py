@@ -13,8 +13,9 @@ from typing import Any, Final
 import click
 import msgspec
 
-from ...aio.client import Client
-from ...aio.remote.diagnosis import (
+from ...errors import RaftError
+from ...raft.client.client import Client
+from ...raft.client.diagnosis import (
     Statuses,
     describe_additions,
     describe_calls,
@@ -27,8 +28,7 @@ from ...aio.remote.diagnosis import (
     summarize,
     why_unreachable,
 )
-from ...aio.remote.stopping import why_not_stop
-from ...errors import RaftError
+from ...raft.client.stopping import why_not_stop
 from ...types import Address, NodeId, NodeStatus, format_address
 from ..support.cluster_options import ClusterOptions, cluster_options
 from ..support.exits import Failed

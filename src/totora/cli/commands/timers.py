@@ -7,9 +7,9 @@ from typing import Final, NamedTuple
 
 import click
 
+from ...classes.declaring.schedules import Pending, PendingPage, Schedules
+from ...classes.objects import Objects
 from ...errors import InvalidRequest, VersionTooNew
-from ...machines.classes.schedules import Pending, PendingPage, Schedules
-from ...machines.objects import Objects
 from ...types import NUMBER_MAX
 from ..inspection.calls import CallReader
 from ..inspection.values import time_of

@@ -10,9 +10,9 @@ from typing import Any, Final
 
 import click
 
-from ...aio.points import Wanted
+from ...classes.objects import Objects
 from ...errors import RaftError, VersionTooNew
-from ...machines.objects import Objects
+from ...raft.offline.points import Wanted
 from ...types import LogIndex
 from ..records.batching import entry_limit
 from ..records.cluster import connected

@@ -13,7 +13,7 @@ from typing import Final, NoReturn
 
 import msgspec
 
-from ...aio.system.processes import WITHOUT_CTRL_C
+from ...raft.system.processes import WITHOUT_CTRL_C
 from ...types import Address, Entry, NodeId, NodeStatus
 from .node import Setup
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 import random
 from pathlib import Path
 
-from ...aio.api.ranges import entries_of
-from ...aio.system.disk import RealDisk
-from ...storage.frozen import frozen
+from ...raft.api.ranges import entries_of
+from ...raft.storage.frozen import frozen
+from ...raft.system.disk import RealDisk
+from ...raft.wire.entries import EntryCodec
 from ...types import Entry
-from ...wire.entries import EntryCodec
 
 
 def read_log(data_dir: Path) -> list[Entry[str]]:

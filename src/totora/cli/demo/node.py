@@ -15,11 +15,11 @@ from typing import Final
 
 import msgspec
 
-from ...aio.node import Node
-from ...aio.system.loops import new_event_loop
-from ...aio.system.streams import Source
 from ...config import Settings
 from ...errors import RaftError
+from ...raft.node.node import Node
+from ...raft.system.loops import new_event_loop
+from ...raft.system.streams import Source
 from ...types import Address, NodeId, NodeStatus
 
 REPORT_S: Final = 0.1

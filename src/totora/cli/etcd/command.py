@@ -14,12 +14,12 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 
 from ... import __version__
-from ...aio.node import Node
-from ...aio.system.descriptors import raise_limit
-from ...aio.system.log_messages import log_event
-from ...aio.system.real import node_ports
-from ...aio.system.shared_directory import files_to_hide
 from ...errors import NodeStopped
+from ...raft.node.node import Node
+from ...raft.system.descriptors import raise_limit
+from ...raft.system.log_messages import log_event
+from ...raft.system.real import node_ports
+from ...raft.system.shared_directory import files_to_hide
 from ..support.exits import Failed
 from ..support.log_printer import LogPrinter
 from ..support.node_running import exiting_on_signal, reporting, until_stopped

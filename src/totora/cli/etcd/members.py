@@ -13,11 +13,11 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from ...aio.client import Client
-from ...aio.system.shared_directory import shared_disk
 from ...config import checked_nodes
 from ...errors import RaftError
-from ...storage.identity import IDENTITY, foreign_files, read_identity
+from ...raft.client.client import Client
+from ...raft.storage.identity import IDENTITY, foreign_files, read_identity
+from ...raft.system.shared_directory import shared_disk
 from ...types import Address, Membership, MemberStatus, NodeId, NodeStatus
 from ..support.exits import Failed, Unusable
 from ..support.running import run

@@ -7,8 +7,8 @@ import ssl
 from collections.abc import Callable
 from typing import Final
 
-from ...aio.system.host_certificates import HostCheck
-from ...aio.system.tls import adjusted_context
+from ...raft.system.host_certificates import HostCheck
+from ...raft.system.tls import adjusted_context
 from ..support.exits import Unusable
 from .flags import Flags
 from .table import REFUSED, SUPPORTED, SWITCHES

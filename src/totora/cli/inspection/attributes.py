@@ -8,25 +8,25 @@ from typing import Any, Final, NamedTuple, get_args
 
 import msgspec
 
-from ...machines.builtin.dead_letters import DeadLetters
-from ...machines.builtin.dictionary import Dictionary
-from ...machines.builtin.plain import Members
-from ...machines.builtin.queues import Queue
-from ...machines.classes.events import event_logs_of
-from ...machines.classes.idempotency import ID_BYTES, Keys
-from ...machines.classes.replicated import Replicated
-from ...machines.classes.schedules import Schedules
-from ...machines.classes.tables.table import Table
-from ...machines.classes.timers import Timers
-from ...machines.objects import Objects
-from ...machines.store.containers.buckets import Buckets
-from ...machines.values.attributes import Attribute
-from ...machines.values.unset_fields import completed
-from ...schema.models import is_model
-from ...schema.schema import Schema
-from ...schema.translation import FromStored
-from ...wire.entries import EntryReader
-from ...wire.results import Results
+from ...classes.declaring.events import event_logs_of
+from ...classes.declaring.idempotency import ID_BYTES, Keys
+from ...classes.declaring.replicated import Replicated
+from ...classes.declaring.schedules import Schedules
+from ...classes.declaring.tables.table import Table
+from ...classes.declaring.timers import Timers
+from ...classes.objects import Objects
+from ...classes.ready_made.dead_letters import DeadLetters
+from ...classes.ready_made.dictionary import Dictionary
+from ...classes.ready_made.plain import Members
+from ...classes.ready_made.queues import Queue
+from ...classes.values.attributes import Attribute
+from ...classes.values.unset_fields import completed
+from ...raft.machine.buckets import Buckets
+from ...raft.schema.models import is_model
+from ...raft.schema.schema import Schema
+from ...raft.schema.translation import FromStored
+from ...raft.wire.entries import EntryReader
+from ...raft.wire.results import Results
 from .calls import CallReader
 from .values import UNTYPED, WantedKey, decode_untyped, decoded_by, key_text, shown_as, time_of, values_of
 

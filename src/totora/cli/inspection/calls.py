@@ -8,14 +8,14 @@ from typing import Any, Final
 
 import msgspec
 
-from ...aio.api.machine_api import codec_of
-from ...machines.classes.idempotency import KEYS
-from ...machines.classes.metadata import name_of_call
-from ...machines.classes.timers import TIMERS
-from ...machines.objects import Objects
-from ...machines.program.records.records import RECORDS
-from ...machines.program.records.sources import Source, sources_of
-from ...machines.store.changes import Name, RecordChange
+from ...classes.declaring.idempotency import KEYS
+from ...classes.declaring.metadata import name_of_call
+from ...classes.declaring.timers import TIMERS
+from ...classes.objects import Objects
+from ...classes.program.records.records import RECORDS
+from ...classes.program.records.sources import Source, sources_of
+from ...classes.store.changes import Name, RecordChange
+from ...raft.api.machine_api import codec_of
 from ..support.text import escape, to_json
 from .values import WantedKey, decode_untyped, shown_as, values_of
 

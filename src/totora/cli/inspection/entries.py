@@ -8,8 +8,8 @@ from typing import Any, Final
 
 import msgspec
 
-from ...machines.objects import Objects
-from ...machines.store.effects import Effects
+from ...classes.objects import Objects
+from ...classes.store.effects import Effects
 from ...types import LogIndex, Term
 from ..support.exits import Failed
 from ..support.text import count, escape, is_colorful, to_json

@@ -4,12 +4,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from ...aio.api.backend import Backend
-from ...core.batch import Batch, Kind
-from ...core.rules import Rule
-from ...errors import Compacted, OutOfRange
-from ...machines.store.changes import Change
-from ...machines.store.effects import (
+from ...classes.store.changes import Change
+from ...classes.store.effects import (
     GROUP_MAX,
     Effects,
     EffectsReader,
@@ -17,6 +13,10 @@ from ...machines.store.effects import (
     decode_noted_items,
     is_first_piece,
 )
+from ...errors import Compacted, OutOfRange
+from ...raft.api.backend import Backend
+from ...raft.core.batch import Batch, Kind
+from ...raft.core.rules import Rule
 from ...types import LogIndex
 
 

@@ -9,13 +9,13 @@ from typing import Any, Final
 
 import msgspec
 
-from ...machines.builtin.dead_letters import DeadLetters
-from ...machines.builtin.delays import Delays
-from ...machines.classes.metadata import value_types_of
-from ...machines.classes.replicated import Replicated
-from ...schema.json_scalars import dump, write_bytes
-from ...schema.json_values import JsonForm
-from ...wire.entries import EntryCodec
+from ...classes.declaring.metadata import value_types_of
+from ...classes.declaring.replicated import Replicated
+from ...classes.ready_made.dead_letters import DeadLetters
+from ...classes.ready_made.delays import Delays
+from ...classes.schema.json_values import JsonForm
+from ...raft.schema.json_scalars import dump, write_bytes
+from ...raft.wire.entries import EntryCodec
 from ..support.text import to_json
 
 UNTYPED: Final = JsonForm(Any)

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 from typing import Final, TypeVar
 
-from ...aio.service import Service
+from ...classes.program.records.records import CHANGES_MAX
+from ...classes.program.records.sources import Record, Source
 from ...config import Settings
-from ...machines.program.records.records import CHANGES_MAX
-from ...machines.program.records.sources import Record, Source
+from ...raft.service.service import Service
 from .plan import Write
 
 T = TypeVar("T")

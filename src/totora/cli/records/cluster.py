@@ -11,19 +11,19 @@ from typing import Any, Final
 import msgspec
 from msgspec.structs import replace
 
-from ...aio.api.backend import Backend
-from ...aio.client import Client, only_this_node, stay_at_node
+from ...classes.objects import Objects
+from ...classes.program.records.exports import PIECE_BYTES, Page
+from ...classes.program.records.records import Description
+from ...classes.program.records.sources import DictSource, Record, Source
+from ...classes.store.changes import RecordChange, ReturnedRecord
 from ...config import SECONDS_MAX, decimal_host
-from ...core.rules import Rule
 from ...errors import ConfigurationError, InvalidRequest, RaftError, VersionTooNew
-from ...machines.objects import Objects
-from ...machines.program.records.exports import PIECE_BYTES, Page
-from ...machines.program.records.records import Description
-from ...machines.program.records.sources import DictSource, Record, Source
-from ...machines.store.changes import RecordChange, ReturnedRecord
-from ...schema.fitting import Fitting, Unfit
-from ...schema.schema import Schema
-from ...session.requests import Stale
+from ...raft.api.backend import Backend
+from ...raft.client.client import Client, only_this_node, stay_at_node
+from ...raft.core.rules import Rule
+from ...raft.schema.fitting import Fitting, Unfit
+from ...raft.schema.schema import Schema
+from ...raft.session.requests import Stale
 from ...types import Address, NodeId, NodeStatus, parse_address
 from ..support.cluster_options import ClusterOptions
 from ..support.exits import Failed

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any, Final
 
-from ...machines.program.records.sources import Source
+from ...classes.program.records.sources import Source
 from ..support.text import to_json
 
 ABSENT: Final = object()

@@ -10,9 +10,9 @@ from itertools import chain
 from pathlib import Path
 from typing import Final
 
-from ...aio.points import Wanted
+from ...classes.program.records.sources import Source
 from ...errors import InvalidRequest, NotUnique, VersionTooNew
-from ...machines.program.records.sources import Source
+from ...raft.offline.points import Wanted
 from ...types import LogIndex
 from ..support.exits import Failed
 from ..support.text import escape

@@ -13,18 +13,15 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from ...core.batch import Batch, Kind
-from ...core.rules import Rule
-from ...core.version_numbers import program_of
-from ...machines.builtin.leases import RENEWAL
-from ...machines.classes.idempotency import KEYS
-from ...machines.classes.metadata import is_ready_made, name_of_call
-from ...machines.classes.timers import TIMERS
-from ...machines.objects import Objects
-from ...machines.program.records.records import RECORDS, decode_undo
-from ...machines.program.records.sources import NO_KEY, CounterSource, DictSource, Source
-from ...machines.program.records.uploads import Uploads
-from ...machines.store.changes import (
+from ...classes.declaring.idempotency import KEYS
+from ...classes.declaring.metadata import is_ready_made, name_of_call
+from ...classes.declaring.timers import TIMERS
+from ...classes.objects import Objects
+from ...classes.program.records.records import RECORDS, decode_undo
+from ...classes.program.records.sources import NO_KEY, CounterSource, DictSource, Source
+from ...classes.program.records.uploads import Uploads
+from ...classes.ready_made.leases import RENEWAL
+from ...classes.store.changes import (
     Change,
     EventEmitted,
     JobAdded,
@@ -41,8 +38,11 @@ from ...machines.store.changes import (
     TimerSet,
     ValueStored,
 )
-from ...machines.store.effects import Effects, NotedEffects
-from ...schema.models import encode
+from ...classes.store.effects import Effects, NotedEffects
+from ...raft.core.batch import Batch, Kind
+from ...raft.core.rules import Rule
+from ...raft.core.version_numbers import program_of
+from ...raft.schema.models import encode
 from ...types import LogIndex
 from ..inspection.calls import Call, CallReader
 from ..inspection.pairing import EffectsOfCalls

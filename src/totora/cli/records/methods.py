@@ -10,16 +10,16 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from ...machines.builtin.plain import Counter
-from ...machines.classes.call_types import CallType
-from ...machines.classes.listing import Handle
-from ...machines.classes.metadata import is_ready_made, object_name, value_types_of
-from ...machines.classes.parameters import function_signature
-from ...machines.classes.replicated import Method, Replicated, methods_of
-from ...machines.objects import Objects
+from ...classes.declaring.call_types import CallType
+from ...classes.declaring.listing import Handle
+from ...classes.declaring.metadata import is_ready_made, object_name, value_types_of
+from ...classes.declaring.parameters import function_signature
+from ...classes.declaring.replicated import Method, Replicated, methods_of
+from ...classes.objects import Objects
+from ...classes.ready_made.plain import Counter
+from ...classes.schema.json_values import JsonForm
 from ...objects import Dict, Queue, Set
-from ...schema.json_scalars import parse
-from ...schema.json_values import JsonForm
+from ...raft.schema.json_scalars import parse
 
 
 class Callee(NamedTuple):

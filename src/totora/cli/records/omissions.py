@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 
-from ...machines.builtin.leases import Leases
-from ...machines.classes.events import event_logs_of
-from ...machines.objects import Objects
-from ...machines.program.records.sources import Source
-from ...machines.snapshots.contents import is_used
-from ...machines.store.changes import Name
-from ...machines.values.attributes import state_of
+from ...classes.declaring.events import event_logs_of
+from ...classes.objects import Objects
+from ...classes.program.records.sources import Source
+from ...classes.ready_made.leases import Leases
+from ...classes.snapshots.contents import is_used
+from ...classes.store.changes import Name
+from ...classes.values.attributes import state_of
 from ..support.text import escape
 from .cluster import Cluster
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
-from ...machines.program.records.sources import Source
+from ...classes.program.records.sources import Source
 from ...types import LogIndex
 from .plan import Plan
 

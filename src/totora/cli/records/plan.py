@@ -8,7 +8,7 @@ from contextlib import closing, contextmanager
 from enum import Enum
 from typing import Any, Final, NamedTuple
 
-from ...machines.program.records.sources import Record, Source
+from ...classes.program.records.sources import Record, Source
 from ..support.exits import Failed
 from .touches import Touches
 

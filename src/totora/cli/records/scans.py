@@ -5,7 +5,7 @@ from __future__ import annotations
 from bisect import bisect_left, bisect_right
 from typing import NamedTuple
 
-from ...machines.program.records.sources import Source
+from ...classes.program.records.sources import Source
 from ...types import LogIndex
 
 

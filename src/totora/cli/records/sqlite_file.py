@@ -12,7 +12,7 @@ from operator import itemgetter
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from ...machines.program.records.sources import DictSource, Record, Source
+from ...classes.program.records.sources import DictSource, Record, Source
 from ..support.exits import Failed
 from ..support.text import escape
 from .line_format import Formats, LineFormat

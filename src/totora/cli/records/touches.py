@@ -6,7 +6,7 @@ import sqlite3
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final, NamedTuple
 
-from ...machines.program.records.sources import Source
+from ...classes.program.records.sources import Source
 from ...types import LogIndex
 from .scans import Calls, Scans
 

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator
 from itertools import islice
 from typing import Any, Final
 
-from ...machines.program.records.sources import SetSource
+from ...classes.program.records.sources import SetSource
 from ...types import LogIndex
 from ..support.text import count, escape, to_json
 from .cluster import Cluster

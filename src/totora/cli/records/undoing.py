@@ -11,8 +11,8 @@ from itertools import chain
 from secrets import token_bytes
 from typing import Final, Literal, NamedTuple, TypeAlias
 
+from ...classes.program.records.sources import Source
 from ...errors import InvalidRequest, VersionTooNew
-from ...machines.program.records.sources import Source
 from ...types import LogIndex
 from ..support.exits import Failed
 from ..support.text import escape

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from typing import Final, TypeAlias
 
-from ...machines.program.records.records import CHANGES_MAX
-from ...machines.program.records.sources import Source
+from ...classes.program.records.records import CHANGES_MAX
+from ...classes.program.records.sources import Source
 from ..support.text import escape
 from .batching import batches, record_bytes
 from .cluster import Cluster

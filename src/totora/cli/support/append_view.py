@@ -12,8 +12,8 @@ from collections import deque
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
-from ...aio.client import Client
-from ...aio.remote.diagnosis import ASK_S, why_unavailable
+from ...raft.client.client import Client
+from ...raft.client.diagnosis import ASK_S, why_unavailable
 from ...types import Entry
 from .text import count, escape
 

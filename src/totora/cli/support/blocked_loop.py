@@ -8,7 +8,7 @@ from collections import Counter
 from contextlib import suppress
 from typing import Final
 
-from ...aio.system.native_threads import new_lock, unpatched
+from ...raft.system.native_threads import new_lock, unpatched
 
 BLOCKED_S: Final = 1.0
 """A wrapper may forward a signal that the process has got itself, so a second one alone is no reason to skip the clean-up."""

@@ -17,7 +17,7 @@ from typing import Any, Final, Literal, TypeVar
 
 import click
 
-from ...aio.system.native_threads import new_queue, start_thread, unpatched
+from ...raft.system.native_threads import new_queue, start_thread, unpatched
 from . import ctrl_c, supervisor
 from .blocked_loop import count_signal
 from .exits import Failed, Interrupted

@@ -8,13 +8,13 @@ from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 
-from ...aio.remote.backup import back_up
-from ...aio.remote.diagnosis import by_history
-from ...aio.system.disk import RealDisk
-from ...aio.system.files import temporary_directory
-from ...aio.system.real import real_ports
 from ...errors import Unavailable
-from ...storage.backup import BackupWriter
+from ...raft.client.backup import back_up
+from ...raft.client.diagnosis import by_history
+from ...raft.storage.backup import BackupWriter
+from ...raft.system.disk import RealDisk
+from ...raft.system.files import temporary_directory
+from ...raft.system.real import real_ports
 from ...types import NodeId
 from .cluster_options import ClusterOptions
 from .exits import Failed

@@ -10,7 +10,7 @@ from ...errors import ConfigurationError
 from ...types import Address, NodeId
 
 if TYPE_CHECKING:
-    from ...aio.api.discovery_names import Discovery
+    from ...raft.api.discovery_names import Discovery
 
 
 def listed(
@@ -51,7 +51,7 @@ def discovered(
         raise click.UsageError("--discover joins an existing cluster automatically: omit --join")
     if udp:
         raise click.UsageError("--discover needs tcp: omit --transport udp, or use --nodes")
-    from ...aio.api.discovery_names import Discovery, id_of_host
+    from ...raft.api.discovery_names import Discovery, id_of_host
 
     try:
         discovery = Discovery(names, expect, advertise)

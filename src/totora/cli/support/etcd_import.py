@@ -6,12 +6,12 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
-from ...aio.first_state import write_first_state
-from ...aio.system.disk import RealDisk
+from ...classes.objects import Objects
+from ...classes.offline.first_state import write_first_state
 from ...etcd.api import Etcd
 from ...etcd.snapshots.importing import load
-from ...machines.objects import Objects
-from ...storage.segment import opened
+from ...raft.storage.segment import opened
+from ...raft.system.disk import RealDisk
 from ...types import Address, NodeId
 from .progress import Progress
 from .served_objects import served_objects

@@ -11,8 +11,8 @@ from typing import Any, Final, TypeAlias
 
 import click
 
-from ...aio.system.tls import tls_server_context
 from ...config import is_loopback
+from ...raft.system.tls import tls_server_context
 from ...types import Address, format_address
 from .options import Security, parse_address
 

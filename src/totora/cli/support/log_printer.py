@@ -9,9 +9,9 @@ from contextlib import suppress
 from queue import SimpleQueue
 from typing import Any, Final, TextIO
 
-from ...aio.system.log_messages import message_of
-from ...aio.system.native_threads import new_lock, new_queue, start_thread
-from ...aio.system.streams import write_all
+from ...raft.system.log_messages import message_of
+from ...raft.system.native_threads import new_lock, new_queue, start_thread
+from ...raft.system.streams import write_all
 from ...types import NodeId
 from .exits import discard
 from .text import to_json

@@ -10,9 +10,9 @@ from typing import Literal
 import click
 from click.core import ParameterSource
 
-from ...aio.api.discovery_names import Discovery
 from ...config import Settings
 from ...environment import variable_of
+from ...raft.api.discovery_names import Discovery
 from ...types import Address, LogIndex, NodeId
 from .discovery import discovered, listed
 from .listeners import ListenerOptions, listener_options

@@ -8,8 +8,8 @@ from collections.abc import Generator
 from contextlib import contextmanager
 from typing import Any
 
-from ...aio.node import Node
 from ...errors import RaftError, ReplayMismatch
+from ...raft.node.node import Node
 from .exits import Failed, Interrupted
 from .log_printer import LogPrinter
 

@@ -12,9 +12,9 @@ import click
 import msgspec
 
 from ...config import checked_nodes, is_loopback, is_number, list_items, parse_host_port
-from ...core.configuration import MEMBERS_MAX
 from ...environment import variable_of
 from ...errors import ConfigurationError
+from ...raft.core.configuration import MEMBERS_MAX
 from ...types import Address, NodeId, format_address
 
 if TYPE_CHECKING:
@@ -39,7 +39,7 @@ class OutputPath(click.Path):
     """A file or directory that the command may create."""
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
-        from ...aio.system.platforms import forbidden_character  # `--help` starts faster without `aio`.
+        from ...raft.system.platforms import forbidden_character  # `--help` starts faster without `aio`.
 
         if (character := forbidden_character(str(value))) is not None:
             self.fail(f"Windows does not allow {character!r} in the name of a file", param, ctx)
@@ -202,8 +202,8 @@ class Security(msgspec.Struct, frozen=True):
             return None
         for file in self.files:
             file.open("rb").close()  # The errors of the TLS library do not name the file.
-        from ...aio.system.host_certificates import host_contexts
-        from ...aio.system.tls import tls_contexts
+        from ...raft.system.host_certificates import host_contexts
+        from ...raft.system.tls import tls_contexts
 
         return (host_contexts if self.checks_hosts else tls_contexts)(*self.files)
 

@@ -10,8 +10,8 @@ from typing import Any, Final
 
 import click
 
-from ...aio.points import Point, Wanted, find_point
 from ...errors import Compacted
+from ...raft.offline.points import Point, Wanted, find_point
 from .cluster_copy import copy_of_cluster
 from .cluster_options import ClusterOptions
 from .options import INDEX

@@ -19,12 +19,12 @@ from typing import Final
 
 import click
 
-from ...aio.host.user_code.program import LIBRARIES
-from ...aio.system.breakpoints import SHARED_BYTES
-from ...aio.system.files import file_calls, remove_tree, temporary_directory
-from ...aio.system.platforms import command_that_sets
 from ...environment import DEV_CLOCK
 from ...errors import ConfigurationError
+from ...raft.state.fingerprint.program import LIBRARIES
+from ...raft.system.breakpoints import SHARED_BYTES
+from ...raft.system.files import file_calls, remove_tree, temporary_directory
+from ...raft.system.platforms import command_that_sets
 from .children import first_of
 from .exits import Failed
 from .text import escape

@@ -11,11 +11,11 @@ from typing import Any, Final, Literal, TypeAlias, TypeVar
 
 import click
 
-from ...aio.client import Client
-from ...aio.remote.diagnosis import ASK_S, why_unavailable
-from ...aio.system.loops import new_event_loop
 from ...config import Settings
 from ...errors import NotLeader, OutcomeUnknown, RaftError, Unavailable
+from ...raft.client.client import Client
+from ...raft.client.diagnosis import ASK_S, why_unavailable
+from ...raft.system.loops import new_event_loop
 from . import ctrl_c
 from .blocked_loop import count_signal
 from .cluster_options import ClusterOptions

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from ...core.rules import Rule
-from ...core.version_numbers import library_version
-from ...machines.classes.listing import Handle, Since
+from ...classes.declaring.listing import Handle, Since
 from ...objects import Batteries
+from ...raft.core.rules import Rule
+from ...raft.core.version_numbers import library_version
 
 
 def served_objects(store: Handle) -> list[Handle]:

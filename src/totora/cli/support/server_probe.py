@@ -15,7 +15,7 @@ from urllib.parse import urlsplit
 
 import click
 
-from ...aio.system.resolving import look_up
+from ...raft.system.resolving import look_up
 from ...types import Address, format_address
 
 TIMEOUT_S: Final = 5.0

@@ -11,11 +11,11 @@ from collections.abc import Mapping
 from contextlib import AbstractContextManager, suppress
 from typing import Any, Final
 
-from ...aio.node import Node
-from ...aio.system.log_messages import log_event
 from ...config import checked_nodes, decimal_host
 from ...errors import ConfigurationError
 from ...monitoring.health import Readiness
+from ...raft.node.node import Node
+from ...raft.system.log_messages import log_event
 from ...types import Address, Membership, NodeId
 from .children import handling_signals
 

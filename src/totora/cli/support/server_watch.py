@@ -7,9 +7,9 @@ import logging
 from collections.abc import Awaitable, Callable
 from typing import Any, Final
 
-from ...aio.node import Node
-from ...aio.server.health.program import ProgramState
-from ...aio.system.log_messages import log_event
+from ...raft.node.health.program import ProgramState
+from ...raft.node.node import Node
+from ...raft.system.log_messages import log_event
 from . import ctrl_c
 from .exits import Failed
 from .server_probe import ServerProbe

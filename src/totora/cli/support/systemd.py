@@ -6,7 +6,7 @@ import logging
 import os
 import socket
 
-from ...aio.system.log_messages import log_event
+from ...raft.system.log_messages import log_event
 
 
 def notify_ready() -> None:

@@ -10,7 +10,7 @@ from collections.abc import Container, Sequence
 from typing import Final, TextIO
 
 from ...errors import Compacted
-from ...schema.json_scalars import dump
+from ...raft.schema.json_scalars import dump
 
 NEW_NUMBERS: Final = (
     "its log positions, revisions, fencing tokens and job ids are higher than those of the old cluster"
@@ -38,7 +38,7 @@ _ESCAPES: Final = (
 _JSON_ESCAPES: Final = {code: f"\\u{code:04x}" for code in (*range(127, 160), *_TURNS, *_BREAKS)}
 
 IS_JSON_ASCII: Final[bool] = sys.platform == "win32"
-"""PowerShell decodes the output of a program with a code page. This is not in `aio.system`, which `--help` does not load."""
+"""PowerShell decodes the output of a program with a code page. This is not in `raft.system`, which `--help` does not load."""
 
 _NOT_ASCII: Final = re.compile(r"[^\x00-\x7f]+")
 

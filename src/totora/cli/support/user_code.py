@@ -12,8 +12,8 @@ from typing import Any, Final
 
 import click
 
-from ...aio.service import Service
-from ...wire.django_advice import django_advice
+from ...raft.service.service import Service
+from ...raft.wire.django_advice import django_advice
 from .exits import Failed
 
 _EXAMPLE: Final = "shop.state:service"

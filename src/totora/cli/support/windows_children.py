@@ -11,7 +11,7 @@ from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager, closing, suppress
 from typing import Final, Literal
 
-from ...aio.system.windows_processes import ProcessTree, ctrl_c_left_to_child
+from ...raft.system.windows_processes import ProcessTree, ctrl_c_left_to_child
 from . import ctrl_c
 from .children import Outcome
 from .exits import Failed

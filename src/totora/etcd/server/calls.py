@@ -7,10 +7,10 @@ from collections.abc import Iterator
 from functools import partial
 from typing import Final
 
-from ...aio.server.health.measures import Histogram
-from ...aio.server.health.metrics import Metric, Sample, buckets, counter
 from ...http.exchange import Exchange
 from ...ports import Clock
+from ...raft.node.health.measures import Histogram
+from ...raft.node.health.metrics import Metric, Sample, buckets, counter
 from ..wire.status import Code
 from .methods import METHODS, Method
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 import asyncio
 from typing import Any, Final
 
-from ...aio.node import Node
 from ...errors import InvalidRequest, TransferFailed
+from ...raft.node.node import Node
 from ..store import Answer, Store
 from ..wire.cluster import (
     AlarmAction,

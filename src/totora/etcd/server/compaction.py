@@ -9,9 +9,9 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, Final
 
-from ...aio.node import Node
-from ...aio.system.log_messages import log_event
 from ...errors import RaftError
+from ...raft.node.node import Node
+from ...raft.system.log_messages import log_event
 from ..store import Store
 from ..store.rights import ROOT
 from ..wire.kv import CompactionRequest

@@ -12,13 +12,13 @@ from functools import partial
 from typing import Any, Final
 from urllib.parse import urlsplit
 
-from ...aio.node import Node
-from ...aio.system.host_certificates import host_check_of
-from ...aio.system.log_messages import log_event
-from ...aio.system.tls import share_authority
 from ...errors import ConfigurationError, RaftError
 from ...http.exchange import Exchange
 from ...http.server import HttpServer
+from ...raft.node.node import Node
+from ...raft.system.host_certificates import host_check_of
+from ...raft.system.log_messages import log_event
+from ...raft.system.tls import share_authority
 from ...types import Address, format_address
 from ..store import Store
 from ..wire.status import EtcdError

@@ -12,10 +12,10 @@ from contextlib import suppress
 from typing import Any, Final
 from urllib.parse import urlsplit
 
-from ...aio.node import Node
 from ...config import HOST_CHARS_MAX
-from ...core.configuration import Wanted
 from ...errors import ChangeFailed, InvalidRequest, RaftError
+from ...raft.core.configuration import Wanted
+from ...raft.node.node import Node
 from ...types import Address, Membership, MemberStatus, NodeId, format_address
 from ..store import Answer, Store
 from ..store.answers import error

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import Any, Final
 
-from ...aio.node import Node
-from ...core.rules import Rule
+from ...raft.core.rules import Rule
+from ...raft.node.node import Node
 from ...types import Address, MemberStatus, NodeId, format_address
 from ..store import Store
 

@@ -6,11 +6,11 @@ import asyncio
 from functools import partial
 from typing import Any, Final
 
-from ...aio.api.eager import eager
-from ...aio.api.futures import new_future, settle
-from ...aio.client import Client
+from ...classes.caller.eager import eager
+from ...classes.declaring.wrapper import Options
 from ...errors import EntryTooLarge, RaftError
-from ...machines.classes.wrapper import Options
+from ...raft.api.futures import new_future, settle
+from ...raft.client.client import Client
 from ..store import Answer, Store
 from ..store.rights import ROOT
 from ..store.store import QUERIES

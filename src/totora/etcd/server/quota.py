@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 from typing import Final
 
-from ...aio.system.log_messages import log_event
+from ...raft.system.log_messages import log_event
 from ...types import NodeId
 from ..store import Store
 from ..store.limits import space_exceeded

@@ -6,9 +6,9 @@ import asyncio
 from collections.abc import Callable
 from typing import Any, Final, TypeAlias
 
-from ...aio.node import Node
 from ...errors import NodeStopped, RaftError
 from ...http.exchange import Request
+from ...raft.node.node import Node
 from ...types import NodeId, NodeStatus
 from ..store import Store
 from ..wire.status import Code, EtcdError

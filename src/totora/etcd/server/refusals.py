@@ -5,7 +5,6 @@ from __future__ import annotations
 import logging
 from typing import Final
 
-from ...aio.system.log_messages import log_event
 from ...errors import (
     EntryTooLarge,
     NodeStopped,
@@ -15,6 +14,7 @@ from ...errors import (
     RaftError,
     VersionTooNew,
 )
+from ...raft.system.log_messages import log_event
 from ..store import Answer
 from ..store.answers import requests_too_many
 from ..store.limits import space_exceeded

@@ -14,11 +14,11 @@ from contextvars import ContextVar
 from functools import partial
 from typing import Any, Final, NamedTuple, TypeAlias, TypeVar
 
-from ...aio.api.futures import new_future, settle
+from ...classes.declaring.replicated import Call
 from ...errors import NodeStopped, Overloaded
 from ...http.buffers import LARGE_BYTES, Account
-from ...machines.classes.replicated import Call
-from ...session.requests import Leased, Stale
+from ...raft.api.futures import new_future, settle
+from ...raft.session.requests import Leased, Stale
 from ..store import Answer, Store
 from ..store.answers import requests_too_many
 from ..store.limits import KEY_READS_MAX, RESERVE_MORE, SMALL_BYTES, with_limits

@@ -6,8 +6,8 @@ import asyncio
 from collections.abc import Coroutine
 from typing import Any, Final
 
-from ...aio.api.futures import new_future, settle
-from ...aio.system.dialling import task_of
+from ...raft.api.futures import new_future, settle
+from ...raft.system.dialling import task_of
 from .sender import when_done
 
 

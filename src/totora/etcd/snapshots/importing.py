@@ -8,7 +8,7 @@ from typing import Final
 
 from ...errors import ConfigurationError, StorageError
 from ...ports import File
-from ...storage.snapshot_format import Damage, NewerFormat
+from ...raft.storage.snapshot_format import Damage, NewerFormat
 from ..store import Store
 from ..store.leases import TTL_MAX_S, TTL_MIN_S, S
 from ..store.rights import Permitted, Rights, User

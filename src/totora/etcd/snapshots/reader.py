@@ -7,8 +7,8 @@ from hashlib import sha256
 from typing import Final, NamedTuple
 
 from ...ports import File
-from ...storage.etcd_files import BOLT_MAGIC
-from ...storage.snapshot_format import Damage
+from ...raft.storage.etcd_files import BOLT_MAGIC
+from ...raft.storage.snapshot_format import Damage
 from .pages import (
     BRANCH_ITEM,
     BRANCH_PAGE,

@@ -9,8 +9,8 @@ from __future__ import annotations
 from struct import Struct
 from typing import Final
 
-from ...core.rules import Rule
-from ...machines.transactions.running import running_here
+from ...classes.transactions.running import running_here
+from ...raft.core.rules import Rule
 from ..wire.status import Code, EtcdError
 from .answers import error
 from .state import Component

@@ -6,8 +6,8 @@ from typing import Protocol
 
 import msgspec
 
+from ...classes.declaring.metadata import Metadata
 from ...machines import Buckets
-from ...machines.classes.metadata import Metadata
 from .rights import Access, Rights
 from .versions import Version
 

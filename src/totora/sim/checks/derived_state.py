@@ -11,12 +11,12 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
-from ...aio.server.runtime import Runtime
-from ...core.batch import Batch
-from ...core.effects import Effect, Persist, SnapshotDue
-from ...core.events import Event
-from ...core.raft import Raft
-from ...core.summary import LogSummary
+from ...raft.core.batch import Batch
+from ...raft.core.effects import Effect, Persist, SnapshotDue
+from ...raft.core.events import Event
+from ...raft.core.raft import Raft
+from ...raft.core.summary import LogSummary
+from ...raft.node.runtime import Runtime
 from ...trace.spec.rules import require
 from ...types import LogIndex, NodeId, Term
 from .plain_summary import PlainSummary

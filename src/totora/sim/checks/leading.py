@@ -6,9 +6,9 @@ import asyncio
 from contextlib import suppress
 from typing import Any, Final
 
-from ...aio.api.leadership import Leading
-from ...aio.node import Node
 from ...errors import LeaseLost, NodeStopped
+from ...raft.api.leadership import Leading
+from ...raft.node.node import Node
 from ...types import NodeId, Term
 from ..world import Host, World
 

@@ -11,9 +11,9 @@ from collections.abc import Iterable
 from functools import reduce
 from typing import NamedTuple
 
-from ...core import summary as core
-from ...core.batch import Batch, Kind
-from ...core.configuration import Configuration
+from ...raft.core import summary as core
+from ...raft.core.batch import Batch, Kind
+from ...raft.core.configuration import Configuration
 from ...types import LogIndex, Term
 
 

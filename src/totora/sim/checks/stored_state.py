@@ -7,14 +7,14 @@ from itertools import groupby
 
 import msgspec
 
-from ...core.raft import Raft
-from ...core.summary import LogSummary
-from ...storage import segment, snapshot_format
-from ...storage.identity import IDENTITY, read_identity
-from ...storage.record import Record, RecordType
-from ...storage.recovery import valid_records
-from ...storage.segment import FIRST_RECORD, Footer, SegmentHeader
-from ...storage.snapshots import index_of
+from ...raft.core.raft import Raft
+from ...raft.core.summary import LogSummary
+from ...raft.storage import segment, snapshot_format
+from ...raft.storage.identity import IDENTITY, read_identity
+from ...raft.storage.record import Record, RecordType
+from ...raft.storage.recovery import valid_records
+from ...raft.storage.segment import FIRST_RECORD, Footer, SegmentHeader
+from ...raft.storage.snapshots import index_of
 from ...trace.spec.rules import require
 from ...types import NodeId
 from ..env.disk import Change, MemoryDisk, Renamed, Written

@@ -20,10 +20,10 @@ from functools import partial
 from types import FrameType
 from typing import Final, NoReturn
 
-from ...aio.host.user_code.callers import caller_of
-from ...aio.host.user_code.every_node.interception import Replacement, Report, Source, intercepted
-from ...aio.system import running_loop
-from ...machines.transactions.running import HERE
+from ...classes.transactions.running import HERE
+from ...raft.state.fingerprint.callers import caller_of
+from ...raft.state.fingerprint.interception import Replacement, Report, Source, intercepted
+from ...raft.system import running_loop
 from ..env.clock import VirtualLoop
 from ..env.gate import Gate
 

@@ -16,7 +16,7 @@ from collections.abc import Callable, Coroutine, Generator
 from contextvars import Context
 from typing import Any, Final, NoReturn, TypeVar
 
-from ...aio.system.running_loop import current_loop
+from ...raft.system.running_loop import current_loop
 from .gate import ARRIVAL, TIMER, Gate
 
 T = TypeVar("T")

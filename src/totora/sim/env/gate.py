@@ -11,7 +11,7 @@ from collections.abc import Callable
 from contextvars import ContextVar
 from typing import Any, Final
 
-from ...aio.system.contexts import KEPT
+from ...raft.system.contexts import KEPT
 from .stand_ins import StandIns
 
 ARRIVAL: Final = 0

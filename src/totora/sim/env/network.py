@@ -17,21 +17,21 @@ from typing import Any, Final, TypeAlias
 
 from ...errors import ProtocolError
 from ...ports import Datagrams, Listener, Random, Stream, StreamHandler
+from ...raft.wire.frames import HANDSHAKE_BYTES_MAX, FrameReader
+from ...raft.wire.handshake import decode_hello
 from ...types import Address
-from ...wire.frames import HANDSHAKE_BYTES_MAX, FrameReader
-from ...wire.handshake import decode_hello
 from .clock import VirtualLoop
 from .gate import Gate
 from .sampling import between
 
 CONNECT_TIMEOUT_NS: Final = 5_000_000_000
-"""The same value as in `aio.system.network`."""
+"""The same value as in `raft.system.network`."""
 
 CONNECT_RETRIES_NS: Final = (1_000_000_000, 3_000_000_000)
 """The times after the first attempt to connect at which a kernel tries again if it gets no answer."""
 
 STREAM_TIMEOUT_NS: Final = 9_000_000_000
-"""The time after which a kernel closes a stream without answers. `aio.system.network` configures real streams in this way."""
+"""The time after which a kernel closes a stream without answers. `raft.system.network` configures real streams in this way."""
 
 RETRANSMIT_NS: Final = 200_000_000
 """The delay of a stream for each lost packet."""

@@ -8,7 +8,7 @@ from functools import partial
 from typing import Final
 
 from ...errors import RaftError, StorageError
-from ...session.requests import Level
+from ...raft.session.requests import Level
 from ..env.clock import MS, S
 from ..env.disk import Fate
 from ..env.sampling import pick

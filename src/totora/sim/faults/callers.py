@@ -6,9 +6,9 @@ import random
 from collections.abc import Awaitable, Callable
 from typing import Any, Final
 
-from ...aio.client import Client
+from ...classes.objects import Objects
 from ...errors import CommandFailed, RaftError
-from ...machines.objects import Objects
+from ...raft.client.client import Client
 from ..world import World
 
 CALLER_HOST: Final = "caller"

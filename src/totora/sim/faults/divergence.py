@@ -7,8 +7,8 @@ from contextlib import suppress
 from functools import partial
 from typing import Final
 
-from ...core.state import SNAPSHOTS_KNOWN
 from ...errors import RaftError
+from ...raft.core.state import SNAPSHOTS_KNOWN
 from ...types import NodeId
 from ..env.sampling import pick
 from ..world import Host

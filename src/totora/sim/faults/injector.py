@@ -17,8 +17,8 @@ from typing import Any, Final, Protocol, TypeAlias
 
 import msgspec
 
-from ...aio.system.running_loop import current_loop
 from ...errors import RaftError
+from ...raft.system.running_loop import current_loop
 from ...types import NodeId
 from ..checks.new_cluster import DataCopy
 from ..env.clock import MS, S

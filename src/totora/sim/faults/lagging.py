@@ -6,9 +6,9 @@ import random
 from functools import partial
 from typing import Final
 
-from ...core.roles import Leader
-from ...core.state import SNAPSHOTS_KNOWN
-from ...core.summary import SESSION_IDLE_NS
+from ...raft.core.roles import Leader
+from ...raft.core.state import SNAPSHOTS_KNOWN
+from ...raft.core.summary import SESSION_IDLE_NS
 from ..env.clock import MS
 from ..env.gate import Gate
 from ..world import Host, World

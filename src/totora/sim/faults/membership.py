@@ -5,7 +5,7 @@ from __future__ import annotations
 import random
 from functools import partial
 
-from ...core.configuration import Change, Configuration, Wanted
+from ...raft.core.configuration import Change, Configuration, Wanted
 from ...types import NodeId
 from ..env.sampling import pick
 from .injector import Injector, Undo, fault, request

@@ -10,10 +10,10 @@ import random
 from functools import partial
 from typing import Final
 
-from ...aio.remote.backup import back_up
 from ...errors import ConfigurationError, RaftError
-from ...storage import rescue, restoring
-from ...storage.backup import BackupWriter, open_backup
+from ...raft.client.backup import back_up
+from ...raft.storage import rescue, restoring
+from ...raft.storage.backup import BackupWriter, open_backup
 from ...trace.spec.rules import Violation, require
 from ..checks.new_cluster import DataCopy
 from ..env.clock import EPOCH_NS, S

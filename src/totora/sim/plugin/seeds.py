@@ -251,7 +251,7 @@ def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> Generator[None, object, o
 
 def _digest_of(cluster: Cluster) -> str:
     """What must be equal in another process. Effects may have another order there, as even the bytes of a stored set do."""
-    from ...core.batch import Kind
+    from ...raft.core.batch import Kind
 
     has_effects = any(batch.kind == Kind.EFFECTS for batch in cluster.world.written.values())
     return "passed" if has_effects else cluster.trace_sha256

@@ -14,14 +14,14 @@ from typing import Any, Final, Literal, NamedTuple, TypeAlias, cast
 
 import msgspec
 
+from ...classes.declaring.context import Context
+from ...classes.declaring.metadata import as_owner, name_of_call
+from ...classes.declaring.replicated import Replicated, command, query
+from ...classes.declaring.tables.table import Table
+from ...classes.declaring.transactional import Transactional
+from ...classes.objects import Objects
+from ...classes.transactions.local import LocalTransaction
 from ...errors import ConfigurationError, InvalidRequest
-from ...machines.classes.context import Context
-from ...machines.classes.metadata import as_owner, name_of_call
-from ...machines.classes.replicated import Replicated, command, query
-from ...machines.classes.tables.table import Table
-from ...machines.classes.transactional import Transactional
-from ...machines.objects import Objects
-from ...machines.transactions.local import LocalTransaction
 from ...objects.events import Events
 from ...objects.queues import Queue
 from ...types import Entry, NodeId

@@ -9,8 +9,8 @@ from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from dataclasses import replace
 from typing import Any, ClassVar, Final, Generic, TypeAlias, TypeVar, cast
 
+from ...classes.objects import Objects
 from ...errors import CommandInterrupted, NodeStopped, NotAppended, OutcomeUnknown, RaftError
-from ...machines.objects import Objects
 from ...trace.history.operations import Operation
 from ..env.clock import S
 from ..env.gate import Gate

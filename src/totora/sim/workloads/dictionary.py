@@ -17,9 +17,9 @@ from functools import partial
 from itertools import pairwise, zip_longest
 from typing import Any, Final, Literal, TypeAlias
 
+from ...classes.objects import Objects
+from ...classes.ready_made.dictionary import Dictionary, Item
 from ...errors import NodeStopped, NotAppended, RaftError
-from ...machines.builtin.dictionary import Dictionary, Item
-from ...machines.objects import Objects
 from ...objects import Change, Dict, Versioned
 from ...trace.history.operations import Operation
 from ...types import Entry, NodeId

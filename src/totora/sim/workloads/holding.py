@@ -16,20 +16,20 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, Final
 
-from ...aio.client import Client
-from ...aio.node import Node
+from ...classes.objects import Objects
+from ...classes.ready_made.barriers import Barriers as BarriersMachine
+from ...classes.ready_made.claims import Claims
+from ...classes.ready_made.dead_letters import DeadLetters
+from ...classes.ready_made.endings import RETURNS_MAX
+from ...classes.ready_made.leases import Leases
+from ...classes.ready_made.locks import Locks as LocksMachine
+from ...classes.ready_made.queues import Queue as QueueMachine
 from ...errors import NodeStopped, NotAppended, NotYet, OutcomeUnknown, RaftError
-from ...machines.builtin.barriers import Barriers as BarriersMachine
-from ...machines.builtin.claims import Claims
-from ...machines.builtin.dead_letters import DeadLetters
-from ...machines.builtin.endings import RETURNS_MAX
-from ...machines.builtin.leases import Leases
-from ...machines.builtin.locks import Locks as LocksMachine
-from ...machines.builtin.queues import Queue as QueueMachine
-from ...machines.objects import Objects
 from ...objects import Barriers, Held, Locks, Queue
 from ...objects.holding import alarm
-from ...schema.additions import LEASES
+from ...raft.client.client import Client
+from ...raft.node.node import Node
+from ...raft.schema.additions import LEASES
 from ...trace.history.operations import Operation
 from ...types import Entry, NodeId
 from ..env.gate import Gate

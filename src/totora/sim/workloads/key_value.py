@@ -12,7 +12,7 @@ from typing import Final, TypeAlias
 
 import msgspec
 
-from ...machines.store.containers.buckets import Buckets
+from ...raft.machine.buckets import Buckets
 
 Value: TypeAlias = int | str
 

@@ -19,10 +19,10 @@ from typing import Any, Final, TypeAlias, assert_never
 
 import msgspec
 
-from ...aio.api.machine_api import MachineApi
-from ...aio.client import Client
 from ...errors import NotAppended
-from ...session.requests import Err, Leased, Ok, Result, Stale, level_of
+from ...raft.api.machine_api import MachineApi
+from ...raft.client.client import Client
+from ...raft.session.requests import Err, Leased, Ok, Result, Stale, level_of
 from ...trace.history.linearizability import check_history
 from ...trace.history.operations import Operation, OperationKind, Status
 from ...types import Entry, NodeId

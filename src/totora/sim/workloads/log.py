@@ -1,7 +1,7 @@
 """A simulated workload of appends, conditional appends and range reads, with checks of all responses.
 
-Each client sends requests to one node through a channel without threads (`session.channel`). It abandons requests that get no
-response in time, and continues with a new channel to any node. At the end of the run, the responses are compared with the log
+Each client sends requests to one node through a channel without threads (`raft.session.channel`). It abandons requests that get
+no response in time, and continues with a new channel to any node. At the end of the run, the responses are compared with the log
 that all nodes agree on.
 """
 
@@ -14,8 +14,8 @@ from dataclasses import dataclass, field
 from typing import Any, Final, TypeAlias, TypeVar
 
 from ...errors import LogMismatch, NotAppended, OutOfRange, RaftError
-from ...session.channel import Channel, Ticket
-from ...session.requests import AppendRequest, ClientRequest, Err, IndexRange, Leased, Ok, Response
+from ...raft.session.channel import Channel, Ticket
+from ...raft.session.requests import AppendRequest, ClientRequest, Err, IndexRange, Leased, Ok, Response
 from ...trace.history.operations import Operation
 from ...types import Entry, LogIndex, NodeId
 from ..env.clock import S

@@ -13,15 +13,15 @@ from typing import Any, Final, Literal, TypeAlias, cast
 
 import msgspec
 
+from ...classes.declaring.metadata import as_owner
+from ...classes.declaring.replicated import command, query
+from ...classes.declaring.tables.table import Table
+from ...classes.declaring.transactional import Transactional
+from ...classes.objects import Objects
+from ...classes.transactions.indexes.index import Index
+from ...classes.transactions.local import LocalTransaction
 from ...errors import NotUnique
-from ...machines.classes.metadata import as_owner
-from ...machines.classes.replicated import command, query
-from ...machines.classes.tables.table import Table
-from ...machines.classes.transactional import Transactional
-from ...machines.objects import Objects
-from ...machines.transactions.indexes.index import Index
-from ...machines.transactions.local import LocalTransaction
-from ...session.requests import Stale
+from ...raft.session.requests import Stale
 from ...types import Entry, NodeId
 from ..env.clock import MS, S
 from ..env.gate import spend_command_time

@@ -14,14 +14,14 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Any, Final
 
-from ...aio.client import Client
+from ...classes.declaring.replicated import command, query
+from ...classes.declaring.tables.table import Table
+from ...classes.declaring.transactional import Transactional
+from ...classes.objects import Objects
 from ...errors import CommandInterrupted, LeaseLost, NotAppended, NotYet, OutcomeUnknown
-from ...machines.classes.replicated import command, query
-from ...machines.classes.tables.table import Table
-from ...machines.classes.transactional import Transactional
-from ...machines.objects import Objects
 from ...objects import Counter as SharedCounter
 from ...objects import Locks, Queue
+from ...raft.client.client import Client
 from ...trace.history.operations import Operation
 from ...types import FAR_NS, Entry, NodeId
 from ..env.clock import MS, S

@@ -13,12 +13,12 @@ from dataclasses import replace
 from functools import partial
 from typing import Any, Final, cast
 
+from ...classes.declaring.replicated import Replicated, command, query
+from ...classes.declaring.tables.table import Table
+from ...classes.declaring.transactional import Transactional
+from ...classes.declaring.waiting import not_yet, wake
+from ...classes.objects import Objects
 from ...errors import NodeStopped, NotAppended, NotYet, OutcomeUnknown, Unavailable
-from ...machines.classes.replicated import Replicated, command, query
-from ...machines.classes.tables.table import Table
-from ...machines.classes.transactional import Transactional
-from ...machines.classes.waiting import not_yet, wake
-from ...machines.objects import Objects
 from ...objects.events import Events
 from ...types import Entry, NodeId
 from ..env.clock import MS, S

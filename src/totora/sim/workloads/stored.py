@@ -18,13 +18,13 @@ from typing import Any, Final, NamedTuple, cast
 
 import msgspec
 
-from ...aio.client import Client
-from ...core.batch import Batch
 from ...errors import CommandFailed, RaftError
-from ...storage.audit import AuditFile
+from ...raft.client.client import Client
+from ...raft.core.batch import Batch
+from ...raft.storage.audit import AuditFile
+from ...raft.wire.results import encode_results
 from ...trace.history.operations import Operation
 from ...types import Entry, LogIndex, NodeId
-from ...wire.results import encode_results
 from ..env.clock import MS, S
 from ..env.gate import Gate
 from ..env.machine_files import Image

@@ -20,12 +20,12 @@ from uuid import UUID
 import msgspec
 from msgspec.structs import replace
 
-from ...aio.client import Client
+from ...classes.declaring.context import Context
+from ...classes.declaring.replicated import Replicated, command, query
+from ...classes.objects import Objects
 from ...errors import Compacted, KeyReused, NodeStopped, NotAppended, OutcomeUnknown, Overloaded
-from ...machines.classes.context import Context
-from ...machines.classes.replicated import Replicated, command, query
-from ...machines.objects import Objects
 from ...objects.events import Events
+from ...raft.client.client import Client
 from ...trace.history.operations import Operation
 from ...types import Entry, NodeId
 from ..checks.clocks import HostClocks

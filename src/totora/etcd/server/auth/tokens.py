@@ -13,8 +13,8 @@ from collections import OrderedDict
 from collections.abc import Callable
 from typing import Final
 
-from ....core.rules import Rule
 from ....ports import Clock
+from ....raft.core.rules import Rule
 from ...store import Store
 from ...store.guard import token_invalid
 from ...store.rights import TokenAddRequest

@@ -7,8 +7,8 @@ from collections.abc import Iterable
 from functools import partial
 from typing import Final
 
-from ....aio.api.futures import new_future, settle
 from ....http.exchange import Request
+from ....raft.api.futures import new_future, settle
 from ...wire.kv import WatchCreateRequest, WatchRequest, WatchResponse
 from ...wire.protobuf import decode
 from ...wire.status import Code, EtcdError

@@ -7,9 +7,9 @@ import sys
 from collections.abc import Callable
 from typing import Final
 
-from ....aio.system.dialling import task_of
 from ....errors import RaftError
 from ....http.exchange import Exchange
+from ....raft.system.dialling import task_of
 from ...store import Store
 from ...store.guard import denied
 from ...wire.kv import WatchCreateRequest, WatchRequest

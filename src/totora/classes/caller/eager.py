@@ -1,0 +1,68 @@
+"""`eager`: runs a coroutine up to its first suspension, like the eager tasks of Python 3.12."""
+
+from __future__ import annotations
+
+from collections.abc import Coroutine
+from types import CoroutineType
+from typing import Any, Self, TypeVar, cast
+
+from ...raft.api.pending import CallCoroutine
+
+R = TypeVar("R")
+
+
+def eager(coroutine: Coroutine[Any, Any, R]) -> Coroutine[Any, Any, R]:
+    """Start a coroutine now. Returns a coroutine for the rest, which also raises the errors of the start.
+
+    Another task may await the rest, so the start must not depend on the current task.
+    """
+    return cast("Coroutine[Any, Any, R]", _Started(coroutine))
+
+
+def error_of_start(coroutine: object) -> Exception | None:
+    """The error that a result of `eager` raises when it is awaited, if its start has failed."""
+    if isinstance(coroutine, CallCoroutine):
+        coroutine = coroutine.coroutine
+    first = coroutine._first if isinstance(coroutine, _Started) else None
+    return first if isinstance(first, Exception) and not isinstance(first, StopIteration) else None
+
+
+class _Started:
+    """A proxy for a coroutine, whose first step repeats the outcome of the start.
+
+    An `async def` would not pass on a cancellation that arrives before its own first step.
+    """
+
+    __slots__ = ("_coroutine", "_first")
+
+    # For frameworks that await a result only if `inspect.iscoroutine` accepts it.
+    __class__: Any = CoroutineType
+
+    def __init__(self, coroutine: Coroutine[Any, Any, Any]) -> None:
+        self._coroutine = coroutine
+        try:
+            self._first = coroutine.send(None)
+        except Exception as ended:  # StopIteration has the result.
+            self._first = ended
+
+    def __await__(self) -> Self:
+        return self
+
+    def send(self, value: None = None) -> Any:
+        first, self._first = self._first, None
+        if isinstance(first, Exception):
+            raise first
+        return self._coroutine.send(value) if first is None else first
+
+    __iter__, __next__ = __await__, send
+
+    def throw(self, error: BaseException, *rest: Any) -> Any:
+        first, self._first = self._first, None
+        if isinstance(first, Exception):
+            raise error
+        if first is not None:
+            first.cancel()  # A task does the same with the future that it waits for.
+        return self._coroutine.throw(error, *rest)
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._coroutine, name)

@@ -1,0 +1,148 @@
+"""Wrappers that check, copy or translate the result of a method, for plain and transactional classes.
+
+Replicas compare the results of the commands that every node executes. So these depend on the rules of the entry.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from copy import deepcopy
+from typing import Any
+
+import msgspec
+
+from ...errors import ConfigurationError
+from ...raft.core.rules import Rule
+from ...raft.deferred import DEFERRED
+from ...raft.schema.decoding import decoder_of
+from ...raft.schema.exact import exact_test, never
+from ...raft.schema.models import encode, is_model
+from ...raft.schema.schema import Schema
+from ...raft.schema.schema_reader import unsupported
+from ...raft.schema.translation import ToStored
+from ...raft.schema.type_info import format_type, has_models
+from ..transactions.running import HERE, follows, running_here
+from ..values.hints import custom_types, refused
+from ..values.unset_fields import completed, incomplete_records
+from .finished import require_finished_call
+from .tables.results import encode_with_tables
+
+
+def requiring_finished(function: Callable[..., Any], name: str, *, changes: bool) -> Callable[..., Any]:
+    """Wrap a method so that it fails if it returns a coroutine or a generator."""
+
+    def run(*values: Any) -> Any:
+        result = function(*values)
+        if type(result) in DEFERRED:
+            require_finished_call(values[0], name, result, changes=changes)
+        return result
+
+    return run
+
+
+def copying_result(
+    function: Callable[..., Any], returns: Any, name: str, *, changes: bool
+) -> Callable[..., Any]:
+    """Wrap a function so that it returns a copy of its result. The result may be a part of the state, and is kept by the caller
+    and in the session.
+
+    name: the name of the method, for the error if the result does not match the annotation.
+    changes: whether the method is a command.
+    """
+    if returns is Any:
+        return _converting_result(function, deepcopy, name, changes=changes)
+    decode = result_decoder(returns, name)
+    is_exact = never if changes else exact_test(returns)
+    if changes and has_models(returns):
+        function = _returning_models(function)
+
+    def run(*values: Any) -> Any:
+        result = function(*values)
+        try:
+            # The answer of a transactional query is only sent, so it needs no decoded copy.
+            may_stay_encoded = HERE.call.is_for_client and HERE.call.transaction is not None
+            if may_stay_encoded and result is not None and is_exact(result):
+                return msgspec.Raw(encode(result))
+            return decode(encode_with_tables(result))
+        except Exception as error:
+            if not follows(Rule.CHECKED_RESULTS):
+                raise
+            # Replicas compare this text. A different text needs a new number in `raft.core.rules.RULES`.
+            done = "took effect, but its result" if changes else "returned a value that"
+            raise ConfigurationError(
+                f"{name} {done} is not of type {format_type(returns)}, as the method says: {error}"
+            ) from error
+
+    return run
+
+
+def result_decoder(returns: Any, name: str) -> Callable[[bytes], Any]:
+    """Raises ConfigurationError for an invalid annotation, or one with a model that is not supported."""
+    if models := list(filter(is_model, custom_types(returns))):
+        raise ConfigurationError(f"the result of {name} {refused(models, 'which cannot be sent')}")
+    try:
+        return decoder_of(returns)
+    except TypeError as error:
+        raise unsupported(f"the result of {name}:", returns, error) from error
+
+
+def _returning_models(function: Callable[..., Any]) -> Callable[..., Any]:
+    """Wrap a command so that its result is not compared with the error that earlier releases make of a model."""
+
+    def run(*values: Any) -> Any:
+        running = running_here()
+        if running is not None and running.rules < Rule.MODEL_RESULTS:
+            running.omit_result()
+        return function(*values)
+
+    return run
+
+
+def with_complete_result(function: Callable[..., Any]) -> Callable[..., Any]:
+    """Wrap a command so that equal results have equal digests, whichever fields are unset on this replica."""
+
+    def run(*values: Any) -> Any:
+        result = function(*values)
+        if not incomplete_records(result):
+            return result
+        return completed(result) if follows(Rule.MODEL_RESULTS) else result
+
+    return run
+
+
+def with_stored_result(
+    function: Callable[..., Any], schema: Schema, name: str, *, changes: bool
+) -> Callable[..., Any]:
+    """Wrap a function so that it returns its result encoded, if clients of earlier versions need it translated."""
+    # Clients ignore added fields, except in closed records.
+    translate = (
+        ToStored(schema, 1) if any(record.is_closed for record in schema.records) else ToStored(schema)
+    )
+    if not translate.is_needed:
+        return function
+
+    def stored_form(result: Any) -> Any:
+        encoded = encode(result)
+        stored = translate(encoded)
+        return result if stored == encoded else msgspec.Raw(stored)
+
+    return _converting_result(function, stored_form, name, changes=changes)
+
+
+def _converting_result(
+    function: Callable[..., Any], convert: Callable[[Any], Any], name: str, *, changes: bool
+) -> Callable[..., Any]:
+    """Wrap a function so that it converts its result. An error of that step must not look like one of the command."""
+
+    def run(*values: Any) -> Any:
+        result = function(*values)
+        try:
+            return convert(result)
+        except Exception as error:
+            transaction = HERE.call.transaction
+            has_effect = changes and (transaction is None or not transaction.is_atomic)
+            if not has_effect or not follows(Rule.UNSENT_RESULTS):
+                raise
+            raise ConfigurationError(f"{name} took effect, but its result cannot be sent: {error}") from error
+
+    return run

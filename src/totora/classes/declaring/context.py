@@ -1,0 +1,182 @@
+"""`Context`: the time, IDs, random numbers and timers of the current command, and the time of a query."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from datetime import UTC, datetime, timedelta
+from functools import cached_property
+from typing import Any, Final, ParamSpec, cast
+from uuid import UUID
+
+from ...errors import ConfigurationError, VersionTooNew
+from ...raft.core.rules import Rule
+from ...raft.machine.moment import Moment
+from ..transactions.randomness import Random
+from ..transactions.running import follows, running_here
+from ..transactions.sent_records import WATCHERS, check_sent
+from ..transactions.transaction import current, writing
+from .names import object_here, object_to_change
+from .parameters import require_arguments
+from .replicated import Call, Replicated, moment_of
+from .timers import TIMERS, Timers
+from .wrapper import refuse_options
+
+P = ParamSpec("P")
+
+_EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
+_MICROSECOND: Final = timedelta(microseconds=1)
+
+DELAY_MAX_S: Final = 100 * 365 * 86_400
+PERIOD_MIN_NS: Final = 1_000_000
+
+
+class Context:
+    """The timers of a command, and the time by which they run::
+
+        @command
+        def hold(self, seat: str) -> None:
+            ctx = Context(self)
+            self.held[seat] = ctx.now
+            ctx.after(600, self.release, seat)
+
+    If every node executes commands, they use `now`, `uuid` and `random` in place of the clock, `uuid4` and `random`,
+    because these are equal on all replicas and in every replay.
+
+    Create it in each command, migration or query that needs it, and do not keep it. A query can use only `now`.
+    Raises ConfigurationError in other places. In a unit test without a cluster, it is 1 January 2000, and timers never run.
+    """
+
+    def __init__(self, replica: Replicated) -> None:
+        if not hasattr(replica, "__totora__"):
+            raise TypeError(
+                f"Context takes the replicated object, as in Context(self), not {type(replica).__name__}"
+            )
+        replica = object_to_change(replica, "a Context")
+        running, transaction = running_here(), current()
+        self._query_ns: Final = None if running is None else running.query_time_ns()
+        """The time of a query that a node executes by itself. One within a command has the time of that command."""
+        self._moment: Final = moment_of(replica, "Context") if self._query_ns is None else None
+        if not follows(Rule.QUERY_TIME):
+            writing("a Context")
+        self._is_query: Final = self._moment is None or (transaction is not None and not transaction.writes)
+        self._is_builtin: Final = "__totora_builtin__" in vars(type(replica))
+        """Whether its timers are those of totora. A subclass of the user does not inherit that."""
+        self._own: Final = replica.__totora__
+        self._group: Final = None if self._moment is None or self._moment.is_unit_test else self._own.group
+
+    def _command(self, what: str) -> Moment:
+        """The moment of the command. Raises ConfigurationError in a query."""
+        if self._is_query or self._moment is None:
+            raise ConfigurationError(f"a query can use only `now` of its Context, not {what}: use @command")
+        return self._moment
+
+    @property
+    def _timers(self) -> Timers:
+        """Raises ConfigurationError after the command, because other replicas would not make the same change."""
+        if self._group is None:
+            self._own.test_timers = self._own.test_timers or Timers()
+            return cast(Timers, self._own.test_timers)
+        if (running := running_here()) is None or running.moment is not self._moment:
+            raise ConfigurationError(
+                "the command of this Context has ended: create a new one in each command"
+            )
+        return cast(Timers, self._group.objects[TIMERS])
+
+    @cached_property
+    def _now_ns(self) -> int:
+        """Reading the time changes the state. So a command that does not need it must not read it."""
+        if self._moment is None:
+            return cast(int, self._query_ns)
+        now_ns = self._timers.read_time(self._moment)
+        if self._is_query and self._group is None and self._own.group is not None:  # As after `state_at`.
+            return max(now_ns, cast(Timers, self._own.group.objects[TIMERS]).now_ns)
+        return now_ns
+
+    @property
+    def now(self) -> datetime:
+        """The time of this command, in UTC. It does not change during a command, and never decreases.
+
+        That of a query does not change during it either, and is not before that of any command whose changes it sees.
+        """
+        return _EPOCH + self._now_ns // 1_000 * _MICROSECOND
+
+    @property
+    def random(self) -> Random:
+        """Random numbers. They are not fit for secrets."""
+        return Random(self._command("random numbers"))
+
+    def uuid(self) -> UUID:
+        """A new UUID of version 4. It does not repeat, even after a restore. It is not fit for secrets."""
+        return UUID(bytes=self.random.randbytes(16), version=4)
+
+    def after(
+        self, delay_s: float | timedelta, command: Call[P, Any], /, *args: P.args, **kwargs: P.kwargs
+    ) -> int:
+        """Execute a command once, when this time has passed. Returns the ID of the timer.
+
+        command: of this object or another one of the node. Its arguments are copied now.
+
+        Raises the errors of a call with wrong arguments, EntryTooLarge, and OverflowError if the timers are
+        too many or too large together.
+        """
+        return self._add(self._now_ns + delay_ns_of(delay_s), command, args, kwargs)
+
+    def at(self, when: datetime, command: Call[P, Any], /, *args: P.args, **kwargs: P.kwargs) -> int:
+        """Like `after`, at a time with a time zone. If it has passed, the command follows the timers that are due."""
+        if not _is_aware(when):
+            raise ValueError(f"the time of a timer is a datetime with a time zone, not {when!r}")
+        delay_ns_of(max(when - self.now, timedelta()))
+        return self._add(max(0, (when - _EPOCH) // _MICROSECOND * 1_000), command, args, kwargs)
+
+    def every(
+        self, period_s: float | timedelta, command: Call[P, Any], /, *args: P.args, **kwargs: P.kwargs
+    ) -> int:
+        """Like `after`, but the timer repeats until it is cancelled, also after a failed run. Missed periods run once.
+
+        A command with the same arguments has only one such timer. Setting it again returns the same ID and changes the period,
+        but never delays the next run.
+        """
+        if (period_ns := delay_ns_of(period_s)) < PERIOD_MIN_NS:
+            raise ValueError(f"the period of a timer is at least 0.001 seconds, not {period_s!r}")
+        if self._command("timers").batch.rules < Rule.SCHEDULES:
+            raise VersionTooNew(0, "earlier releases have no repeating timers", Rule.SCHEDULES.value)
+        return self._add(self._now_ns + period_ns, command, args, kwargs, period_ns)
+
+    def cancel(self, timer: int) -> bool:
+        """Cancel the timer with this ID. Returns False if it has run or was cancelled."""
+        self._command("timers")
+        return self._timers.cancel(timer)
+
+    def _add(
+        self, due_ns: int, command: object, args: Sequence[Any], kwargs: Mapping[str, Any], period_ns: int = 0
+    ) -> int:
+        moment = self._command("timers")
+        if not isinstance(command, Call) or not command._method.changes:
+            raise ConfigurationError(
+                "a timer calls a method with @command, as in ctx.after(600, self.release, seat)"
+            )
+        replica, method = object_here(command._owner), command._method
+        refuse_options(command, self._group, f"a timer for {method.name}")
+        if self._group is None:
+            require_arguments(method.name, method.function, replica, *args, **kwargs)
+            return self._timers.add(moment, due_ns, b"")
+        if WATCHERS:
+            check_sent(args, kwargs)
+        call = self._group.stored.encode(replica, method.name, args, kwargs)
+        if period_ns:
+            return self._timers.add_repeating(due_ns, call, period_ns, self._group.stored.identity(call))
+        if due_ns < self._now_ns:
+            return self._timers.add_late(moment, due_ns, call)
+        return self._timers.add(moment, due_ns, call, is_own=self._is_builtin)
+
+
+def _is_aware(when: object) -> bool:
+    return isinstance(when, datetime) and when.utcoffset() is not None
+
+
+def delay_ns_of(delay_s: object) -> int:
+    """A delay in nanoseconds. Raises ValueError."""
+    seconds = delay_s.total_seconds() if isinstance(delay_s, timedelta) else delay_s
+    if not isinstance(seconds, int | float) or not 0 <= seconds <= DELAY_MAX_S:
+        raise ValueError(f"a delay is from 0 seconds to 100 years, not {delay_s!r}")
+    return round(seconds * 1_000_000) * 1_000

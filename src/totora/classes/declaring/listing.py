@@ -1,0 +1,135 @@
+"""The items of `objects=[...]`, and their check before a node or client takes them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import is_dataclass
+from typing import Final, Protocol, runtime_checkable
+
+from ...errors import ConfigurationError
+from ...raft.core.version_numbers import joined
+from ...raft.schema.evolution import require_version
+from .replicated import Replicated
+from .state_guard import unguard
+
+
+@runtime_checkable
+class Handle(Protocol):
+    """An object that consists of replicated objects, for example `totora.objects.Dict`. It can be passed in their place."""
+
+    @property
+    def replicated(self) -> Sequence[Replicated]: ...
+
+
+class Since:
+    """Objects that a later version of the program adds to an existing cluster: `objects=[inventory, Since(2, prices)]`.
+
+    Their commands raise VersionTooNew until every member runs that version.
+    """
+
+    def __init__(self, version: int, *objects: Replicated | Handle) -> None:
+        self.objects: Final = objects
+        self.replicated: Final = tuple(_flat(objects))
+        for replica in self.replicated:
+            own = replica.__totora__
+            own.lifetime.since = joined(own.lifetime.since, version)
+
+
+class Removed:
+    """Objects that a version of the program removes: `objects=[inventory, Removed(3, prices)]`.
+
+    They work until every member runs that version. Then their state is discarded, after the migrations of that version,
+    and their calls fail. A later release with `Baseline` can leave them out.
+
+    An addition that you have taken back needs no code. Give its name as `totora status` shows it: `Removed(3, "Coupons")`.
+    """
+
+    def __init__(self, version: int, *objects: Replicated | Handle | str) -> None:
+        require_version(version, "Removed")
+        self.version: Final = version
+        self.names: Final = [each for each in objects if isinstance(each, str)]
+        self.replicated: Final = tuple(_flat(each for each in objects if not isinstance(each, str)))
+        for replica in self.replicated:
+            replica.__totora__.lifetime.removed = version
+
+
+class Baseline:
+    """Declares that the program has no code for earlier versions any more: `objects=[inventory, Baseline(3)]`.
+
+    Commands and objects that were removed up to this version, and its migrations, may then be deleted. A node whose
+    data is at an earlier version refuses to start.
+    """
+
+    def __init__(self, version: int) -> None:
+        require_version(version, "Baseline")
+        self.version: Final = version
+        self.replicated: Final[Sequence[Replicated]] = ()
+
+
+def as_list(objects: Iterable[Replicated | Handle]) -> list[Replicated | Handle]:
+    """Raises ConfigurationError for a single object or a custom state machine."""
+    if isinstance(objects, Replicated | Handle):
+        raise ConfigurationError(f"{objects!r} is one object: pass a list of objects, objects=[...]")
+    _refuse_state_machine(objects)
+    return list(objects)
+
+
+def replicas_of(objects: Iterable[Replicated | Handle]) -> list[Replicated]:
+    """The replicated objects of a list, ready for a new owner. Raises ConfigurationError."""
+    replicas = list(_flat(objects))
+    for replica in replicas:
+        _enter(replica)
+    return replicas
+
+
+def _enter(replica: Replicated) -> None:
+    """Add an object to a state machine. Raises ConfigurationError if it is not initialized, or in use elsewhere."""
+    if not hasattr(replica, "__totora__"):
+        name = type(replica).__name__
+        if is_dataclass(replica):
+            raise ConfigurationError(
+                f"{name} is a dataclass: remove @dataclass, because Replicated initializes the annotated attributes"
+            )
+        raise ConfigurationError(f"{name} was not initialized: call super().__init__() in {name}.__init__")
+    require_free(replica)
+    unguard(replica)
+    own = replica.__totora__
+    if not own.is_named:
+        own.is_named = True
+        # Release 0.1.0 stored the name here. If a class used this attribute, its value is the name in existing logs.
+        if hasattr(replica, "_name"):
+            own.name = str(vars(replica).get("_name", own.name))
+
+
+def _flat(objects: Iterable[Replicated | Handle]) -> Iterator[Replicated]:
+    """The replicated objects in a list of objects. Raises ConfigurationError for anything else."""
+    for replica in objects:
+        if isinstance(replica, Replicated):
+            yield replica
+        elif isinstance(replica, type) and (
+            issubclass(replica, Replicated) or hasattr(replica, "replicated")
+        ):
+            raise ConfigurationError(f"{replica.__name__} is a class: pass an object of this class")
+        elif isinstance(replica, Handle):
+            yield from replica.replicated
+        else:
+            _refuse_state_machine(replica)
+            raise ConfigurationError(f"{replica!r} is no replicated object: derive its class from Replicated")
+
+
+def _refuse_state_machine(given: object) -> None:
+    kind = given if isinstance(given, type) else type(given)
+    if hasattr(kind, "apply") and not isinstance(given, Iterable):
+        raise ConfigurationError(
+            f"{kind.__name__} is a custom state machine, but only objects can be given here: pass it as "
+            "`machine=` to Node or check_upgrade"
+        )
+
+
+def require_free(replica: Replicated) -> None:
+    """Raises ConfigurationError if a running node or client uses this object."""
+    own = replica.__totora__
+    if own.binding.is_in_use:
+        raise ConfigurationError(
+            f"{own.name} belongs to a node or client already: give each an object of its own"
+        )

@@ -1,0 +1,601 @@
+"""Replicated objects: the annotated attributes of a class are its state, and its methods are commands and queries.
+
+    class Inventory(Replicated):
+        stock: dict[str, int]
+
+        @command
+        def take(self, sku: str, count: int) -> int:
+            self.stock[sku] = self.stock.get(sku, 0) - count
+            return self.stock[sku]
+
+        @query
+        def left(self, sku: str) -> int:
+            return self.stock.get(sku, 0)
+
+    inventory = Inventory()
+    async with Node(1, nodes, objects=[inventory], data_dir="data/1"):
+        left = await inventory.take("pear", 2)
+
+The annotations of a method define how its calls are encoded (`classes.declaring.call_types`). Nothing is pickled.
+"""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Awaitable, Callable, Generator, Iterator, Mapping
+from contextvars import ContextVar
+from functools import partial, update_wrapper
+from itertools import count
+from typing import (
+    TYPE_CHECKING,
+    Any,
+    ClassVar,
+    Concatenate,
+    Final,
+    Generic,
+    ParamSpec,
+    Self,
+    TypeVar,
+    cast,
+    overload,
+)
+
+from ...errors import ConfigurationError
+from ...raft.core.batch import Batch, Kind
+from ...raft.core.rules import RULES, Rule
+from ...raft.core.version_numbers import joined, program_of
+from ...raft.machine.moment import Moment
+from ...raft.schema.copies import with_copies
+from ...raft.schema.evolution import require_version
+from ..transactions.query_view import as_of_query, use_live_state
+from ..transactions.running import HERE, RUNNING, Running, require_moment, running_here
+from ..transactions.sent_records import WATCHERS, check_sent
+from ..transactions.transaction import current, writing
+from ..values.attributes import NOTHING_CHANGED, AttributeChanges, state_of
+from ..values.hints import shortened
+from .binding import NOT_SENT, Caller, own_io_of
+from .finished import call_hook
+from .marks import note_mark, require_visible
+from .metadata import Metadata, is_ready_made
+from .migrations import migrations_of, require_plain_migrations, table_of
+from .names import object_here
+from .parameters import own_annotations, require_arguments, require_parameters, require_runnable
+from .wrapper import Options, Wrapper, refuse_options
+
+P = ParamSpec("P")
+R = TypeVar("R")
+
+_NOTHING: Final[Mapping[str, Any]] = {}
+
+UNIT_TEST_NS: Final = 946_684_800_000_000_000
+"""The time of commands without a cluster: 1 January 2000."""
+
+_unit_test_indexes: Final = count(1)
+
+BLOCKING: Final[ContextVar[Replicated | None]] = ContextVar("totora_blocking", default=None)
+"""Calls of this object wait in their thread and return their result as an awaitable, because no event loop awaits them."""
+
+
+class Replicated:
+    """Base class of replicated objects. The docstring of its module has an example.
+
+    The state is the set of annotated attributes. Each starts with its value in the class, or with an empty value of its type. Use
+    types that msgspec supports; for large mappings `Buckets`, which snapshots do not copy. Only commands may change the state,
+    and every node executes them. So only the state and the arguments may decide what a command does: no clock, no random
+    numbers, no order of a set.
+    `Context(self)` has a time, IDs and random numbers that are the same on all replicas, and timers.
+
+    If a command raises an error, the caller gets the same error. Changes that the command made before remain. New programs
+    should derive from `Transactional`, whose commands take effect completely or not at all.
+
+    name: distinguishes objects of one class. Default: the name of the class. It is stored in the log, so it must not change.
+
+    If you rename or remove an attribute, declare it: `class Inventory(Replicated, renamed={"items": "stock"}, removed={"weight":
+    2})`. Here `items` was called `stock` before, and `weight` was removed in version 2 of the program.
+    """
+
+    __totora_changes__: ClassVar[AttributeChanges] = NOTHING_CHANGED
+    __totora_transactional__: ClassVar[bool] = False
+    __totora_converted__: ClassVar[int] = 1
+
+    def __init_subclass__(
+        cls, *, renamed: Mapping[str, str] = _NOTHING, removed: Mapping[str, int] = _NOTHING
+    ) -> None:
+        """Raises ConfigurationError for classes that cannot be replicated."""
+        super().__init_subclass__()
+        require_visible(cls, is_complete=False)
+        require_plain_migrations(cls)
+        cls.__totora_changes__ = cls.__totora_changes__.then(AttributeChanges(renamed, removed))
+        for name, method in {
+            name: each for base in reversed(cls.__mro__) for name, each in vars(base).items()
+        }.items():
+            if isinstance(method, Method):
+                require_runnable(
+                    f"{cls.__name__}.{name}",
+                    method.function,
+                    changes=method.changes,
+                    is_own=name in vars(cls),
+                )
+            if isinstance(method, Method) and name in vars(cls):
+                require_parameters(f"{cls.__name__}.{name}", method.function)
+        for name in () if cls.__totora_transactional__ else migrations_of(cls):
+            if table_of(getattr(cls, name)) is not None:
+                raise ConfigurationError(
+                    f"the migration {cls.__name__}.{name} has table=, which is for Transactional classes"
+                )
+        names = {name for name, method in vars(cls).items() if isinstance(method, Method)}
+        for name in names | own_annotations(cls).keys():
+            if hasattr(Replicated, name):
+                raise _name_in_use(cls, name)
+        _require_own_bind(cls)
+
+    def __init__(self, name: str | None = None) -> None:
+        require_visible(type(self), is_complete=True)
+        versions = (method.version for method in methods_of(type(self)))
+        version = program_of(
+            joined(self.__totora_converted__, *versions, *migrations_of(type(self)).values())
+        )
+        self.__totora__ = Metadata(name or type(self).__name__, version)
+        self.__totora__.is_scratch = bool(RUNNING) and running_here() is not None
+        call_hook(self, "forget")
+
+    def __repr__(self) -> str:
+        """The name and the state. Long values are shortened."""
+        own: Metadata | None = getattr(self, "__totora__", None)
+        if own is None:  # A subclass has not called `super().__init__()` yet.
+            return super().__repr__()
+        if own.guards or (own.helpers is not None and own.helpers.is_here()):
+            return f"<{own.name}>"
+        state = (
+            f" {each.public}={shortened(each.shown(getattr(self, each.name, None)))}"
+            for each in state_of(type(self)).attributes.values()
+        )
+        return f"<{own.name}{','.join(state)}>"
+
+    def __dir__(self) -> list[str]:
+        """Without the names whose read may fail or connect, because `unittest.mock` reads every name."""
+        own: Metadata | None = getattr(self, "__totora__", None)
+        hidden = {"caller", *(() if own is None else own.guards)}
+        return [name for name in super().__dir__() if name not in hidden]
+
+    def forget(self) -> None:
+        """Reset the state to its initial value."""
+        for name, attribute in state_of(type(self)).attributes.items():
+            setattr(self, name, attribute.begin())
+        prepare(self)
+
+    @property
+    def log_age_ns(self) -> int:
+        """The age of the log at the current command, in nanoseconds. It is the same on all replicas, and never runs ahead of real
+        time. It stands still between entries, so use `Context.after` to let something expire.
+        """
+        if (transaction := current()) is not None and transaction.is_recorded:
+            return require_moment("log_age_ns").age_ns
+        return as_of_query((self.__totora__, "log_age_ns"), self.__totora__.log_age_ns)
+
+    @property
+    def program_version(self) -> int:
+        """The version of your program that all members have, at the current command. Use it if a later version changes what a
+        command does.
+
+        Without a cluster, for example in a unit test, it is the latest version that the class knows.
+        """
+        own = (self if current() is None else object_here(self)).__totora__
+        return program_of(HERE.call.migrating_to) or as_of_query((own, "version"), own.version)
+
+    # -- methods to override
+
+    def prepare(self) -> None:
+        """Compute attributes here that are not part of the state.
+
+        This method is called when the state is complete: at the start, and after a snapshot was restored. What it
+        then changes in annotated attributes is undone. It is also called after a migration.
+        """
+
+    def pass_time(self, age_ns: int) -> None:
+        """Set the age of the log. Called before the commands of that time. Override it to end what has expired."""
+        self.__totora__.log_age_ns = age_ns
+
+    def use_version(self, version: int) -> None:
+        """Execute the next commands with this version of the program."""
+        self.__totora__.version = version
+
+    def skip_numbers(self, next_number: int) -> None:
+        """Called when the cluster was restored from a backup. Numbers below `next_number` may have been given out after the
+        backup was made.
+
+        If this object gives out numbers that users keep, such as IDs, continue at `next_number`.
+        """
+
+    def next_deadline(self) -> int | None:
+        """The age of the log at which something expires next; None: nothing does."""
+        return None
+
+    def __totora_test_copy__(self) -> Self:
+        """The object for a unit test (`names`). A transaction only reads a plain one, so it needs no copy."""
+        return self
+
+    def __totora_direct__(self, name: str, changes: bool, method: Callable[[], R]) -> R:
+        """Execute a call with `.direct`, which a transaction may have made."""
+        if changes and (transaction := writing(f"the command {name}")) is not None and transaction.is_atomic:
+            raise ConfigurationError(
+                f"{name} is a command of a plain class, whose changes cannot be undone: make that class Transactional, "
+                "or let the command follow with Context(self).after(0, ...)"
+            )
+        use_live_state()
+        return method()
+
+    # -- sending calls
+
+    def bind(self, caller: Caller, kinds: dict[str, Callable[..., Any]]) -> None:
+        """Send the calls of this object through `caller`.
+
+        kinds: the message types of the calls, by method.
+        """
+        self.__totora__.binding.kinds = (
+            kinds  # First, because other threads use them as soon as there is a caller.
+        )
+        self.__totora__.binding.caller = caller
+
+    @property
+    def caller(self) -> Caller:
+        """The node or client that sends the calls. Raises ConfigurationError if there is none."""
+        return attached_caller(self)
+
+
+def attached_caller(replica: Replicated) -> Caller:
+    """`Replicated.caller`, which a class of the user may hide with a method of that name."""
+    own = replica.__totora__
+    if own.binding.portal is not None:
+        own.binding.portal()
+    if own.binding.caller is not None:
+        return own.binding.caller
+    if running_here() is not None:
+        # Replicas compare this text. A different text needs a new number in `raft.core.rules.RULES`.
+        raise ConfigurationError(
+            f"{own.name} is not attached to a node or client: pass it to Node(..., objects=[...]) or "
+            "Client(..., objects=[...]); a method that calls another, or a test, uses .direct()"
+        )
+    raise ConfigurationError(
+        f"{own.name} is not attached to a node or client: add it to your Service(...), or to objects= of your "
+        "Node or Client; a unit test without a cluster uses .direct()"
+    )
+
+
+def _require_own_bind(kind: type[Replicated]) -> None:
+    """Raises ConfigurationError for a helper named `bind`, with which no call could be sent."""
+    if "bind" not in vars(kind):
+        return
+    code = getattr(inspect.unwrap(kind.bind), "__code__", None)
+    extends_base = code is not None and "bind" in code.co_names
+    if not extends_base:
+        raise _name_in_use(kind, "bind")
+
+
+def _name_in_use(kind: type, name: str) -> ConfigurationError:
+    return ConfigurationError(
+        f"{kind.__name__}.{name}: every object has a {name!r} already, so choose another name"
+    )
+
+
+def is_plain(replica: Replicated) -> bool:
+    """Whether this is an object of the user that is not transactional."""
+    return not (replica.__totora_transactional__ or is_ready_made(type(replica)))
+
+
+def prepare(replica: Replicated) -> None:
+    """Call `prepare` of an object, and remember which attributes it sets, unless the object belongs to totora."""
+    replica.__totora__.waiters.wake()  # The whole state may be new.
+    if is_ready_made(type(replica)):
+        # In Python 3.11, `vars` makes all later accesses to attributes of the object slower.
+        replica.prepare()
+        return
+    before = dict(vars(replica))
+    call_hook(replica, "prepare")
+    replica.__totora__.saved.derived.update(
+        name for name, value in vars(replica).items() if name not in before or before[name] is not value
+    )
+
+
+def moment_of(replica: Replicated, what: str) -> Moment:
+    """The moment of the current command, or a new one in a unit test. Raises ConfigurationError elsewhere."""
+    own = replica.__totora__
+    if running_here() is None and own.binding.caller is None and own.binding.portal is None:
+        time_ns = UNIT_TEST_NS + own.log_age_ns
+        return Moment(
+            Batch.build(
+                Kind.ENTRIES,
+                0,
+                next(_unit_test_indexes),
+                1,
+                b"",
+                leader_time_ns=time_ns,
+                machine_version=own.version,
+                rules=RULES,
+            ),
+            own.log_age_ns,
+        )
+    return require_moment(what)
+
+
+def send(replica: Replicated, name: str, options: Options, *arguments: Any) -> Awaitable[Any]:
+    """Send a command: the same as `replica.name.using(**options)(*arguments)`, but faster."""
+    own = replica.__totora__
+    if RUNNING or options or (own.binding.portal is not None and own.binding.relay() is not None):
+        return cast("Awaitable[Any]", getattr(replica, name).using(**options)(*arguments))
+    return (own.binding.caller or attached_caller(replica)).apply(own.binding.kinds[name](*arguments))
+
+
+_unguarded: Final = object.__getattribute__
+"""Reads an attribute without the check of `state_guard`, which is written in Python."""
+
+
+class _Returned(Generic[R]):
+    """A result that is awaited without waiting."""
+
+    def __init__(self, result: R) -> None:
+        self._result: Final = result
+
+    def __await__(self) -> Generator[Any, None, R]:
+        yield from ()
+        return self._result
+
+
+class Call(Wrapper[P, Awaitable[R]], Generic[P, R]):
+    """A method of an object that can be called: `await inventory.take("pear", 2)`.
+
+    Raises the errors of the method, or RemoteError if this process does not know their type, and the errors of `Node.apply` and
+    `Node.query`.
+    """
+
+    _owner: Replicated
+
+    def __call__(self, *args: P.args, **kwargs: P.kwargs) -> Awaitable[R]:
+        running = self._running_here() if RUNNING else None
+        if running is not None:
+            return self._made_by(running, *args, **kwargs)
+        if WATCHERS:
+            check_sent(args, kwargs)
+        replica = self._owner
+        method = self._method
+        options = self._options
+        metadata: Metadata = _unguarded(replica, "__totora__")
+        binding = metadata.binding
+
+        # The caller of a `Service` sends the request itself if nothing else is pending (docs/design/own-io.md).
+        own_io = None if binding.portal is None else own_io_of(binding.caller)
+        if own_io is not None:
+            try:
+                message = binding.kinds[method.name](*args, **kwargs)
+            except TypeError:
+                pass  # It is explained below.
+            else:
+                if BLOCKING.get() is replica:
+                    result = own_io.wait(message, method.changes, options)
+                    if result is not NOT_SENT:
+                        return _Returned(result)
+                else:
+                    sent = own_io.submit(message, method.changes, options)
+                    if sent is not None:
+                        return sent
+
+        # Otherwise the event loop of the node or client does. A relay takes the request there from any other thread.
+        relay = None if binding.portal is None else binding.relay()
+        caller = binding.caller or attached_caller(replica)
+        try:
+            message = binding.kinds[method.name](*args, **kwargs)
+        except TypeError:
+            require_arguments(f"{metadata.name}.{method.name}", method.function, replica, *args, **kwargs)
+            raise
+        request: Callable[..., Awaitable[R]] = caller.apply if method.changes else caller.query
+        if relay is None:
+            return request(message, **options) if options else request(message)
+        if BLOCKING.get() is replica:
+            return _Returned(super().wait(*args, **kwargs))
+        return relay.submit(with_copies(partial(request, **options), (message,), _NOTHING))
+
+    def wait(self, *args: P.args, **kwargs: P.kwargs) -> R:
+        """Call the method from a thread and return the result. Not for the thread of the event loop."""
+        if WATCHERS:
+            check_sent(args, kwargs)
+        metadata: Metadata = _unguarded(self._owner, "__totora__")
+        method = self._method
+        own_io = own_io_of(metadata.binding.caller)
+        running = self._running_here() if RUNNING else None
+        if running is None and own_io is not None:
+            try:
+                message = metadata.binding.kinds[method.name](*args, **kwargs)
+            except TypeError:
+                pass  # The call below explains it.
+            else:
+                result: R = own_io.wait(message, method.changes, self._options)
+                if result is not NOT_SENT:
+                    return result
+        return super().wait(*args, **kwargs)
+
+    def _running_here(self) -> Running | None:
+        """Like `running_here`. A query from a thread that may work for a command first waits until that has ended."""
+        running, own = running_here(), self._owner.__totora__
+        if running is None and own.helpers is not None and not self._method.changes:
+            own.helpers.before_query(f"{own.name}.{self._method.name}", self._options.get("timeout_s"))
+        return running
+
+    def _made_by(self, running: Running, *args: P.args, **kwargs: P.kwargs) -> Awaitable[R]:
+        """Handle a call that a command or query of a state machine makes. Nothing is sent, because each replica would send a
+        request. Raises the errors of `_refuse`.
+        """
+        self._refuse(running)
+        replica, name = self._owner, self._method.name
+        # With rules 0, only a missing caller and wrong arguments raise errors.
+        attached_caller(replica)
+        replica.__totora__.binding.kinds[name](*args, **kwargs)
+        return running.ignored(f"{replica.__totora__.name}.{name}")
+
+    def _refuse(self, running: Running) -> None:
+        """Raises ConfigurationError, unless the current entry has rules 0."""
+        if running.rules >= Rule.REFUSE_NESTED_CALLS:
+            owner, name = self._owner.__totora__.name, self._method.name
+            # Replicas compare this text. A different text needs a new number in `raft.core.rules.RULES`.
+            raise ConfigurationError(
+                f"{owner}.{name} is called within a command or a query, which cannot send a request to the "
+                f"cluster: call {name}.direct(...) there"
+            )
+
+    def _caller(self) -> Caller:
+        if RUNNING and (running := running_here()) is not None:
+            self._refuse(running)
+        return attached_caller(self._owner)
+
+    def __repr__(self) -> str:
+        kind = "command" if self._method.changes else "query"
+        return f"<{kind} {self._owner.__totora__.name}.{self._method.name}>"
+
+    def direct(self, *args: P.args, **kwargs: P.kwargs) -> R:
+        """Execute the method here on this object: in another command, or in a unit test without a cluster."""
+        replica, method = self._owner, self._method
+        if self._options:
+            refuse_options(self, replica.__totora__.group, f"{method.name}.direct")
+        if current() is None and not replica.__totora_transactional__:
+            return cast(R, method.function(replica, *args, **kwargs))
+        replica = object_here(replica)
+        name = f"{replica.__totora__.name}.{method.name}"
+        call: Callable[[], R] = partial(method.function, replica, *args, **kwargs)
+        return replica.__totora_direct__(name, method.changes, call)
+
+
+class Method(Generic[P, R]):
+    """A method with `@command` or `@query`.
+
+    function: the function in the class.
+    since: the version of the program that added it.
+    version: the version that last changed it.
+    added, renamed, removed: see `command`.
+    messages: the types of its calls, by the name of the object; for generic classes also by class.
+    """
+
+    name: str
+
+    def __init__(
+        self,
+        function: Callable[Concatenate[Any, P], R],
+        *,
+        changes: bool,
+        since: int = 1,
+        changed: int = 1,
+        added: Mapping[str, int] = _NOTHING,
+        renamed: Mapping[str, str] = _NOTHING,
+        removed: int = 0,
+    ) -> None:
+        self.function = function
+        self.changes = self.takes_key = changes
+        self.since = since
+        self.added, self.renamed, self.removed = added, renamed, removed
+        self.version = joined(since, changed, removed, *added.values())
+        self.messages: dict[str | tuple[type, str], type] = {}
+        update_wrapper(cast(Any, self), function, updated=())
+        note_mark(self, "command" if changes else "query")
+
+    def __set_name__(self, owner: type, name: str) -> None:
+        self.name = name
+
+    @overload
+    def __get__(self, replica: None, kind: type) -> Self: ...
+
+    @overload
+    def __get__(self, replica: Replicated, kind: type) -> Call[P, R]: ...
+
+    def __get__(self, replica: Replicated | None, kind: type) -> Self | Call[P, R]:
+        if replica is None:
+            return self
+        call: Call[P, R] = Call(self, replica)
+        if inspect.getattr_static(kind, self.name) is self:  # Not for a call with `super()`.
+            # Python finds it there without another call of `__get__`.
+            object.__setattr__(replica, self.name, call)
+        return call
+
+    if not TYPE_CHECKING:
+
+        def __call__(self, *args: object, **kwargs: object) -> None:
+            """Raises the TypeError of objects that cannot be called. `help` shows signatures only of objects with this method."""
+            # Replicas compare this text. A different text needs a new number in `raft.core.rules.RULES`.
+            raise TypeError("'Method' object is not callable")
+
+
+@overload
+def command(function: Callable[Concatenate[Any, P], R], /) -> Method[P, R]: ...
+
+
+@overload
+def command(
+    *,
+    since: int = 1,
+    changed: int = 1,
+    added: Mapping[str, int] = _NOTHING,
+    renamed: Mapping[str, str] = _NOTHING,
+    removed: int = 0,
+) -> Callable[[Callable[Concatenate[Any, P], R]], Method[P, R]]: ...
+
+
+def command(
+    function: Callable[..., Any] | None = None,
+    /,
+    *,
+    since: int = 1,
+    changed: int = 1,
+    added: Mapping[str, int] = _NOTHING,
+    renamed: Mapping[str, str] = _NOTHING,
+    removed: int = 0,
+) -> Any:
+    """Mark a method that may change the state. Each call is an entry of the log, and takes effect at most once.
+
+    The leader executes it if all classes of the program are transactional. Otherwise every node does, see `Settings.execute_on`.
+
+    since: the version of your program that adds this command, from 2 on, if the class is in use already. Calls raise
+        VersionTooNew until every member runs this version.
+    changed: the version that changes what the command does; compare it with `self.program_version`. It is needed only
+        if every node executes the command.
+    added: the version that adds each of these parameters. They come last, and have defaults. Calls with other values
+        raise VersionTooNew until every member runs that version.
+    renamed: the first name of each renamed parameter, which old callers and pending timers use.
+    removed: the version that removes this command. It works until every member runs that version.
+    """
+    for name, version in added.items():
+        require_version(version, repr(name))
+    if removed:
+        require_version(removed, "removed=")
+
+    def mark(function: Callable[..., Any]) -> Method[..., Any]:
+        return Method(
+            function,
+            changes=True,
+            since=since,
+            changed=changed,
+            added=added,
+            renamed=renamed,
+            removed=removed,
+        )
+
+    return mark if function is None else mark(function)
+
+
+@overload
+def query(function: Callable[Concatenate[Any, P], R], /) -> Method[P, R]: ...
+
+
+@overload
+def query() -> Callable[[Callable[Concatenate[Any, P], R]], Method[P, R]]: ...
+
+
+def query(function: Callable[..., Any] | None = None, /) -> Any:
+    """Mark a method that reads the state. The read is linearizable.
+
+    If the method raises `NotYet`, it is called again after each change, until the timeout. With `not_yet`,
+    only after a change of its key.
+    """
+    return query if function is None else Method(function, changes=False)
+
+
+def methods_of(kind: type[Replicated]) -> Iterator[Method[..., Any]]:
+    """The commands and queries of a class and its bases."""
+    members = {name: member for base in reversed(kind.__mro__) for name, member in vars(base).items()}
+    return (member for member in members.values() if isinstance(member, Method))

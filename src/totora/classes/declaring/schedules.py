@@ -1,0 +1,168 @@
+"""`Schedules`: the periods of repeating timers, the timers that have failed, and what operators do (docs/design/timers.md).
+
+They are an object of their own, so that the state of `Timers` stays that of earlier releases.
+"""
+
+from __future__ import annotations
+
+from heapq import nsmallest
+from typing import ClassVar, Final
+
+import msgspec
+
+from ...errors import InvalidRequest
+from ...raft.core.rules import Rule
+from ...raft.core.version_numbers import library_version
+from ...raft.machine.steps import Steps, in_steps
+from ...raft.wire.texts import escaped
+from ...types import FAR_NS
+from ..store.changes import TimerFailed
+from ..store.containers.backlog import Backlog
+from ..transactions.running import require_moment
+from .metadata import group_of, name_of_call
+from .replicated import Replicated, command, query
+
+SCHEDULES: Final = "(schedules)"
+"""The name of the object. No class can have it."""
+
+CANCEL: Final = f"{SCHEDULES}.cancel"
+
+FAILED_MAX: Final = 10_000
+ERROR_CHARACTERS_MAX: Final = 500
+PAGE_MAX: Final = 50
+
+PENDING_PAGE_MAX: Final = 2_000
+PENDING_PAGE_BYTES: Final = 256 << 10
+"""A page of pending timers ends when it has looked at so many, or when it has calls of this size."""
+
+
+class Failure(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """The last failed run of a timer."""
+
+    call: bytes
+    error: str
+    time_ns: int
+
+
+class Pending(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """A timer that has not run yet. period_ns: 0: it does not repeat."""
+
+    id: int
+    due_ns: int
+    call: bytes
+    period_ns: int
+
+
+class PendingPage(msgspec.Struct, frozen=True, array_like=True):
+    """last: the time and the ID after which the next page begins; None: there is none."""
+
+    timers: list[Pending]
+    last: tuple[int, int] | None
+
+
+def failure_of(id: int, call: bytes, error: str) -> TimerFailed:
+    return TimerFailed(id, call, escaped(error[:ERROR_CHARACTERS_MAX]))
+
+
+class Schedules(Replicated):
+    """Commands cannot read the failures, so `retry` and `discard` need not wait for them. Every node executes all commands here.
+
+    periods: in nanoseconds, by the ID of a pending timer.
+    failed_runs, failures: by the ID that the timer had. The latest failure comes last.
+    dropped: the number of failures that `FAILED_MAX` has removed since there were none.
+    """
+
+    __totora_uncompared__: ClassVar[tuple[str, ...]] = ("failures",)
+
+    periods: Backlog[int, int]
+    failed_runs: dict[int, int]
+    failures: Backlog[int, Failure]
+    dropped: int
+
+    def __init__(self) -> None:
+        super().__init__(SCHEDULES)
+
+    def keep(self, failed: TimerFailed, now_ns: int) -> None:
+        group_of(self).depend_on(Rule.SCHEDULES)
+        self.failed_runs[failed.id] = self.failed_runs.pop(failed.id, 0) + 1
+        self.failures[failed.id] = Failure(failed.call, failed.error, now_ns)
+        if len(self.failed_runs) > FAILED_MAX:
+            self.remove(next(iter(self.failed_runs)))
+            self.dropped += 1
+
+    def remove(self, id: int) -> bool:
+        was_kept = self.failed_runs.pop(id, None) is not None
+        self.failures.pop(id, None)
+        if not self.failed_runs:
+            self.dropped = 0
+        return was_kept
+
+    def describe(self) -> str | None:
+        """A sentence for the status; None: no failure is kept."""
+        if not (count := len(self.failed_runs)):
+            return None
+        last = self.failures[next(reversed(self.failed_runs))]
+        dropped = f" (and {self.dropped:,} that are no longer kept)" if self.dropped else ""
+        which = "the timer" if count == 1 else f"{count:,} timers have failed{dropped}, and the last one"
+        return f"{which} for {name_of_call(last.call)} raised {last.error}: see `totora failed-timers`"
+
+    @query
+    def page(self, after: int) -> list[tuple[int, int, Failure]]:
+        """The next failures in the order of their IDs, each with its ID and its number of failed runs."""
+        ids = nsmallest(PAGE_MAX, (id for id in self.failed_runs if id > after))
+        return [(id, self.failed_runs[id], self.failures[id]) for id in ids]
+
+    @command
+    def retry(self, id: int) -> bool:
+        """Replace a failure with a new timer that is due. Returns whether it was kept."""
+        if id in self.failures:
+            timers, moment = group_of(self).objects["(timers)"], require_moment("a retry")
+            new = timers.add(moment, timers.read_time(moment), call := self.failures[id].call, is_own=True)
+            group_of(self).objects["(timer types)"].copy(id, new, call)
+        return self.remove(id)
+
+    @command
+    def discard(self, id: int) -> bool:
+        """Returns whether the failure was kept."""
+        return self.remove(id)
+
+    @query
+    def pending(self, after: tuple[int, int] | None, command: str) -> PendingPage:
+        """The next timers in the order of their times. command: only those of this one; empty: all."""
+        timers = group_of(self).objects["(timers)"]
+        found: list[Pending] = []
+        size_bytes = 0
+        following = timers.all_after(*after or (-FAR_NS, 0))
+        for seen, (due_ns, id) in enumerate(following, 1):
+            call = timers.calls[id]
+            name = name_of_call(call)
+            if command in ("", name) and not _delays_job(name):
+                found.append(Pending(id, due_ns, call, self.periods.get(id, 0)))
+                size_bytes += len(call)
+            if seen == PENDING_PAGE_MAX or size_bytes >= PENDING_PAGE_BYTES:
+                return PendingPage(found, (due_ns, id))
+        return PendingPage(found, None)
+
+    @command(since=library_version(Rule.CANCELLED_TIMERS))
+    @in_steps
+    def cancel(self, id: int, command: str) -> Steps[int]:
+        """Remove the timer with this ID, or all of a command if that is not empty. Returns their number.
+
+        One entry removes them all, so a timer that keeps setting the next one cannot escape. The leader takes a new state
+        after it (`Role.CANCEL`).
+        """
+        timers = group_of(self).objects["(timers)"]
+        call = timers.calls.get(id)
+        if _delays_job(command or ("" if call is None else name_of_call(call))):
+            raise InvalidRequest(
+                "this timer belongs to a delayed job, which would never be delivered without it"
+            )
+        group_of(self).depend_on(Rule.CANCELLED_TIMERS)
+        if not command:
+            return int(timers.cancel(id))
+        count: int = yield from timers.cancel_pending({command})
+        return count
+
+
+def _delays_job(command: str) -> bool:
+    return command.endswith(".(delays).release")

@@ -1,0 +1,127 @@
+"""`TimerTypes`: the schema that wrote the call of each timer, where commands run once (docs/design/calls.md).
+
+IDs rise, so one record covers all timers that a release sets for a command.
+"""
+
+from __future__ import annotations
+
+from functools import cache, lru_cache
+from typing import Final
+
+import msgspec
+from msgspec.structs import replace
+
+from ...raft.schema.interface import CallMatch, CallTypes, Interface
+from ...raft.schema.matching import ALL_VERSIONS, InForce, Mismatch, Purpose, reads
+from ...raft.schema.schema import Schema
+from ..store.changes import TimerTyped
+from .metadata import group_of, name_of_call
+from .replicated import Replicated
+from .schedules import SCHEDULES
+from .timers import OWN_IDS, TIMERS
+
+TIMER_TYPES: Final = "(timer types)"
+
+CHANGES_MAX: Final = 256
+"""So many changes of one command's type are remembered. Earlier timers are read like those of release 0.5.0."""
+
+
+class TimerTypes(Replicated):
+    """ranges: by command, each encoded schema with the first ID that it has written.
+
+    single: the schemas of repeating and retried timers, whose IDs have no order, and the partial ones.
+    """
+
+    ranges: dict[str, list[tuple[int, bytes]]]
+    single: dict[int, bytes]
+
+    def __init__(self) -> None:
+        super().__init__(TIMER_TYPES)
+
+    def add(self, change: TimerTyped) -> None:
+        if change.id >= OWN_IDS or change.is_partial:
+            self._forget_ended()
+            self.single[change.id] = change.schema
+        elif self.written(change.id, change.command) != change.schema:
+            former = self.ranges.get(change.command, [])[1 - CHANGES_MAX :]
+            self.ranges[change.command] = [*former, (change.id, change.schema)]
+
+    def _forget_ended(self) -> None:
+        timers, schedules = (group_of(self).objects[name] for name in (TIMERS, SCHEDULES))
+        count = len(self.single)
+        if count % CHANGES_MAX == 0 and count > 2 * len(schedules.periods):
+            kept = (id for id in self.single if id in timers.dues or id in schedules.failed_runs)
+            self.single = {id: self.single[id] for id in kept}
+
+    def copy(self, source: int, id: int, call: bytes) -> None:
+        """A new timer has the call of an earlier one."""
+        if schema := self.written(source, name := name_of_call(call)):
+            self.add(TimerTyped(id, name, schema))
+
+    def discard(self, name: str, version: int) -> None:
+        """Let the pending timers run without a withdrawn parameter, such as "Ledger.pay.tip"."""
+        command, _, parameter = name.rpartition(".")
+
+        @cache
+        def marked(encoded: bytes) -> bytes:
+            schema, mark = msgspec.msgpack.decode(encoded, type=Schema), (parameter, version)
+            records = (
+                replace(each, removed=(*each.removed, mark)) if each.label == command else each
+                for each in schema.records
+            )
+            return msgspec.msgpack.encode(Schema(schema.kind, tuple(records)))
+
+        self.single = {id: marked(each) for id, each in self.single.items()}
+        if command in self.ranges:
+            self.ranges[command] = [(first, marked(each)) for first, each in self.ranges[command]]
+
+    def written(self, id: int, command: str) -> bytes:
+        """The encoded schema of a timer's call. Empty: it is not known."""
+        if id >= OWN_IDS or id in self.single:
+            return self.single.get(id, b"")
+        for first, schema in reversed(self.ranges.get(command, ())):
+            if first <= id:
+                return schema
+        return b""
+
+    def read(
+        self, id: int, call: bytes, reader: Interface, written: bytes = b""
+    ) -> tuple[bytes, CallMatch | None]:
+        """The call of a timer in the form of a release, and how that differs from its writer. Raises Mismatch.
+
+        written: its schema, if that is not applied yet.
+        """
+        name = name_of_call(call)
+        if not (written := written or self.written(id, name)) and name not in reader.calls:
+            return call, None  # No release is known that could return, so it fails.
+        match = self._match(name, written, reader)
+        if match.arguments is None:
+            return call, None
+        if written and not reads(written, written, call):  # It was set while every node executed commands.
+            match = self._match(name, b"", reader)
+        return call if match.arguments is None else match.arguments(call), match
+
+    def _match(self, name: str, written: bytes, reader: Interface) -> CallMatch:
+        database = group_of(self).database
+        catalog = database.catalog
+        return _match(name, written, reader, database.in_force(catalog.version) if catalog else ALL_VERSIONS)
+
+    def is_unchanged(self, id: int, command: str, reader: Interface) -> bool:
+        """Whether a release has the type that wrote a timer. It then understands the call, whatever its arguments are."""
+        try:
+            return self._match(command, self.written(id, command), reader).arguments is None
+        except Mismatch:
+            return False
+
+    def mismatch(self, id: int, call: bytes, reader: Interface) -> Mismatch | None:
+        try:
+            self.read(id, call, reader)
+        except Mismatch as found:
+            return found
+        return None
+
+
+@lru_cache(maxsize=256)
+def _match(name: str, written: bytes, reader: Interface, in_force: InForce) -> CallMatch:
+    calls = {name: CallTypes(True, msgspec.msgpack.decode(written, type=Schema))} if written else {}
+    return CallMatch(name, Interface(calls, {}), reader, in_force, Purpose.STORED)

@@ -1,0 +1,155 @@
+"""Runs the commands and queries of a transactional class in a `Transaction`, and checks their results before it commits."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from copy import deepcopy
+from functools import cache, partial
+from itertools import count
+from types import NoneType
+from typing import Any, Final, cast
+
+import msgspec
+
+from ...errors import ConfigurationError, VersionTooNew
+from ...raft.schema.depth import DEPTH_MAX, is_too_deep
+from ...raft.schema.exact import exact_test, never
+from ...raft.schema.fitting import Unfit, unreadable_additions
+from ...raft.schema.models import encode
+from ...raft.schema.schema import Schema
+from ...raft.schema.type_info import format_type
+from ..transactions.local import LocalTransaction
+from ..transactions.lost_changes import FIRST_QUERIES, check_query
+from ..transactions.running import HERE, running_here
+from ..transactions.transaction import APPLIED, Transaction
+from ..values.hints import may_change
+from .call_results import result_decoder
+from .finished import require_finished_call
+from .replicated import Replicated
+from .tables.results import encode_with_tables
+
+RESULT_DEPTH_MAX: Final = DEPTH_MAX + 10
+"""A result may have the deepest row inside a few collections or records."""
+
+
+def in_transaction(function: Callable[..., Any], method: object, *, writes: bool) -> Callable[..., Any]:
+    """Wrap a method of a transactional object. This is the outermost wrapper, so a bad result undoes the command too.
+
+    method: the function of the user inside `function`.
+    """
+    queries = count()
+
+    def run_command(*values: Any) -> Any:
+        new_command = HERE.call.new_command
+        if new_command is not None:
+            transaction = new_command(values[0].__totora__)
+        else:
+            transaction = local_transaction(values[0], True)
+        transaction.method = method
+        return transaction.run(function, values)
+
+    def run_query(*values: Any) -> Any:
+        """It is no entry, so the latest rules apply, and it has nothing to commit."""
+        transaction = Transaction(values[0].__totora__, APPLIED, False)
+        try:
+            result = transaction.execute(function, values)
+        except Exception:
+            if transaction.group is not None and transaction.group.lost_changes.is_thorough:
+                check_query(transaction.drafts.values(), method, transaction.group)
+            raise
+        group = transaction.group
+        number = next(queries)
+        if group is not None and (number < FIRST_QUERIES or not number % group.lost_changes.query_interval):
+            check_query(transaction.drafts.values(), method, group)
+        return result
+
+    return run_command if writes else run_query
+
+
+def local_transaction(replica: Replicated, writes: bool) -> Transaction:
+    """A new transaction for a call whose effects no leader records: one that every node executes, or one without a log."""
+    running = running_here()
+    if running is None:
+        return LocalTransaction(replica.__totora__, writes)
+    return cast(Transaction, running.new_transaction(replica, writes))
+
+
+def atomic_transaction(replica: Replicated) -> Transaction:
+    """A new transaction for a migration or a hook of this object. No member runs it as a plain class does."""
+    new_command = HERE.call.new_command
+    if new_command is not None:
+        return cast(Transaction, new_command(replica.__totora__))
+    running = running_here()
+    if running is None:
+        return LocalTransaction(replica.__totora__)
+    return cast(Transaction, running.new_atomic_transaction(replica))
+
+
+def checking_result(
+    function: Callable[..., Any], as_plain: Callable[..., Any], returns: Any, name: str
+) -> Callable[..., Any]:
+    """Wrap a transactional command so that it fails if its caller could not get its result, and returns a copy otherwise.
+
+    as_plain: the command with the checks of a plain class. They apply while members have that class.
+    """
+    decode = None if returns is Any else result_decoder(returns, name)
+    allows_none = returns in (Any, NoneType)
+    is_exact = exact_test(returns) if decode is not None and may_change(returns) else never
+
+    def run(*values: Any) -> Any:
+        transaction = HERE.call.transaction
+        if transaction is not None and not transaction.is_atomic:
+            return as_plain(*values)
+        result = function(*values)
+        if result is None and allows_none:
+            return None
+        is_recorded = transaction is not None and transaction.is_recorded
+        try:
+            if is_exact(result) and result is not None and is_recorded:
+                return msgspec.Raw(encode(result))  # The log needs only its bytes.
+            encoded = encode_with_tables(result)
+            if is_too_deep(encoded, RESULT_DEPTH_MAX):
+                raise ValueError(f"it has more than {RESULT_DEPTH_MAX} levels")
+            return _untyped_copy(result, encoded) if decode is None else decode(encoded)
+        except Exception as error:
+            # No coroutine or generator can be encoded, so they are all found here.
+            require_finished_call(values[0], name, result, changes=True)
+            raise ConfigurationError(
+                f"{name} failed, because its result cannot be sent as {format_type(returns)}: {error}"
+            ) from error
+
+    return run
+
+
+def refusing_additions(function: Callable[..., Any], schema: Schema, name: str) -> Callable[..., Any]:
+    """Wrap a transactional command so that it fails if the previous release could not read its result, which nodes keep."""
+    if max(schema.versions) == 1:
+        return function
+    fitting_at = cache(partial(unreadable_additions, schema))
+
+    def run(replica: Replicated, *values: Any) -> Any:
+        result = function(replica, *values)
+        transaction = HERE.call.transaction
+        version = replica.program_version or 1
+        if transaction is None or not transaction.keeps_to_version:
+            return result
+        fitting = fitting_at(version)
+        if not fitting:
+            return result
+        try:
+            fitting(encode(result))
+        except Unfit as unfit:
+            where = f" in `{unfit.path[1:]}`" if unfit.path else ""
+            why = f"{name} cannot return this value{where} before that version is in force"
+            raise VersionTooNew(max(schema.versions), why) from None
+        return result
+
+    return run
+
+
+def _untyped_copy(result: Any, encoded: bytes) -> Any:
+    """A copy of a result. The room on the stack differs between replicas, so it must not decide whether the command fails."""
+    try:
+        return deepcopy(result)
+    except RecursionError:
+        return msgspec.msgpack.decode(encoded)

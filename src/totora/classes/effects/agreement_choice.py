@@ -1,0 +1,53 @@
+"""Chooses how the leader agrees on types, by whether the log has a catalog. A `LeaderState` keeps its choice."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from typing import Final
+
+from ...raft.core.version_numbers import program_of
+from ..program.program import Program
+from ..store.changes import Agreed, Change, Name
+from ..store.database import Version
+from .agreement import Agreement, schemas_of, with_common_types
+from .before_catalog import AgreementBeforeCatalog, do_enough_agree, has_no_types, names_in_force
+
+
+def new_agreement(
+    program: Program,
+    version: int,
+    do_members_agree: Callable[[], bool | None],
+    rows: Version,
+    first: Sequence[Change],
+) -> Agreement:
+    """See `Agreement` for the arguments."""
+    kind = AgreementBeforeCatalog if program.database.catalog is None else Agreement
+    return kind(program, version, do_members_agree, rows, first)
+
+
+class DueTypes:
+    """Tells whether `LeaderState.take_types` would change the applied state. That is cheap while the agreed types stay."""
+
+    def __init__(self, program: Program, do_members_agree: Callable[[], bool | None]) -> None:
+        self._program: Final = program
+        self._do_members_agree: Final = do_members_agree
+        self._agreed: Mapping[Name, Agreed] | None = None
+        self._version = 0
+        self._are_due = False
+        """If all members have the types of this program, for those agreed types and that version."""
+
+    def are_due(self, version: int) -> bool:
+        agreed = self._program.database.agreed
+        if agreed is not self._agreed or version != self._version:
+            self._are_due = self._would_change(agreed, version)
+            self._agreed = agreed
+            self._version = version
+        return self._are_due and do_enough_agree(agreed, self._do_members_agree)
+
+    def _would_change(self, agreed: Mapping[Name, Agreed], version: int) -> bool:
+        program = self._program
+        in_force = program_of(version) or 1
+        if program.database.catalog is None and has_no_types(in_force, agreed):
+            return any(names_in_force(program, version))
+        is_in_force = in_force >= program_of(program.signature.version)
+        return is_in_force and any(with_common_types(dict(schemas_of(program)), agreed))

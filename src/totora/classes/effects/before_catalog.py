@@ -1,0 +1,140 @@
+"""What differs while the leader executes commands, and the log has no catalog yet (docs/design/schemas.md).
+
+That is so under rules 7, and under later ones until the leader has copied its rows into the log. The objects then hold the
+state, so a node cannot keep what its release lacks.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from typing import Any, Final
+
+from msgspec.structs import replace
+
+from ...errors import ConfigurationError
+from ...raft.core.version_numbers import includes
+from ...raft.schema.fitting import Fitting, Unfit, without_removed
+from ...raft.schema.schema import Schema
+from ..declaring.events import event_log_at, event_schema
+from ..declaring.metadata import lifetime_of
+from ..program.program import Program
+from ..store.changes import Agreed, Change, EventEmitted, Name
+from ..store.database import Version
+from ..values.attributes import state_of
+from .agreement import Agreement, schemas_of
+
+
+class AgreementBeforeCatalog(Agreement):
+    """No catalog records new names and versions, so this class does. It takes all types of a version when that is in force."""
+
+    def __init__(
+        self,
+        program: Program,
+        version: int,
+        do_members_agree: Callable[[], bool | None],
+        rows: Version,
+        first: Sequence[Change],
+    ) -> None:
+        super().__init__(program, version, do_members_agree, rows, first)
+        self._in_force: Final = list(names_in_force(program, version))
+        self._adopt_version()
+        for name in self._declared:
+            agreed = self._agreed.get(name)
+            # A dictionary has become a table, or the reverse. This waits for no member, because each node can convert.
+            if agreed is not None and agreed.is_table != self._is_table(name):
+                self._record(name, replace(agreed, is_table=not agreed.is_table))
+
+    def _declared_types(self, program: Program) -> dict[Name, Schema]:
+        return dict(schemas_of(program, has_catalog=False))
+
+    def _text_decoders(self, program: Program) -> dict[Name, Callable[[bytes], Any]]:
+        """Events keep the encoding of their stream."""
+        return {}
+
+    def _hidden_classes(self) -> dict[Name, set[str]]:
+        """No field is kept for another release. A change of a row that has one is refused instead."""
+        return {}
+
+    def note_due_types(self) -> None:
+        self._adopt_version()
+        super().note_due_types()
+
+    def _adopt_shared_type(self, name: Name) -> bool:
+        return self._adopt_version() or super()._adopt_shared_type(name)
+
+    def _may_widen(self, name: Name) -> bool:
+        """Any type that all members have may replace the agreed one, and a new name may get its first one."""
+        return True
+
+    def _adopt_version(self) -> bool:
+        """Take the types of this program, if the version in force has none yet and all members have them."""
+        is_due = bool(self._in_force) and has_no_types(self._version, self._agreed)
+        if not (is_due and do_enough_agree(self._agreed, self.do_members_agree)):
+            return False
+        for name in self._in_force:
+            self._adopt(name)
+        return True
+
+
+def names_in_force(program: Program, version: int) -> Iterator[Name]:
+    """The stored names of the objects that this version has."""
+    for name, _ in schemas_of(program, has_catalog=False):
+        if includes(version, lifetime_of(program.objects[name[0]]).since):
+            yield name
+
+
+def has_no_types(version: int, agreed: Mapping[Name, Agreed]) -> bool:
+    """Whether all agreed types were recorded before this version of the program."""
+    return all(each.version < version for each in agreed.values())
+
+
+def do_enough_agree(agreed: Mapping[Name, Agreed], do_members_agree: Callable[[], bool | None]) -> bool:
+    """Without an earlier type, no command could run. So the first types do not wait for a member that was not seen."""
+    return bool(do_members_agree()) if agreed else do_members_agree() is not False
+
+
+class ChangesBeforeCatalog:
+    """The part of `EffectsApplier` that stops the node if it would lose a value. Its methods raise ConfigurationError."""
+
+    def __init__(self, program: Program) -> None:
+        self._program: Final = program
+        self._readers: Final[dict[Name, tuple[Schema, Fitting]]] = {}
+
+    def require_kept(self, name: Name) -> None:
+        """A node cannot keep an attribute that it lacks. That is no loss if its release declares it as removed."""
+        if name not in self._program.stores and not self._program.release.removal_of(name):
+            raise unreadable(f"a value of {'.'.join(name)}")
+
+    def emit(self, change: EventEmitted) -> None:
+        """Snapshots describe events with the type of this program. So all of one must fit that type, unlike of a row."""
+        name = change.owner, change.stream
+        replica = self._program.objects[change.owner]
+        log = event_log_at(replica, change.stream)
+        if log is None:
+            self.require_kept(name)
+            return
+        agreed = self._program.database.agreed.get(name)
+        try:
+            if agreed is not None:
+                read = self._reader(name, agreed.schema)
+                if not log.codec.types.is_plain:
+                    read(change.event)
+        except (Unfit, ValueError) as error:
+            raise unreadable(f"an event of {'.'.join(name)}") from error
+        log.add_recorded(replica, change.event, change.position)
+
+    def _reader(self, name: Name, agreed: Schema) -> Fitting:
+        """It raises Unfit for an event of the agreed type that the type of this program cannot hold."""
+        if name not in self._readers or self._readers[name][0] is not agreed:
+            owner, stream = name
+            declared = event_schema(state_of(type(self._program.objects[owner])).stored[stream].schema)
+            source = without_removed(event_schema(agreed), declared)
+            self._readers[name] = agreed, Fitting(source, declared)
+        return self._readers[name][1]
+
+
+def unreadable(what: str) -> ConfigurationError:
+    return ConfigurationError(
+        f"the log holds {what} that this program would lose: start the release that has stored it, or declare what "
+        "this one lacks with removed="
+    )

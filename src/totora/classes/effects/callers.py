@@ -1,0 +1,33 @@
+"""What the leader checks before it commits a command whose caller has another release (docs/design/calls.md)."""
+
+from __future__ import annotations
+
+from ...class_names import encoded_as
+from ...errors import InvalidRequest, VersionTooNew
+from ...raft.schema.interface import CallMatch
+from ...raft.schema.matching import Mismatch
+from ...raft.schema.models import encode
+
+
+@encoded_as("totora.machines.effects.callers:CallerRefused")
+class CallerRefused(InvalidRequest):
+    """Another release could make the same call, so its idempotency key stays unused."""
+
+
+@encoded_as("totora.machines.effects.callers:LeaderRefused")
+class LeaderRefused(VersionTooNew):
+    """The call could lose a field that the leader lacks, so a timer waits for another release."""
+
+
+def result_for(caller: CallMatch, result: object) -> bytes:
+    """A result in the form of its caller. Raises CallerRefused."""
+    try:
+        return encode(result) if caller.result is None else caller.result(encode(result))
+    except Mismatch as mismatch:
+        raise CallerRefused(
+            f"{caller.name} had no effect, because the release of its caller could not read the result: {mismatch}"
+        ) from None
+
+
+def reset_text(field: str, place: str) -> str:
+    return f"the call had no effect, because it could reset {field} in {place}: use a release that has this field"

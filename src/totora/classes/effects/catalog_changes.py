@@ -1,0 +1,437 @@
+"""`CatalogChanges`: the changes by which a leader brings the catalog, the stored names and their types up to its release.
+
+They follow from the applied state, so all commands of the log must be applied. The release must be able to use that state.
+"""
+
+from __future__ import annotations
+
+import enum
+from collections.abc import Callable, Container, Iterator
+from typing import Final, NamedTuple, assert_never
+
+from msgspec.structs import replace
+
+from ...errors import VersionTooNew
+from ...raft.core.version_numbers import program_of
+from ...raft.schema.additions import Additions, addable_objects, has_other_classes, with_added_fields
+from ...raft.schema.catalog import VALUES, Catalog
+from ...raft.schema.compatibility import SchemaComparison, Use
+from ...raft.schema.migration_history import MigrationHistory
+from ...raft.schema.schema import Schema
+from ..declaring.finished import call_hook
+from ..declaring.metadata import lifetime_of
+from ..declaring.tables.store import Store
+from ..declaring.transaction_calls import atomic_transaction
+from ..program.edits.judging import can_use
+from ..program.edits.release_diff import lacked_names
+from ..program.program import Program
+from ..schema.reading import with_first_defaults
+from ..store.changes import (
+    Agreed,
+    CatalogAgreed,
+    Change,
+    CopyBegun,
+    FieldsRemoved,
+    Name,
+    NameRemoved,
+    NumbersSkipped,
+    RowsWritten,
+    TableCleared,
+    TypeAgreed,
+    ValueStored,
+)
+from ..store.equal_rows import ALL, Extents
+from ..store.parts import EncodedParts, StreamParts, head_of
+from ..transactions.running import HERE
+from .agreement import adopted, schemas_of
+from .leader_state import LeaderState
+
+READERS_MAX: Final = 8
+"""See `Agreed.readers`. The latest ones are kept."""
+
+LEADERS_MAX: Final = 64
+"""The same for `Catalog.leaders`."""
+
+
+class _Update(enum.Enum):
+    """A reason to record the agreed type of a name."""
+
+    NEW_VERSION = enum.auto()
+    """The version of this release has come into force. Its type replaces the agreed one, and becomes required."""
+    NEW_NAME = enum.auto()
+    WIDER_TYPE = enum.auto()
+    """A put has needed a value that only the type of this release allows."""
+    NEW_FIELDS = enum.auto()
+    STORAGE = enum.auto()
+    """The type stays, but this leader may store it in another way (`CatalogChanges._for_leader`)."""
+
+
+class _TypeUpdate(NamedTuple):
+    """before: None: the name is new. now: without the way in which this leader stores it."""
+
+    name: Name
+    reason: _Update
+    before: Agreed | None
+    now: Agreed
+
+    @property
+    def changes_catalog(self) -> bool:
+        if self.reason is _Update.NEW_FIELDS and self.before is not None:
+            # The catalog must keep the values' type of each leader. For attributes, `Agreed.readers` suffices.
+            is_values = self.name[1] == VALUES
+            return self.before != (self.now if is_values else replace(self.now, readers=self.before.readers))
+        return self.reason in (_Update.NEW_VERSION, _Update.NEW_NAME)
+
+
+class CatalogChanges:
+    """version: the one in force. leader: the digest of this release for `Catalog.leaders`; 0: it is recorded later."""
+
+    def __init__(self, program: Program, version: int, leader: int = 0) -> None:
+        self._leader: Final = leader
+        self._program: Final = program
+        self._database: Final = program.database
+        self._places: Final = program.release.places
+        self._version: Final = program_of(version) or 1
+        self._release: Final = program.release.catalog_at(self._version)
+        self._present: Final = self._release.objects
+        self._own: Final = {
+            name: schema for name, schema in schemas_of(program, has_catalog=True) if name[0] in self._present
+        }
+
+    def begin_copy(self) -> Iterator[Change]:
+        """The first step to a catalog. All members must have this release."""
+        yield from (NameRemoved(*name) for name in self._database.agreed if name not in self._own)
+        for name in self._own:
+            yield TypeAgreed(
+                *name, self._for_leader(name, self._adopted(name, is_required=True), may_split=True)
+            )
+        yield CopyBegun()
+
+    def uncopied(self, extents: Extents) -> dict[Name, Store]:
+        """The attributes that still need row ranges."""
+        stores = self._program.stores.items()
+        return {name: each for name, each in stores if name in self._own and extents.get(name) != ALL}
+
+    def end_copy(self, next_number: int) -> Iterator[Change]:
+        """The last step, which follows the last row range. next_number: see `Group`."""
+        yield CatalogAgreed(self._catalog().encode())
+        for name, place in self._places.items():
+            if name in self._own and place.log is not None:
+                yield self._value(name)
+            if name in self._own and place.attribute.schema.removals:
+                yield FieldsRemoved(*name)
+        yield from (NumbersSkipped(owner, next_number) for owner in sorted(self._present) if next_number)
+
+    def due(self, *, have_types: bool, have_tables: bool, is_outnumbered: bool = False) -> Iterator[Change]:
+        """All changes after the copy.
+
+        have_types, have_tables: all members have those of this release, and their version is in force.
+        is_outnumbered: no majority is known to stay usable. Any addition could exclude a release that the log does not know.
+        """
+        catalog = self._database.catalog
+        assert catalog is not None, "the copy has ended"
+        allowed = self._allowed_updates(catalog, have_types=have_types, is_outnumbered=is_outnumbered)
+        updates = list(self._type_updates(allowed))
+        if _Update.NEW_VERSION in allowed:
+            yield from self._removals(catalog)
+        for update in updates:
+            yield from self._changes_of(update, may_split=have_tables)
+        if _Update.NEW_VERSION in allowed:
+            yield CatalogAgreed(self._catalog().encode())
+        elif _Update.NEW_NAME in allowed and self._extends(catalog, updates, have_types=have_types):
+            # Without marks no release returns, so none needs to know which parts it may lack.
+            required = (catalog.required or catalog) if self._release.needs_marks else None
+            yield CatalogAgreed(replace(self._catalog(), required=required).encode())
+        elif self._is_in_force(catalog) and not is_outnumbered and (led := self._as_led(catalog)) != catalog:
+            yield CatalogAgreed(led.encode())
+
+    # -- what the members allow
+
+    def _allowed_updates(self, catalog: Catalog, *, have_types: bool, is_outnumbered: bool) -> set[_Update]:
+        allowed = {_Update.STORAGE}
+        if have_types:
+            allowed.add(_Update.WIDER_TYPE)
+        if have_types and catalog.version < self._version:
+            allowed.add(_Update.NEW_VERSION)
+        # What a node may lack does not wait for the members. It is declared all at once, so the releases form a chain.
+        if self._may_add(catalog) and not is_outnumbered:
+            allowed |= {_Update.NEW_NAME, _Update.NEW_FIELDS}
+        return allowed
+
+    # -- what this release would change
+
+    def _type_updates(self, allowed: set[_Update]) -> Iterator[_TypeUpdate]:
+        for name in self._own:
+            reason = next((each for each in self._possible_updates(name) if each in allowed), None)
+            if reason is not None and (now := self._updated(name, reason)) is not None:
+                yield _TypeUpdate(name, reason, self._database.agreed.get(name), now)
+
+    def _possible_updates(self, name: Name) -> Iterator[_Update]:
+        """The first one that is allowed applies."""
+        is_new = name not in self._database.agreed
+        # A release that lacks a field could not tell the members of a set apart.
+        is_set = any(each.is_set for each in self._present[name[0]].values)
+        yield _Update.NEW_VERSION
+        if is_new:
+            yield _Update.NEW_NAME
+        if name in self._program.too_narrow:
+            yield _Update.WIDER_TYPE
+        if not is_new and not is_set:
+            yield _Update.NEW_FIELDS
+            yield _Update.STORAGE
+
+    def _updated(self, name: Name, reason: _Update) -> Agreed | None:
+        match reason:
+            case _Update.NEW_VERSION:
+                return self._adopted(name, is_required=True)
+            case _Update.NEW_NAME:
+                return self._adopted(name, is_required=False)
+            case _Update.WIDER_TYPE:
+                return self.widened(name)
+            case _Update.NEW_FIELDS:
+                return _with_additions(name, self._database.agreed[name], self._own[name], self._version)
+            case _Update.STORAGE:
+                return self._database.agreed[name]
+            case _:
+                assert_never(reason)
+
+    def _extends(self, catalog: Catalog, updates: list[_TypeUpdate], *, have_types: bool) -> bool:
+        """Whether the catalog of this release must replace another one of its version."""
+        if any(update.changes_catalog for update in updates) or self._has_new_names(catalog):
+            return True
+        # Any other difference, such as a wider type, waits until all members have it.
+        return have_types and _outline(self._catalog()) != _outline(catalog)
+
+    def _has_new_names(self, catalog: Catalog) -> bool:
+        return bool(Additions(self._release, catalog, self._version).names)
+
+    # -- the changes for the log
+
+    def _removals(self, catalog: Catalog) -> Iterator[Change]:
+        for name in self._database.agreed:
+            if name not in self._own and self._is_removed(name, catalog):
+                yield NameRemoved(*name)
+
+    def _changes_of(self, update: _TypeUpdate, *, may_split: bool) -> Iterator[Change]:
+        name, reason, before, _ = update
+        now = self._for_leader(name, update.now, may_split=may_split)
+        if now == before:
+            return
+        yield TypeAgreed(*name, now)
+        if name not in self._places:
+            return  # No change rewrites the values of a ready-made object.
+        if before is None:
+            yield self._value(name)
+        elif reason is _Update.NEW_VERSION and _drops_fields(before, self._own[name]):
+            yield FieldsRemoved(*name)
+
+    def widened(self, name: Name) -> Agreed | None:
+        """The agreed type for a value that needs this release, once all members have it. None: it must stay as it is."""
+        catalog = self._database.catalog
+        if catalog is None or name not in self._own or self._version < self._release.version:
+            return None
+        # Within a version, the type must keep the fields that another release has added.
+        if catalog.version >= self._version and not self.knows_all:
+            return None
+        return self._adopted(name, is_required=False)
+
+    def _is_in_force(self, catalog: Catalog) -> bool:
+        return catalog.version == self._version >= self._release.version
+
+    def _may_add(self, catalog: Catalog) -> bool:
+        return self._is_in_force(catalog) and self.knows_all
+
+    def _as_led(self, catalog: Catalog) -> Catalog:
+        """The catalog with this leader, and with a history of migrations if release 0.6.0 has written it."""
+        led = replace(catalog, leaders=self._leaders())
+        # A release that lacks an object does not know which migrations that object has had.
+        if catalog.history is None and self.knows_all:
+            return replace(led, history=self._history())
+        return led
+
+    def _history(self) -> MigrationHistory:
+        former = self._database.catalog or Catalog()
+        return self._release.history_after(former.history, former.version)
+
+    def _leaders(self) -> tuple[int, ...]:
+        catalog = self._database.catalog
+        former = catalog.leaders if catalog and catalog.version == self._version else ()
+        return former if self._leader in (0, *former) else (*former, self._leader)[-LEADERS_MAX:]
+
+    @property
+    def adds_names(self) -> bool:
+        """Whether `due` has a catalog with new names, whatever the other members have."""
+        catalog = self._database.catalog or Catalog()
+        return self._may_add(catalog) and self._has_new_names(catalog)
+
+    @property
+    def knows_all(self) -> bool:
+        """Whether this release has all stored names and fields, so that its objects could hold the state."""
+        return not lacked_names(
+            self._database.catalog or Catalog(), self._database.agreed, self._program.release
+        )
+
+    def _is_removed(self, name: Name, catalog: Catalog) -> bool:
+        release = self._program.release
+        if 0 < release.removal_of(name) <= self._version:
+            return True
+        if name[0] in release.objects:
+            return name[0] not in self._present
+        # A `Baseline` may have deleted the object together with the mark of its removal.
+        return catalog.version < release.catalog.baseline
+
+    def _adopted(self, name: Name, *, is_required: bool) -> Agreed:
+        place = self._places.get(name)
+        is_table = place is not None and place.is_table
+        own = Agreed(
+            self._own[name], self._version, name in self._program.stores, is_table, is_split=is_table
+        )
+        agreed = adopted(own, self._database.agreed.get(name))
+        return replace(agreed, required=agreed.schema, history=0, readers=()) if is_required else agreed
+
+    def _for_leader(self, name: Name, agreed: Agreed, *, may_split: bool) -> Agreed:
+        """What each leader records before it writes. None of it keeps the previous release from returning."""
+        if (place := self._places.get(name)) is None:
+            return agreed
+        # While rows lack indexed fields, the next leader must read them too, so no code counts as known.
+        has_unindexed_rows = place.store is not None and bool(place.store.unindexed)
+        return replace(
+            agreed,
+            is_table=place.is_table,
+            is_split=place.is_table and (agreed.is_split or may_split),
+            history=max(agreed.history, place.log.limit if place.log else 0),
+            code=0 if has_unindexed_rows else self._program.usability.code_of(name),
+        )
+
+    def _value(self, name: Name) -> ValueStored:
+        place = self._places[name]
+        start = len(head_of(*name))
+        encoded = (
+            EncodedParts(name, self._program.stores[name].settled(), is_table=place.is_table)
+            if place.log is None
+            else StreamParts(name, place.log.stream(place.replica))
+        )
+        return ValueStored(*name, [part[start:] for part, _ in encoded.parts()])
+
+    def _catalog(self) -> Catalog:
+        own = self._release
+        former = self._database.catalog or Catalog()
+        objects = {
+            name: replace(each, values=each.after(former.objects.get(name, each)).values)
+            for name, each in own.objects.items()
+        }
+        names = sorted(addable_objects(own) & objects.keys())
+        first = {name: self._first_version(name) for name in names if not objects[name].is_transactional}
+        return replace(
+            own,
+            objects=objects,
+            version=self._version,
+            withdrawn=self._program.release.removals(),
+            leaders=self._leaders(),
+            first_versions=first,
+            history=self._history(),
+        )
+
+    def _first_version(self, name: str) -> int:
+        """Before the first catalog, only its mark kept entries from using an object."""
+        if (catalog := self._database.catalog) is None:
+            return program_of(lifetime_of(self._program.objects[name]).since) or 1
+        return catalog.first_versions.get(name, self._version)
+
+
+def _drops_fields(before: Agreed, now: Schema) -> bool:
+    """Whether stored rows may have fields that this type lacks."""
+    return any(SchemaComparison(each, now, Use.STATE).dropped for each in (before.schema, *before.earlier))
+
+
+def _with_additions(name: Name, agreed: Agreed, own: Schema, version: int) -> Agreed:
+    """Each type of a leader that can use the data still can afterwards. Otherwise the fields wait for all members."""
+    if own == agreed.schema:
+        return agreed
+    extended = with_first_defaults(own, agreed.schema, agreed.common)
+    readers = dict.fromkeys((*agreed.readers, agreed.schema, own))
+    in_use = [each for each in (*readers, agreed.required) if each is not None]
+
+    def usable_with(schema: Schema, candidates: list[Schema]) -> list[Schema]:
+        return [each for each in candidates if can_use(name, replace(agreed, schema=schema), each, version)]
+
+    def grown(former: Schema) -> Schema:
+        merged = with_added_fields(former, extended)
+        if merged == former:
+            return former
+        usable = usable_with(former, in_use)
+        # If the encodings are equal, the leader's type is preferred, because its writes then need no check.
+        for schema in (extended, merged) if merged.digest == extended.digest else (merged,):
+            if usable_with(schema, usable) == usable:
+                return schema
+        return former
+
+    now = replace(agreed, schema=grown(agreed.schema), common=agreed.common and grown(agreed.common))
+    if not has_other_classes(agreed.schema, own):
+        return now
+    others = tuple(each for each in readers if each not in (now.schema, now.required))
+    return replace(now, readers=others[-READERS_MAX:])
+
+
+def _outline(catalog: Catalog) -> object:
+    """What equal releases have in common. A process may compute its defaults."""
+    schemas = {
+        name: (
+            {stored: schema.digest for stored, schema in each.attributes.items()},
+            {one.schema.digest for one in each.values},
+        )
+        for name, each in catalog.objects.items()
+    }
+    return catalog.version, schemas, {name: each.schema.digest for name, each in catalog.commands.items()}
+
+
+def unskipped(program: Program, next_number: int) -> list[Name]:
+    """The attributes of this release that have yet to learn of the last restore from a backup."""
+    database = program.database
+    return [
+        name
+        for name in (program.stores if database.catalog else ())
+        if name in database.agreed
+        and all(database.skipped.get(each, 0) < next_number for each in (name[0], ".".join(name)))
+    ]
+
+
+def skip_numbers(state: LeaderState, next_number: int, on_error: Callable[[Exception], None]) -> None:
+    """Run their hooks like commands. Call it within a new `CurrentCall`. One that needs another release stays due.
+
+    The attributes that this release lacks stay due too. The hook of a later one then changes only those, because it could set
+    the others back.
+    """
+    HERE.call.rows = state.rows
+    HERE.call.new_command = state.new_transaction
+    due = unskipped(state.program, next_number)
+    for owner in sorted({name[0] for name in due}):
+        _skip_numbers_of(owner, due, state, next_number, on_error)
+
+
+def _skip_numbers_of(
+    owner: str, due: list[Name], state: LeaderState, next_number: int, on_error: Callable[[Exception], None]
+) -> None:
+    program = state.program
+    stored = {name for name, each in program.database.agreed.items() if name[0] == owner and each.has_rows}
+    done = {name: each.table for name, each in program.stores.items() if name in stored and name not in due}
+    rows_before = {table: state.rows[table].copy() for table in done.values()}
+    start = len(state.changes)
+    replica = program.objects[owner]
+    try:
+        atomic_transaction(replica).run(call_hook, (replica, "skip_numbers", next_number))
+    except VersionTooNew as error:
+        on_error(error)
+        return
+    except Exception as error:
+        on_error(error)
+    # The hook must not change the attributes that an earlier run has dealt with.
+    state.rows.update(rows_before)
+    state.changes[start:] = [each for each in state.changes[start:] if not _writes_to(done, each)]
+    has_all_attributes = stored <= program.stores.keys()
+    names = [owner] if has_all_attributes else [".".join(name) for name in due if name in stored]
+    state.changes += (NumbersSkipped(name, next_number) for name in names)
+
+
+def _writes_to(names: Container[Name], change: Change) -> bool:
+    return isinstance(change, RowsWritten | TableCleared) and (change.owner, change.attribute) in names

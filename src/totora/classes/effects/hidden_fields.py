@@ -1,0 +1,321 @@
+"""`HiddenFields`: keeps the values of fields that the leader or the caller of a command lacks (docs/design/calls.md).
+
+They stay with the record that was read, wherever it is stored. A new record under an existing key or attribute takes those
+of the one that it replaces. A deletion removes them. If the command has read or overwritten their row, and creates a record of
+that class, it may have made a copy without them, which is reported. So is a deleted record in a timer.
+
+A caller that has such a field sends its default, or the leader would not understand the call. Its record has that default
+wherever it is stored. A copy of it, or a timer, may have lost the default, which is reported too.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Container, Iterator
+from functools import cached_property
+from itertools import takewhile
+from typing import Any, Final
+
+from msgspec.structs import replace
+
+from ...raft.schema.fitting import Fitting, Unfit
+from ...raft.schema.matching import Mismatch, Purpose, matching_of
+from ...raft.schema.models import encode
+from ...raft.schema.schema import Record, Schema
+from ..declaring.metadata import name_of_call
+from ..store.changes import EventEmitted, JobAdded, TimerRepeats, TimerSet, TimerTyped
+from ..store.database import Version
+from ..transactions.draft import Draft, Encoded, RowStore
+from ..values.parts import Part, Parts
+from ..values.written.check import Checks, failure_of
+from .agreement import is_only_read
+from .callers import CallerRefused, LeaderRefused, reset_text
+
+
+class TracedDraft(Draft):
+    """Notes each record when it is decoded, before the command can move it.
+
+    replaced: for an assigned key, the last value under it that was read from any row.
+    """
+
+    def __init__(self, fields: HiddenFields, store: RowStore, *more: Any) -> None:
+        super().__init__(store, *more)
+        self._fields: Final = fields
+        self.replaced: Final[dict[Any, Part]] = {}
+
+    def put(self, key: Any, value: Any) -> None:
+        if (part := self._fields.read.get(id(self.values.get(key)))) is not None:
+            self.replaced[key] = part
+        super().put(key, value)
+
+    def add(self, key: Any, value: Any) -> None:
+        self.replaced.pop(key, None)
+        super().add(key, value)
+
+    def get(self, key: Any) -> Any:
+        if key not in self.values and self.has(key) and (row := self.rows.get(key)):
+            self.values[key] = self._fields.decode(self.store, key, row)
+            if self.observer is not None:
+                self.observer.touched.append(key)
+        return super().get(key)
+
+
+class HiddenFields:
+    """The records of one transaction. before: the rows with which it begins. classes: the names of all classes in rows.
+
+    dropped: the fields that the caller's records have and the leader lacks, each with the name of its class.
+    arguments: the parts of its call. messages: its events and jobs. timers: the calls of its timers.
+    """
+
+    def __init__(
+        self,
+        parts_of: Callable[[RowStore], Parts],
+        before: Version,
+        classes: Container[str],
+        dropped: Collection[tuple[str, str]],
+    ) -> None:
+        self._parts_of: Final = parts_of
+        self._before: Final = before
+        self._classes: Final = classes
+        self._dropped: Final = dropped
+        self.arguments: Final[list[Part]] = []
+        self.messages: Final[list[tuple[EventEmitted | JobAdded, Part]]] = []
+        self.timers: Final[list[tuple[TimerSet | TimerRepeats, Part]]] = []
+        self.possible_copies: Final[set[str]] = set()
+        """The fields whose values a copy may have lost, such as "Ping.body". `complete` finds them."""
+        self._rows: Final[dict[tuple[RowStore, Any], Part]] = {}
+        """Those that the command has read or overwritten. Its caller may have read the latter with a query."""
+        self.read: Final[dict[int, Part]] = {}
+        """By the `id` of the object, which the part keeps alive."""
+        self._given: Final[set[tuple[str, str, bytes]]] = set()
+        """What decoding has put into the lacked fields of the arguments. It counts as a default."""
+        self._stored: Final[set[Part]] = set()
+        """The records that were read, or are inside a kept value, and are stored again."""
+        self._updated: Final[dict[Part, Part]] = {}
+        """The new record for each one that it replaces."""
+        self._reset: Final[dict[Part, set[str]]] = {}
+        """Among the same replaced records, the fields whose values an argument has reset."""
+        self._inside_arguments: Final[set[Part]] = set()
+        self._in_rows: Final[dict[int, Part]] = {}
+        """The new records of `_updated` by their `id`, so that messages get the values of their rows."""
+        self._written: Final[set[int]] = set()
+        """The `id` of each record in a written row."""
+        self._created: Final[dict[str, set[str]]] = {}
+        """The classes of the new records, each with the lacked fields that the command has set in all of them."""
+
+    def new_draft(self, store: RowStore, *more: Any) -> Draft:
+        return TracedDraft(self, store, *more) if self._parts_of(store).is_needed else Draft(store, *more)
+
+    def decode(self, store: RowStore, key: Any, row: bytes) -> Any:
+        value, data = store.codec.decode(row), store.codec.prepared(row)
+        part = self._rows[store, key] = self._parts_of(store).of(data, value, watches=True)
+        self.read.update(
+            (id(each.value), each) for each in part if not (each.value is None or each.is_shared)
+        )
+        return part.value
+
+    def complete(self, encoded: list[tuple[Draft, Encoded]]) -> None:
+        """Add the values to the rows, events and jobs. Raises LeaderRefused or CallerRefused."""
+        self._given.update((each.label, *item) for each in self.arguments for item in each.used.items())
+        encoded = [each for each in encoded if self._parts_of(each[0].store).is_needed]
+        for draft, rows in encoded:
+            removed = set(draft.removed)
+            rows[:] = [
+                (key, self._row(draft, key, row, draft.is_cleared or key in removed)) for key, row in rows
+            ]
+        # A message does not count as keeping a record, because a row may still have got a copy in its place.
+        kept = self._stored | self._updated.keys()
+        self._in_rows.update((id(each.value), each) for each in self._updated.values() if not each.is_shared)
+        for change, part in self.messages:
+            if isinstance(change, JobAdded):
+                change.value = self._completed(part, None, change.queue)
+            else:
+                change.event = self._completed(part, None, change.stream)
+        gone = {part for part in self._read_and_changed(encoded) if part not in kept}
+        for _, call in self.timers:
+            for part in call:
+                self._note_in_timer(part, gone)
+        for part in gone:
+            self.possible_copies.update(map(part.name_of, self._missing_in_new_records(part)))
+        for part in self._reset.keys() - self._stored:
+            missing = self._reset[part] & self._missing_in_new_records(part)
+            self.possible_copies.update(map(part.name_of, missing))
+
+    def _note_in_timer(self, part: Part, gone: Container[Part]) -> None:
+        """A timer cannot hold the fields that the leader lacks. gone: the records that no row has any more."""
+        if (source := self.read.get(id(part.value))) is None:
+            self._note_created(part)
+            # The timer forgets these defaults, so a row that gets this record keeps its value.
+            sent = self._sent_defaults(part.label) if part.label in self._classes else ()
+            self.possible_copies.update(f"{part.label}.{name}" for name in sent)
+            return
+        lost = source.hidden & source.used.keys()
+        if source in gone:
+            self.possible_copies.update(map(source.name_of, lost))
+        elif needed := lost - source.removed:
+            raise _refusal(source, min(needed), "a timer")
+
+    def _missing_in_new_records(self, part: Part) -> set[str]:
+        """The lacked fields that have a value in this record, and none in a new record of its class."""
+        if part.label not in self._created:
+            return set()
+        return part.used.keys() - self._created[part.label]
+
+    def _read_and_changed(self, encoded: list[tuple[Draft, Encoded]]) -> Iterator[Part]:
+        """The parts of the rows that the command has overwritten, or has read and deleted."""
+        for draft, rows in encoded:
+            changed = {*draft.removed, *(key for key, _ in rows)}
+            for (store, key), row in self._rows.items():
+                if store is draft.store and (draft.is_cleared or key in changed):
+                    yield from row
+
+    def require_complete_jobs(self) -> None:
+        """A worker takes each default in a job for a value, and may save it. Raises LeaderRefused or CallerRefused."""
+        for change, job in self.messages:
+            for part, name in self._unknown(job):
+                if (
+                    isinstance(change, JobAdded)
+                    and part.label in self._passed_classes
+                    and id(part.value) not in self._written
+                ):
+                    raise _refusal(part, name, f"a job of {change.queue}")
+
+    def partial_timers(self) -> Iterator[TimerTyped]:
+        """Remove the fields that the caller lacks from timers, which then run like its own calls. Raises CallerRefused."""
+        for change, call in self.timers:
+            if unknown := list(self._unknown(call)):
+                own, fields = call.parts.stored, {(part.label, name) for part, name in unknown}
+                partial = encode(Schema(own.kind, tuple(_without(each, fields) for each in own.records)))
+                try:
+                    change.call = matching_of(encode(own), partial, Purpose.STORED)(change.call)
+                except Mismatch:
+                    raise _refusal(*unknown[0], "a timer") from None
+                yield TimerTyped(change.id, name_of_call(change.call), partial, is_partial=True)
+
+    def _unknown(self, message: Part) -> Iterator[tuple[Part, str]]:
+        """The fields of its new records that nobody has set, though a row may have a value for them.
+
+        A removed field does not count, because the release that declares its removal makes such messages for good.
+        """
+        for part in message:
+            if part.label in self._classes and id(part.value) not in self.read:
+                unset = part.lacked.keys() - part.removed - self._set_in(part)
+                yield from ((part, name) for name in sorted(unset))
+
+    def _former(self, store: RowStore, key: Any) -> Part | None:
+        if (store, key) not in self._rows and (row := self._before[store.table].get(key)):
+            self._rows[store, key] = self._parts_of(store).of(store.codec.prepared(row))
+        return self._rows.get((store, key))
+
+    def _row(self, draft: Draft, key: Any, row: bytes, is_deleted: bool) -> bytes:
+        store = draft.store
+        former = None if is_deleted else self._former(store, key)
+        part = self._parts_of(store).of(row, draft.written.get(key))
+        self._written.update(id(each.value) for each in part if each.value is not None)
+        replaced = draft.replaced.get(key, former) if isinstance(draft, TracedDraft) else former
+        completed, old = (
+            self._completed(part, replaced, store.name_of(key)),
+            self._before[store.table].get(key),
+        )
+        has_same_values = former is not None and [each.used for each in part] == [
+            each.used for each in former
+        ]
+        if old and has_same_values and is_only_read(draft, old, completed):
+            return old
+        if completed == row:
+            return row
+        # The code of a record has not seen the values that only the caller lacks.
+        checked: list[bytes] = []
+        if error := failure_of(
+            lambda: checked.append(store.encode(key, store.codec.decode(completed), Checks.AS_WRITTEN))
+        ):
+            raise CallerRefused(
+                f"{store.name_of(key)} is invalid with the fields that the caller lacks: {error}"
+            )
+        return completed if any(each.hidden for each in part) else checked[0]
+
+    def _completed(self, part: Part, former: Part | None, place: str) -> bytes:
+        """former: what was under its key or attribute."""
+        if (source := self.read.get(id(part.value))) is not None:
+            self._stored.add(source)
+            names = source.hidden
+        else:
+            names = part.lacked.keys() - self._note_created(part)
+            source = self._in_rows.get(id(part.value))
+            if former is not None and not former.is_deleted and former.label == part.label:
+                source, self._updated[former] = former, part
+                self._note_update(part, former)
+        if self._is_argument(part):
+            self._inside_arguments.update(part.inner.values())
+        changed: dict[Any, bytes] = {}
+        for slot, inner in part.inner.items():
+            former = None if source is None or type(slot) is int else source.inner.get(slot)
+            changed[slot] = self._completed(inner, former, place)
+        if source is not None:
+            for name in sorted(names & source.used.keys()):
+                changed[name] = part.used[name] = _moved(source, part, name, place)
+                self._stored.update(source.inner.get(name, ()))
+        return part.with_items(changed)
+
+    def _note_update(self, part: Part, former: Part) -> None:
+        """A new record replaces one that may have a value where the caller has sent the default."""
+        names = self._sent_defaults(part.label) & former.used.keys()
+        if self._is_argument(part):
+            self._reset[former] = names
+        else:  # It keeps the value, but may be a copy of the argument.
+            self.possible_copies.update(map(former.name_of, names))
+
+    def _sent_defaults(self, label: str) -> set[str]:
+        """The fields of this class that the leader lacks, and that the caller has sent."""
+        if label not in self._passed_classes:
+            return set()
+        return {name for owner, name in self._dropped if owner == label}
+
+    def _is_argument(self, part: Part) -> bool:
+        if part.is_shared and part not in self._inside_arguments:  # New records have the same object.
+            return False
+        return part.value is not None and id(part.value) in self._argument_ids
+
+    @cached_property
+    def _passed_classes(self) -> set[str]:
+        return {each.label for each in self.arguments}
+
+    @cached_property
+    def _argument_ids(self) -> set[int]:
+        return {id(each.value) for each in self.arguments}
+
+    def _set_in(self, part: Part) -> set[str]:
+        """The lacked fields that the command has set."""
+        return {name for name, value in part.used.items() if (part.label, name, value) not in self._given}
+
+    def _note_created(self, part: Part) -> set[str]:
+        """Returns the lacked fields that the command or its caller has set."""
+        names = self._set_in(part)
+        if self._is_argument(part):
+            names |= self._sent_defaults(part.label)
+        if part.label:
+            self._created[part.label] = self._created.get(part.label, names) & names
+        return names
+
+
+def _without(record: Record, fields: set[tuple[str, str]]) -> Record:
+    """No positional field moves."""
+    select = takewhile if record.in_order else filter
+    return replace(
+        record, fields=tuple(select(lambda each: (record.label, each.name) not in fields, record.fields))
+    )
+
+
+def _moved(source: Part, target: Part, name: str, place: str) -> bytes:
+    """The value of a field for another record, whose stored type may be an earlier one."""
+    if source.record is target.record or name not in source.hidden:
+        return source.used[name]
+    try:
+        kinds = source.lacked[name].kind, target.lacked[name].kind
+        return Fitting(source.parts.stored, target.parts.stored).convert(*kinds, source.used[name])
+    except (KeyError, Unfit):
+        raise _refusal(source, name, place) from None
+
+
+def _refusal(part: Part, name: str, place: str) -> Exception:
+    text = reset_text(f"`{part.name_of(name)}`", place)
+    return LeaderRefused(0, text) if name in part.hidden else CallerRefused(text)

@@ -1,0 +1,342 @@
+"""`LeaderState`: the state after all commands that this leader has executed, including those that are not applied yet.
+
+It never changes the applied state. So queries and snapshots know nothing of it, and it can be dropped at any time.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import cached_property
+from types import SimpleNamespace
+from typing import Any, Final
+
+import msgspec
+
+from ...errors import EntryTooLarge
+from ...raft.schema.catalog import VALUES
+from ...raft.schema.interface import CallMatch
+from ..declaring.events import COUNTERS as EVENT_COUNTERS
+from ..declaring.events import event_logs_of
+from ..declaring.metadata import name_of_call
+from ..declaring.timers import COUNTERS as TIMER_COUNTERS
+from ..program.program import Program
+from ..ready_made.queues import Queue
+from ..store.changes import (
+    Change,
+    EventEmitted,
+    JobAdded,
+    Name,
+    RowsWritten,
+    TableCleared,
+    TimerRepeats,
+    TimerSet,
+    TimerTyped,
+    TypeAgreed,
+    UnchangedKeys,
+)
+from ..store.containers.rows import CHUNK_MAX
+from ..store.effects import Effects, checked_item
+from ..transactions.draft import Draft, Encoded, RowStore
+from ..transactions.group import Owner
+from ..transactions.indexes.unique import require_unique
+from ..transactions.transaction import Transaction
+from ..values.parts import Parts
+from .agreement import Agreement
+from .agreement_choice import new_agreement
+from .callers import result_for
+from .hidden_fields import HiddenFields
+from .leader_timers import LeaderTimers
+from .unchanged_keys import unchanged_keys
+
+EFFECTS_BYTES_MAX: Final = 1 << 30
+"""The limit for the effects of one request. Every node keeps them in memory until they are complete."""
+
+_ENCODE: Final = msgspec.msgpack.Encoder().encode
+
+
+class LeaderState:
+    """Create it when all earlier commands are applied. One thread at a time may then use it, while the node applies more.
+
+    That is safe, because it has its own copy of all that later entries change, or notes each such change before it is applied.
+
+    rules: those of the entries that get its effects. They are at least `Rule.EFFECTS`.
+    rows: its own version of the database.
+    counters: the latest IDs, positions and time, by the `id` of their owner.
+    keys: the idempotency keys that were used since `settle`.
+    changes: those of the current call. command: its name. is_timer: a timer has made it.
+    unchanged: the keys that it has assigned, deleted or fetched without a change.
+    caller: how that call differs in the release that has sent it, such as the fields that it lacks; None: not at all.
+    size_bytes: of all changes so far. room_bytes: how much the current request may add.
+    is_uncertain: it has the rows of an import that the nodes may still refuse (`imports`), the failure of an interrupted
+        call, or timers that an operator has cancelled. No later call can use it.
+    is_changing: it has only a part of a transaction, which its `changes` may contain completely. An error now stops the node.
+    """
+
+    def __init__(self, program: Program, rules: int) -> None:
+        self.program: Final = program
+        self._names: Final[Mapping[RowStore, Name]] = {store: name for name, store in program.stores.items()}
+        for store in program.stores.values():
+            store.end_set_up()
+        self.rows: Final = program.database.version()
+        self.counters: Final = {
+            id(owner): SimpleNamespace(**{name: getattr(owner, name) for name in names})
+            for owner, names in _counted(program)
+        }
+        self.timers: Final = LeaderTimers(program, rules)
+        self.keys: Final[set[str]] = set()
+        self._agreement: Agreement | None = None
+        self._hidden = frozenset[tuple[str, str]]()
+        """The classes of which this program lacks stored fields, in the form of `lacked`."""
+
+        self._rules: Final = rules
+
+        self.changes: list[Change] = []
+        self.unchanged: tuple[UnchangedKeys, ...] = ()
+        self.caller: CallMatch | None = None
+        self.command = ""
+        self.is_timer = False
+        self.size_bytes = 0
+        self.room_bytes = EFFECTS_BYTES_MAX
+        self.is_uncertain = False
+        self.is_changing = False
+
+    def settle(self) -> None:
+        """All its commands are applied, so the applied state has their timers and keys."""
+        self.timers.settle()
+        self.keys.clear()
+
+    # -- for its transactions
+
+    def new_transaction(self, owner: Owner) -> Transaction:
+        is_usual = self.caller is None and not self._hidden
+        return Transaction(owner, self) if is_usual else CheckedTransaction(owner, self)
+
+    def counters_of(self, owner: object) -> object:
+        return self.counters[id(owner)]
+
+    def has_timer(self, id: int, applied: Mapping[int, bytes]) -> bool:
+        return self.timers.pending(id) is not None
+
+    def add_transaction(
+        self, changes: list[Change], encoded: list[tuple[Draft, Encoded]], staged: dict[object, Any]
+    ) -> None:
+        """`commit` a transaction, with the types of the timers that it sets."""
+        if changes:
+            changes = [*changes, *self.timers.types_for(changes)]
+        self.commit(changes, encoded, staged)
+
+    def commit(
+        self, changes: list[Change], encoded: list[tuple[Draft, Encoded]], staged: dict[Any, Any]
+    ) -> None:
+        """Check rows and other changes, and add them to this state and to `changes`.
+
+        Raises InvalidRequest, EntryTooLarge or VersionTooNew, and then changes nothing.
+        """
+        size_bytes = len(checked_item(Effects(changes))) if changes else 0
+        row_changes: list[Change] = []
+        changed: list[tuple[Draft, Encoded]] = []
+        unchanged: tuple[UnchangedKeys, ...] = ()
+        for draft, written in self._as_agreed(changes, encoded):
+            before = self.rows[draft.store.table]
+            rows = draft.changed(written, before)  # The log gets no row whose bytes stay the same.
+            if draft.missed or len(rows) < len(draft.written):
+                note = unchanged_keys(self._names[draft.store], draft, rows, self._rules)
+                if note is not None:
+                    unchanged += (note,)
+                    size_bytes += len(_ENCODE(note))
+            has_taken_copy = draft.rows is not before  # For example by `clear`.
+            has_indexes = before.derived is not None
+            if not (rows or draft.removed or has_taken_copy or has_indexes):
+                continue
+            # Only a catalog keeps the stored bytes of a row whose `__post_init__` has changed since.
+            if draft.store.codec.has_hooks and self.program.database.catalog is not None:
+                draft.require_read_as_stored(rows, before)
+            if has_indexes:
+                name = self._names[draft.store]
+                waiting = () if self._agreement is None else self._agreement.waiting_fields(name)
+                require_unique(before, draft, rows, waiting)
+            size_bytes += self._describe(draft, rows, row_changes)
+            changed.append((draft, rows))
+        if size_bytes > self.room_bytes:
+            raise EntryTooLarge(size_bytes, max(0, self.room_bytes), "what the command changes")
+
+        self.is_changing = True
+        self.size_bytes += size_bytes
+        if self._agreement is not None and self._agreement.pending:
+            self.changes += self._agreement.take_pending()  # A wider type precedes the values that need it.
+        self.changes += row_changes
+        self.unchanged = unchanged
+        self.keep(changes, changed, staged)
+        self.is_changing = False
+
+    def _as_agreed(
+        self, changes: list[Change], encoded: list[tuple[Draft, Encoded]]
+    ) -> list[tuple[Draft, Encoded]]:
+        """The rows in the form of their agreed types. Events and jobs get that form in place. Raises VersionTooNew."""
+        agreement = self._agreement
+        stored: list[tuple[Draft, Encoded]] = []
+        for draft, rows in encoded:
+            name = self._names.get(draft.store)
+            if name is not None:  # The rows of a copy of an object are not stored.
+                stored.append((draft, rows if agreement is None else agreement.rows(name, draft, rows)))
+        if agreement is not None and changes:
+            agreement.check(changes)
+        return stored
+
+    def _describe(self, draft: Draft, encoded: Sequence[tuple[Any, Any]], changes: list[Change]) -> int:
+        """Add the changes that give every node the rows of a draft. Returns their size."""
+        name = self._names[draft.store]
+        if draft.is_cleared:
+            changes.append(TableCleared(*name))
+        elif draft.removed:
+            deleted = {key: None for key in draft.removed if key not in draft.written}
+            encoded = [*deleted.items(), *encoded]
+        size_bytes = 0
+        for start in range(0, len(encoded), CHUNK_MAX):  # A node applies each part in one step.
+            keys, rows = zip(*encoded[start : start + CHUNK_MAX], strict=True)
+            encoded_keys = _ENCODE(keys)
+            encoded_rows = _ENCODE(rows)
+            changes.append(RowsWritten(*name, msgspec.Raw(encoded_keys), msgspec.Raw(encoded_rows)))
+            size_bytes += len(encoded_keys) + len(encoded_rows)
+        return size_bytes
+
+    def keep(
+        self, changes: list[Change], encoded: list[tuple[Draft, Encoded]], staged: dict[Any, Any]
+    ) -> None:
+        """Let later transactions see this one. It checks nothing."""
+        for draft, rows in encoded:
+            table = draft.store.table
+            self.rows[table] = draft.applied_to(self.rows[table], rows)
+        if changes:
+            self.timers.keep(changes)
+        if staged:
+            self.counters.update((key, value) for key, value in staged.items() if key in self.counters)
+        self.changes += changes
+
+    # -- agreed types
+
+    def check_types(
+        self, version: int, do_members_agree: Callable[[], bool | None], first: Sequence[Change] = ()
+    ) -> None:
+        """Store only values of the agreed types from now on. See `Agreement`."""
+        self._agreement = new_agreement(self.program, version, do_members_agree, self.rows, first)
+        self._hidden |= {(label, "") for labels in self._agreement.hidden.values() for label in labels}
+
+    def take_types(self) -> list[TypeAgreed]:
+        """The changes of the agreed types that are due without a command. The caller must append them."""
+        assert self._agreement is not None, "the types are checked"
+        self._agreement.note_due_types()
+        return self._agreement.take_pending()
+
+    @property
+    def is_deploying(self) -> bool:
+        """Whether a member is known to have other stored types."""
+        return self._agreement is not None and self._agreement.do_members_agree() is False
+
+    def imported(self, name: Name, values: list[bytes], *, is_set: bool) -> list[bytes]:
+        assert self._agreement is not None, "the types are checked"
+        return self._agreement.imported(name, values, is_set=is_set)
+
+    # -- fields that this program or the caller lacks
+
+    @property
+    def lacked(self) -> frozenset[tuple[str, str]]:
+        """The fields that this program or the current caller lacks, for `Parts`."""
+        return self._hidden | self.caller.lacked if self.caller else self._hidden
+
+    def hidden_fields(self) -> HiddenFields | None:
+        """For a new transaction; None: it needs none."""
+        if not self.lacked:
+            return None
+        return HiddenFields(
+            lambda store: self.parts(self._names.get(store, ("", ""))),
+            self.rows,
+            self._in_rows,
+            self.caller.dropped if self.caller else set(),
+        )
+
+    @cached_property
+    def _in_rows(self) -> set[str]:
+        """The names of the classes that rows may have."""
+        places = (each for each in self.program.release.places.values() if each.store is not None)
+        return {each.label for place in places for each in place.attribute.schema.records}
+
+    def parts(self, name: Name) -> Parts:
+        assert self._agreement is not None, "the types are checked"
+        return self._agreement.parts(name, self.lacked)
+
+
+class CheckedTransaction(Transaction):
+    """The transaction if the caller has another release, or the leader lacks stored fields.
+
+    It fails unless the caller can read its result, and it resets no field that one of them lacks.
+    """
+
+    def __init__(self, owner: Owner, state: LeaderState) -> None:
+        super().__init__(owner, state)
+        self._leader: Final = state
+        self._fields: Final = state.hidden_fields()
+        self._sent: object = None
+        if self._fields is not None:
+            self.new_draft = self._fields.new_draft
+
+    def _parts_of_call(self, name: str) -> Parts:
+        schema = self._leader.program.interface.calls[name].arguments
+        return Parts(schema, schema, self._leader.lacked)
+
+    def execute(self, function: Callable[..., Any], values: tuple[Any, ...] = ()) -> Any:
+        leader = self._leader
+        arguments = values[1:]  # The first value is the object.
+        if self._fields is not None and arguments:
+            parts = self._parts_of_call(leader.command)
+            if parts.is_needed:
+                self._fields.arguments.extend(parts.of_call(leader.command, arguments))
+        result = super().execute(function, values)
+        if leader.caller is not None and leader.caller.result is not None:
+            result_for(leader.caller, result)  # It raises CallerRefused while the call has no effect yet.
+        return result
+
+    def sends(self, value: object) -> None:
+        self._sent = value
+
+    def add(self, change: Change, effect: Any, values: tuple[Any, ...]) -> None:
+        """Take messages apart now, because the command may change their objects afterwards."""
+        super().add(change, effect, values)
+        if self._fields is None:
+            return
+        if isinstance(change, TimerSet | TimerRepeats):
+            parts = self._parts_of_call(name_of_call(change.call))
+            if parts.is_needed:
+                self._fields.timers.append((change, parts.of(change.call, self._sent)))
+        elif isinstance(change, JobAdded):
+            parts = self._leader.parts((change.queue, VALUES))
+            if parts.is_needed:
+                self._fields.messages.append((change, parts.of(change.value, self._sent)))
+        elif isinstance(change, EventEmitted):
+            parts = self._leader.parts((change.owner, change.stream))
+            if parts.is_needed:
+                self._fields.messages.append((change, parts.of(change.event, self._sent)))
+
+    def commit(self, encoded: list[tuple[Draft, Encoded]]) -> None:
+        leader = self._leader
+        partial_types: list[TimerTyped] = []
+        if self._fields is not None:
+            self._fields.complete(encoded)
+            if not leader.is_timer:  # It could never be sent again by another release.
+                self._fields.require_complete_jobs()
+            if leader.timers.records_types:
+                partial_types += self._fields.partial_timers()
+        types = leader.timers.types_for(self.changes)
+        leader.commit([*self.changes, *types, *partial_types], encoded, self.staged)
+        if self._fields is not None:
+            leader.program.possible_copies.report(leader.command, self._fields.possible_copies)
+
+
+def _counted(program: Program) -> Iterator[tuple[object, tuple[str, ...]]]:
+    """Everything for which a transaction may call `staged`."""
+    yield program.timers, TIMER_COUNTERS
+    for replica in program.listed.values():
+        if isinstance(replica, Queue):
+            yield replica, ("last",)
+        for log in event_logs_of(replica):
+            yield log.history(replica), EVENT_COUNTERS

@@ -1,0 +1,132 @@
+"""`LeaderTimers`: the timers after all commands that this leader has executed (docs/design/timers.md)."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from heapq import heappop, heappush
+from typing import Final
+
+import msgspec
+
+from ...raft.core.rules import Rule
+from ...raft.core.version_numbers import library_of
+from ...raft.schema.interface import CallMatch
+from ..declaring.metadata import name_of_call
+from ..declaring.timers import OWN_IDS, next_run
+from ..program.program import Program
+from ..store.changes import Change, TimerCancelled, TimerRepeats, TimerSet, TimerTyped
+
+_ENCODE: Final = msgspec.msgpack.Encoder().encode
+
+
+class LeaderTimers:
+    """A part of `LeaderState`. It has only what has changed since `settle`, and reads all else from the applied timers.
+
+    rules: those of the entries that get the effects. Members with earlier rules do not know all changes of timers:
+    records_types: whether the log gets `TimerTyped`. records_failures: whether it gets `TimerFailed`.
+    """
+
+    def __init__(self, program: Program, rules: int) -> None:
+        self._program: Final = program
+        self.records_types: Final = library_of(program.group.version) >= Rule.SET_ASIDE
+        self.records_failures: Final = rules >= Rule.SCHEDULES
+        self._changed: Final[dict[int, tuple[int, bytes] | None]] = {}
+        """The time and the call of each timer that was set, and None for each that was removed."""
+        self._periods: Final[dict[int, int]] = {}
+        self._partial: Final[dict[int, bytes]] = {}
+        """The schemas that hold for a single timer (`TimerTyped.is_partial`)."""
+        self._candidates: Final[list[tuple[int, int]]] = []
+        """A heap of times and IDs, for `earliest`."""
+        self._typed: Final[dict[str | int, int]] = {}
+        """The first timer that this leader has set for each command, and each repeating one by its ID. `settle` keeps them."""
+
+    def settle(self) -> None:
+        """All commands are applied, so the applied state has their timers."""
+        self._changed.clear()
+        self._periods.clear()
+        self._partial.clear()
+        self._candidates.clear()
+
+    def pending(self, id: int) -> tuple[int, bytes] | None:
+        """The time and the call of a timer; None: it is not pending."""
+        if id in self._changed:
+            return self._changed[id]
+        applied = self._program.timers
+        due_ns = applied.dues.get(id)
+        call = applied.calls.get(id)
+        return None if due_ns is None or call is None else (due_ns, call)
+
+    def read(self, id: int, call: bytes) -> tuple[bytes, CallMatch | None]:
+        """See `TimerTypes.read`."""
+        types = self._program.timer_types
+        has_single_type = id >= OWN_IDS or id in self._partial or id in types.single
+        first_typed = self._typed.get(id if has_single_type else name_of_call(call))
+        # This leader has set it, so it has this release's type.
+        if first_typed is not None and first_typed <= id:
+            return call, None
+        return types.read(id, call, self._program.interface, self._partial.get(id, b""))
+
+    def types_for(self, changes: Sequence[Change]) -> list[TimerTyped]:
+        """The types of the timers that a transaction sets, unless this leader has recorded them."""
+        if not self.records_types:
+            return []
+        types: dict[str | int, TimerTyped] = {}
+        for change in changes:
+            if not isinstance(change, TimerSet | TimerRepeats):
+                continue
+            name = name_of_call(change.call)
+            has_single_type = change.id >= OWN_IDS
+            key = change.id if has_single_type else name
+            # The type of a repeating timer is forgotten after its end, so it is recorded each time.
+            is_recorded = not has_single_type and key in self._typed
+            if key in types or is_recorded:
+                continue
+            schema = self._program.stored.commands[name].schema
+            if schema is not None:
+                types[key] = TimerTyped(change.id, name, _ENCODE(schema))
+        return list(types.values())
+
+    def next_run(self, id: int, due_ns: int, call: bytes, now_ns: int) -> Change | None:
+        """The change that sets a timer again after it has fired; None: it does not repeat."""
+        period_ns = self._periods.get(id) or self._program.schedules.periods.get(id)
+        return next_run(id, due_ns, call, period_ns, now_ns) if period_ns else None
+
+    def earliest(self, id: int, due_ns: int, is_held: Callable[[int, bytes], bool]) -> int:
+        """The timer to fire for an entry of this one. Entries come in the order of the applied timers.
+
+        A command may have set an earlier one since. This one then remains a candidate for the following entries.
+
+        is_held: gets the ID and the call of a candidate. One that is held gets an entry of its own in a later round.
+        """
+        heappush(self._candidates, (due_ns, id))
+        while True:
+            earliest_ns, earliest = heappop(self._candidates)
+            if (earliest_ns, earliest) == (due_ns, id):
+                return earliest
+            # A candidate stays in the heap when its timer is removed or set again.
+            pending = self.pending(earliest)
+            if pending is not None and pending[0] == earliest_ns and not is_held(earliest, pending[1]):
+                return earliest
+
+    def remove(self, id: int) -> None:
+        self._changed[id] = None
+
+    def keep(self, changes: Sequence[Change]) -> None:
+        """Let later transactions see those of these changes that concern timers."""
+        for change in changes:
+            if type(change) is TimerSet:
+                self._changed[change.id] = change.due_ns, change.call
+                heappush(self._candidates, (change.due_ns, change.id))
+            elif type(change) is TimerRepeats:
+                pending = self.pending(change.id)
+                due_ns = change.due_ns if pending is None else min(change.due_ns, pending[0])
+                self._changed[change.id] = due_ns, change.call
+                self._periods[change.id] = change.period_ns
+                heappush(self._candidates, (due_ns, change.id))
+            elif type(change) is TimerTyped and change.is_partial:
+                self._partial[change.id] = change.schema
+                self._typed.pop(change.id, None)
+            elif type(change) is TimerTyped:
+                self._typed[change.id if change.id >= OWN_IDS else change.command] = change.id
+            elif type(change) is TimerCancelled:
+                self._changed[change.id] = None

@@ -1,0 +1,59 @@
+"""`PutFitting`: gives a value that a caller has encoded for a `Dict`, `Set` or `Queue` the form of the agreed type."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from msgspec.structs import replace
+
+from ...raft.schema.compatibility import SchemaComparison, Use
+from ...raft.schema.fitting import Fitting, Unfit, without_removed
+from ...raft.schema.matching import Matching, Purpose
+from ...raft.schema.schema import Field, Kind, Schema
+from ...raft.schema.translation import ARRAYS, MAPS
+
+
+class PutFitting(Fitting):
+    """Raises Unfit. It changes as little as possible, because `swap` compares bytes, and nothing in a member of a set."""
+
+    def __init__(self, written: Schema, agreed: Schema, is_set: bool) -> None:
+        names = {field.name for each in written.records for field in each.fields}
+        removed = {name for each in agreed.records for name, _ in each.removed}
+        source = without_removed(written, agreed, kept=names - removed)
+        found = SchemaComparison(written, agreed, Use.STATE)
+        # A caller omits the defaults of marked fields, and a struct may omit all. They are written if the agreed type has
+        # others. The same holds if it omits none, because a later release may then change them.
+        filled = {
+            old
+            for old, new in found.compared
+            if (found.defaults and written.records[old].omits_defaults)
+            or any(each.since > 1 for each in found.former_defaults.get(written.records[old], ()))
+            or (not is_set and written.records[old].omits_defaults and not agreed.records[new].omits_defaults)
+        }
+        records = (replace(each, omits_defaults=at in filled) for at, each in enumerate(source.records))
+        super().__init__(Schema(source.kind, tuple(records)), agreed)
+        self._is_set: Final = is_set
+
+    def _fit(self, source: Kind, target: Kind, data: bytes) -> bytes:
+        fitted = super()._fit(source, target, data)
+        if fitted != data and (self._is_set or data[0] not in (*ARRAYS, *MAPS)):  # 1.0 is no `int`.
+            raise Unfit
+        return fitted
+
+
+def lacked_fields(known: Schema, stored: Schema, version: int) -> set[tuple[str, str]]:
+    """Like `Matching.lacked`. A field also counts while its removal is not in force."""
+    records = (
+        replace(each, removed=tuple(one for one in each.removed if one[1] <= version))
+        for each in known.records
+    )
+    return Matching(Schema(known.kind, tuple(records)), stored, Purpose.STORED).lacked
+
+
+def with_removed_fields(own: Schema) -> Schema:
+    """A type before its removals, as far as the marks tell. They name no default, so each value of such a field counts."""
+    records = []
+    for each in own.records:
+        removed = (Field(name, "any", optional=True, attribute=name) for name, _ in each.removed)
+        records.append(replace(each, fields=(*each.fields, *removed), removed=()))
+    return Schema(own.kind, tuple(records))

@@ -1,0 +1,496 @@
+"""`Recorder`: executes calls on a `LeaderState`, and returns their encoded effects."""
+
+from __future__ import annotations
+
+import enum
+from collections.abc import Callable
+from typing import Any, Final
+
+from msgspec import Struct
+
+from ...class_names import encoded_as
+from ...errors import CommandInterrupted, InvalidRequest, Overloaded, VersionTooNew
+from ...ports import CallInterrupted
+from ...raft.core.batch import Batch
+from ...raft.core.version_numbers import program_of
+from ...raft.machine.moment import Moment
+from ...raft.schema.depth import CALL_DEPTH_MAX, TOO_DEEP, is_too_deep
+from ...raft.schema.interface import CallMatch, refusal_in
+from ...raft.schema.matching import Mismatch
+from ...raft.schema.models import encode
+from ...raft.wire.exceptions import Raised, encode_exception, encode_typed
+from ...raft.wire.texts import escaped
+from ..declaring.call_types import CallType
+from ..declaring.idempotency import KEYS, full_fingerprint, id_of_type
+from ..declaring.metadata import as_owner, name_of_call, object_name
+from ..declaring.schedules import CANCEL, failure_of
+from ..declaring.timers import POSTPONE_NS, REPEATING_IDS, TIMERS
+from ..program.program import Program
+from ..program.records.records import RECORDS
+from ..ready_made.delays import Delays
+from ..ready_made.leases import RENEWAL
+from ..ready_made.queues import Queue
+from ..store.changes import Change, KeyUsed, TimerFired, TimerSet
+from ..store.effects import EVERYWHERE, Effects, NotedEffects, checked_item
+from ..transactions.running import HERE
+from .callers import CallerRefused, LeaderRefused, result_for
+from .imports import record_import, record_piece, record_undo
+from .leader_state import LeaderState
+from .timer_pauses import TimerPauses
+
+INTERRUPTED_MAX: Final = 3
+"""After so many interrupted calls, the remaining commands of their request fail without an execution."""
+
+SUSPENDED_NS: Final = 300_000_000_000
+
+
+@encoded_as("totora.machines.effects.recorder:TimerSuspected")
+class TimerSuspected(CommandInterrupted):
+    """A timer may harm its leader, but that is not certain. So it is postponed by `SUSPENDED_NS`, and not deleted."""
+
+
+_POSTPONING: Final = (VersionTooNew, TimerSuspected)
+"""After these errors of its command, a timer is set again."""
+
+
+class Role(enum.Enum):
+    """What the leader must do with a call."""
+
+    USER = enum.auto()
+    """Execute it: it is a command of a transactional class."""
+    KEYED = enum.auto()
+    TIMER = enum.auto()
+    IMPORT = enum.auto()
+    CANCEL = enum.auto()
+    """Take a new state afterwards. Every node executes it, and it removes timers that commands can read."""
+    JOB = enum.auto()
+    """Count its ID. Every node executes it."""
+    OTHER = enum.auto()
+    """Nothing: every node executes it, and it changes nothing that a command can read."""
+
+
+def roles_of(program: Program) -> dict[str, Role]:
+    """The role of each command, by its name."""
+    return {
+        kind.message.__name__: _role_of(kind)
+        for kind in (*program.commands.values(), *program.stored.commands.values())
+    }
+
+
+def may_run_commands(program: Program, batch: Batch) -> bool:
+    """Whether a batch without effects may run a command of the user. A leader that runs commands once appends no such batch."""
+    for call in batch.each_payload():
+        try:
+            name = name_of_call(bytes(call))
+        except ValueError:
+            continue
+        kind = program.stored.commands.get(name)
+        if name.rpartition(".")[0] in (KEYS, TIMERS) or (kind is not None and kind.schema is not None):
+            return True
+    return False
+
+
+def _role_of(kind: CallType) -> Role:
+    if kind.replica.__totora_transactional__:
+        return Role.USER
+    if isinstance(kind.replica, Queue | Delays) and kind.method.name == "put":
+        return Role.JOB
+    if kind.message.__name__ == CANCEL:
+        return Role.CANCEL
+    return {KEYS: Role.KEYED, TIMERS: Role.TIMER, RECORDS: Role.IMPORT}.get(
+        object_name(kind.replica), Role.OTHER
+    )
+
+
+class _DueTimer(Struct, gc=False):
+    """converted: its call in the form of this release. now_ns: the time of its command."""
+
+    id: int
+    due_ns: int
+    call: bytes
+    converted: bytes
+    now_ns: int
+
+
+@encoded_as("totora.machines.effects.recorder:_Undecodable")
+class _Undecodable(Exception):
+    pass
+
+
+@encoded_as("totora.machines.effects.recorder:_Late")
+class _Late(Exception):
+    pass
+
+
+_LATE: Final = Overloaded(
+    0,
+    why="the call waited so long behind other commands that it could not be answered within its timeout, so it was not "
+    "executed: slow down, or send it again with a longer timeout",
+)
+_LATE_ITEM: Final = checked_item(Effects([], None, encode_exception(0, _LATE)))
+"""It is encoded once, because a refusal must cost less than an execution."""
+
+
+def _item_of(effects: Effects) -> bytes:
+    """`LeaderState.commit` has checked the changes, so only the outcome can be at fault. The changes must stay."""
+    try:
+        return checked_item(effects)
+    except InvalidRequest as error:
+        return checked_item(Effects(effects.changes, None, escaped(Raised(0, "", str(error)))))
+
+
+class Recorder:
+    """Each call has its effects in `state` as soon as `record` returns. If that is interrupted, `state` must be dropped.
+
+    read: decodes a call as the version in force does.
+    pauses: None: no timer is paused.
+    interrupted: the number of calls for which `begin` has raised CommandInterrupted. No later request may use this recorder then.
+    """
+
+    def __init__(
+        self,
+        state: LeaderState,
+        roles: dict[str, Role],
+        read: Callable[[bytes], Any],
+        pauses: TimerPauses | None = None,
+    ) -> None:
+        self.state: Final = state
+        self._program: Final = state.program
+        self._roles: Final = roles
+        self._read: Final = read
+        self._pauses: Final = pauses or TimerPauses(0)
+        undeclared = state.program.kept.undeclared
+        self._undeclared: Final = {name for name in roles if name.rpartition(".")[0] in undeclared}
+        """The commands of the queues that this release adds, and that the catalog does not have yet."""
+        self._name = ""
+        """The command of the current call."""
+        self._matches: dict[str, CallMatch] | None = None
+        self._result_ids: Final[dict[str, bytes]] = {}
+        """The commands whose result type this leader has recorded, each with the ID of that type."""
+        self.interrupted = 0
+        self._gets_signals = False
+        self._on_begin: Callable[[str, int], None]
+        self._may_fire: Callable[[], bool]
+        self._is_late: Callable[[str], bool]
+        self._moment: Moment
+        self._now_ns: int | None = None
+        """The time of that moment, once the effects of a timer have it."""
+
+    def enter(
+        self,
+        moment: Moment,
+        begin: Callable[[str, int], None],
+        may_fire: Callable[[], bool],
+        is_late: Callable[[str], bool],
+        *,
+        gets_signals: bool = False,
+    ) -> None:
+        """Let the commands of this thread use the leader's state. Call it within a new `CurrentCall`.
+
+        begin: gets the name of each command and the ID of its timer, or 0, before any code of the user runs for it. An error
+            that it raises is the outcome of the command.
+        may_fire: whether there is time for another timer. Otherwise its entry does nothing, and it stays due.
+        is_late: whether the caller has no time left for the command with this name. It then fails with Overloaded.
+        gets_signals: this thread may run signal handlers. Their exceptions can come at any line. So `record` raises
+            an error that follows the commit, or that is no `Exception`.
+        """
+        self._moment = moment
+        self._now_ns = None
+        self._on_begin = begin
+        self._may_fire = may_fire
+        self._is_late = is_late
+        self._gets_signals = gets_signals
+        HERE.call.rows = self.state.rows
+        HERE.call.new_command = self.state.new_transaction
+
+    def record(self, call: bytes, matches: dict[str, CallMatch] | None = None) -> bytes:
+        """Execute a call, and return its item for `pieces_of`. matches: see `Proposed`."""
+        state = self.state
+        self._matches = matches
+        changes: list[Change] = []
+        state.changes = changes
+        state.unchanged = ()
+        state.caller = None
+        try:
+            if len(call) > CALL_DEPTH_MAX and is_too_deep(call, CALL_DEPTH_MAX):
+                raise InvalidRequest(f"an argument {TOO_DEEP}")
+            effects = self._effects_of(call)
+        except CallInterrupted:
+            raise
+        except _Late:
+            return _LATE_ITEM
+        except _Undecodable as error:
+            effects = Effects(changes, None, escaped(Raised(0, "", str(error))))
+        except BaseException as error:
+            follows_commit = bool(changes)
+            may_be_of_signal = self._gets_signals and (follows_commit or not isinstance(error, Exception))
+            if state.is_changing or may_be_of_signal:
+                raise
+            # No other node executes it, so even a lack of memory is only its result.
+            effects = Effects(changes, None, escaped(self._raised(error)))
+        if state.unchanged and effects is not None:
+            effects = NotedEffects(changes, effects.result, effects.raised, effects.typed, state.unchanged)
+        item = EVERYWHERE if effects is None else _item_of(effects)
+        state.room_bytes -= len(item)
+        return item
+
+    def _begin(self, name: str, timer: int) -> None:
+        """Call this before any code of the user. Its error is the outcome of the call. timer: 0: a client has made the call."""
+        self.state.command = name
+        self.state.is_timer = bool(timer)
+        if not timer and self._is_late(name):  # A timer has no caller, so it is never too late.
+            raise _Late
+        if name in self._undeclared:
+            raise self._too_new(name)
+        if self.interrupted >= INTERRUPTED_MAX:
+            raise CommandInterrupted(
+                f"{name} was not executed, because {INTERRUPTED_MAX} calls that were sent together with it were "
+                "interrupted: send it again"
+            )
+        try:
+            self._on_begin(name, timer)
+        except CommandInterrupted:
+            self.interrupted += 1
+            raise
+
+    def _too_new(self, name: str) -> VersionTooNew:
+        in_force = program_of(self._program.group.version) or 1
+        if self._program.release.catalog.version <= in_force:
+            awaited = "more members run this release"
+        else:
+            awaited = "the version of this release is in force"
+        return VersionTooNew(0, f"{name} is new, and cannot be used until {awaited}")
+
+    def _raised(self, error: BaseException) -> Raised:
+        """Encoding an error runs code of the user, which may raise anything."""
+        try:
+            return encode_exception(0, self._as_exception(error))
+        except CallInterrupted:
+            raise
+        except BaseException:
+            return Raised(0, "", f"{self._name} raised {type(error).__name__}, which cannot be encoded")
+
+    def _as_exception(self, error: BaseException) -> Exception:
+        if isinstance(error, CallerRefused):  # Clients of earlier releases lack both classes.
+            remedy = "; a retry of this timer lacks it too, so call its command yourself"
+            return InvalidRequest(f"{error}{remedy}" if self.state.is_timer else str(error))
+        if isinstance(error, LeaderRefused):
+            return VersionTooNew(0, error.why).with_traceback(error.__traceback__)
+        if isinstance(error, Exception):
+            return error
+        return RuntimeError(f"{self._name} raised {type(error).__name__}").with_traceback(error.__traceback__)
+
+    def _effects_of(self, call: bytes) -> Effects | None:
+        """None: every node executes the call."""
+        role = self._role(call)
+        if self.state.is_uncertain and role not in (Role.JOB, Role.OTHER):
+            raise InvalidRequest(
+                "this call follows an import in the same request, and had no effect: send it when the import has ended"
+            )
+        if role is Role.USER or self._name in self._undeclared:  # `_begin` refuses the latter.
+            return self._execute(call)
+        if role is Role.KEYED:
+            return self._once(self._decoded(call))
+        if role is Role.TIMER:
+            return self._fire(self._decoded(call).id)
+        if role is Role.IMPORT:
+            return self._import(call)
+        if self._name != RENEWAL and self._is_late(self._name):  # A holder relies on each committed renewal.
+            raise _Late
+        if role is Role.CANCEL:
+            cancel = self._decoded(call)
+            self._end_pauses(cancel.id, cancel.command)
+            self.state.is_uncertain = True
+        self._count_job(role)
+        return None
+
+    def _end_pauses(self, id: int, command: str) -> None:
+        """The arguments are those of `Schedules.cancel`."""
+        if command:
+            self._pauses.forget_command(command)
+        elif (pending := self.state.timers.pending(id)) is not None:
+            _, call = pending
+            self._pauses.forget_timer(id, name_of_call(call))
+
+    def _role(self, call: bytes) -> Role:
+        """A call that this leader cannot read fails: a member with a later release must not execute it."""
+        try:
+            self._name = name_of_call(call)
+        except ValueError as error:
+            raise _Undecodable(error) from None
+        if (role := self._roles.get(self._name)) is None:
+            if (why := refusal_in(call)) is not None:
+                raise InvalidRequest(why)
+            raise _Undecodable(f"the program of the leader has no command {self._name[:200]!r}")
+        if self._matches is not None:
+            self.state.caller = self._matches.get(self._name)
+        return role
+
+    def _decoded(self, call: bytes) -> Any:
+        try:
+            return self._read(call)
+        except Exception as error:
+            raise _Undecodable(error) from None
+
+    def _execute(self, call: bytes) -> Effects:
+        self._begin(self._name, 0)
+        result = self._program.stored.start(self._decoded(call))
+        caller = self.state.caller
+        if caller is not None and caller.result is not None:
+            return Effects(self.state.changes, result_for(caller, result))
+        effects = self._with_result(result)
+        if result is not None and self._program.stored.commands[self._name].returns is Any:
+            effects.typed = encode_typed(result)  # No annotation tells the caller its classes.
+        return effects
+
+    def _import(self, call: bytes) -> Effects | None:
+        self._begin(self._name, 0)
+        entry = self._decoded(call)
+        if self._name == f"{RECORDS}.write_piece":
+            return self._with_result(
+                record_piece(self.state, entry.id, entry.offset, entry.data, entry.is_last)
+            )
+        if self._name == f"{RECORDS}.undo":
+            return self._with_result(
+                record_undo(self.state, entry.id, entry.offset, entry.data, entry.is_last)
+            )
+        conflicts = record_import(self.state, entry.version, entry.names, entry.changes, entry.is_forced)
+        return None if conflicts is None else self._with_result(conflicts)
+
+    def _with_result(self, result: Any) -> Effects:
+        is_plain = result is None or (type(result) is int and result.bit_length() < 64)
+        return Effects(self.state.changes, result if is_plain else encode(result))
+
+    def _count_job(self, role: Role) -> None:
+        """No later command may give its job the ID that this call takes."""
+        if role is Role.JOB:
+            replica = self._program.stored.commands[self._name].replica
+            self.state.counters[id(replica.queue if isinstance(replica, Delays) else replica)].last += 1
+
+    def _once(self, once: Any) -> Effects | None:
+        """A call with an idempotency key. None: every node executes it, and keeps its outcome."""
+        state = self.state
+        stored = self._program.stored
+        rules = self._moment.batch.rules
+        fingerprint = full_fingerprint(once.key, once.fingerprint, once.digest, once.third, rules)
+        try:
+            role = self._role(once.call)
+        except _Undecodable as error:
+            raise InvalidRequest(f"this is not a command of the objects: {error}") from None
+        is_retry = once.key in state.keys or once.key in self._program.keys.keys
+        if is_retry:  # Each node finds the first outcome when it applies this change.
+            state.changes.append(KeyUsed(once.key, fingerprint, self._name, is_new=False))
+            return Effects(state.changes)
+
+        # A call that is refused or interrupted does not use its key.
+        self._begin(self._name, 0)
+        message = stored.decoded(once.call)
+        state.keys.add(once.key)
+        if role is not Role.USER:
+            self._count_job(role)
+            return None
+
+        result_id = self._result_ids.get(self._name)
+        result_type = b""
+        has_other_result = state.caller is not None and state.caller.result is not None
+        if result_id is None or has_other_result:
+            result_type = stored.result_type(self._name)
+            result_id = id_of_type(result_type)
+        used = KeyUsed(once.key, fingerprint, self._name, True, result_id, result_type)
+        state.changes.append(used)  # It stays if the command fails, because that is an outcome too.
+        try:
+            result = stored.start(message)
+        except (VersionTooNew, CallerRefused):  # The same call will succeed later.
+            state.keys.remove(once.key)
+            state.changes.remove(used)
+            raise
+        self._result_ids[self._name] = result_id
+        return self._with_result(result)
+
+    def _fire(self, id: int) -> Effects:
+        """Like `Timers.fire`. Without a `TimerFired` in the effects, the timer stays as it is."""
+        has_time = not self.interrupted and self._may_fire()
+        if has_time and (timer := self._choose_timer(id)) is not None:
+            self._run_timer(timer)
+        return Effects(self.state.changes)
+
+    def _choose_timer(self, id: int) -> _DueTimer | None:
+        """The timer that the entry for this one runs; None: it runs none."""
+        timers = self.state.timers
+        pending = timers.pending(id)
+        if pending is None:  # It has fired or was cancelled since this entry was made.
+            return None
+        due_ns, call = pending
+        if self._now_ns is None:
+            self._now_ns = self._read_time()
+        if due_ns > self._now_ns or self._is_held(id, call):
+            return None
+        earliest = timers.earliest(id, due_ns, self._is_held)
+        if earliest != id:
+            due_ns, call = timers.pending(earliest) or pending
+        try:
+            converted, self.state.caller = timers.read(earliest, call)
+        except Mismatch:  # A former leader has sent this entry. `TimerRunner` sets the timer aside.
+            return None
+        return _DueTimer(earliest, due_ns, call, converted, self._now_ns)
+
+    def _is_held(self, id: int, call: bytes) -> bool:
+        pauses = self._pauses
+        return bool(pauses.held) and pauses.reason_to_hold(id, name_of_call(call)) is not None
+
+    def _run_timer(self, timer: _DueTimer) -> None:
+        """Remove it, set its next run if it repeats, and execute its command."""
+        state = self.state
+        self._name = name_of_call(timer.call)
+        # The command of a retried timer may be gone. It then fails again.
+        role = self._roles.get(self._name, Role.USER)
+        is_executed_here = role is Role.USER or self._name in self._undeclared
+        self._count_job(role)
+        state.timers.remove(timer.id)
+        state.changes.append(TimerFired(timer.id, is_executed=is_executed_here))
+        next_run = state.timers.next_run(timer.id, timer.due_ns, timer.call, timer.now_ns)
+        if next_run is not None:
+            state.keep([next_run], [], {})
+        if not is_executed_here:
+            return
+        try:
+            self._execute_timer(timer.id, timer.due_ns, timer.call, timer.converted)
+        except _POSTPONING as error:
+            self._postpone(timer.id, timer.call, timer.now_ns, error)
+            raise
+        except CommandInterrupted:
+            self._pauses.interrupted(timer.id, self._name, timer.now_ns)
+            raise
+        if self._pauses.records:
+            self._pauses.ended(timer.id, self._name, timer.now_ns)
+
+    def _read_time(self) -> int:
+        """The time of commands. Reading it is a transaction, because no later command may get an earlier one."""
+        timers = self._program.timers
+        return self.state.new_transaction(as_owner(timers)).run(timers.read_time, (self._moment,))
+
+    def _postpone(self, id: int, call: bytes, now_ns: int, error: Exception) -> None:
+        """Set a timer again that the current call has removed."""
+        due_ns = now_ns + (SUSPENDED_NS if isinstance(error, TimerSuspected) else POSTPONE_NS)
+        self.state.commit([TimerSet(id, due_ns, call, 0)], [], {})
+        if isinstance(error, LeaderRefused):
+            self._program.refused_timers[id] = due_ns
+
+    def _execute_timer(self, id: int, due_ns: int, call: bytes, converted: bytes) -> None:
+        stored = self._program.stored
+        try:
+            # Crashes during one run of a repeating timer must not count against all later ones.
+            self._begin(self._name, id + due_ns if id >= REPEATING_IDS else id)
+            if self._pauses.timed_out.get(id) == due_ns:  # It would hang again, and then block all commands.
+                raise CommandInterrupted(
+                    f"{self._name} was not executed, because decoding its arguments did not end within the time "
+                    "limit: correct their validators, or raise Settings.command_timeout_s"
+                )
+            stored.start(stored.decoded_timer(converted))
+        except CallInterrupted:
+            raise
+        except BaseException as error:
+            stored.report_timer_error(call, self._as_exception(error))
+            if not isinstance(error, _POSTPONING) and self.state.timers.records_failures:
+                self.state.changes.append(failure_of(id, call, self._raised(error).text))
+            raise

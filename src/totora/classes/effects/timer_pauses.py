@@ -1,0 +1,108 @@
+"""`TimerPauses`: timers that keep hitting the time limit run less and less often, because each run blocks all commands."""
+
+from __future__ import annotations
+
+from typing import Final, NamedTuple, TypeAlias
+
+from ..declaring.timers import REPEATING_IDS
+
+DOUBLINGS_MAX: Final = 6
+"""The longest pause is 64 time limits, which is 53 minutes by default."""
+
+RECORDS_MAX: Final = 1_024
+"""Beyond this, the oldest record is forgotten."""
+
+Key: TypeAlias = int | str
+"""The ID of a repeating timer, or the name of a command for all its timers."""
+
+
+class Record(NamedTuple):
+    """interruptions: how many runs have hit the time limit.
+
+    timer: the ID of the last one. until_ns: the end of the pause after it.
+    """
+
+    command: str
+    interruptions: int
+    timer: int
+    until_ns: int
+
+
+class TimerPauses:
+    """Only the leader knows them. Times are those of commands.
+
+    The first interruption causes no pause, because it may be due to the arguments of one timer, or to a slow moment.
+
+    records: a job changes them in its thread, so other threads read a copy.
+    timed_out: the times of the timers whose arguments could not be checked within the time limit, by ID. These runs fail.
+    held: what the latest round has left out. It stays the same during the round, so that the end of a pause cannot let a
+        later timer run before an earlier one. A pause that begins within a round, as after a run of `timed_out`, applies
+        from the next round on.
+    """
+
+    def __init__(self, limit_ns: int) -> None:
+        self._limit_ns: Final = limit_ns
+        self.records: Final[dict[Key, Record]] = {}
+        self.timed_out: dict[int, int] = {}
+        self.held: frozenset[Key] = frozenset()
+
+    def ends_ns(self, now_ns: int) -> dict[Key, int]:
+        """The end of each pause that lasts beyond this time."""
+        return {key: each.until_ns for key, each in dict(self.records).items() if each.until_ns > now_ns}
+
+    def reason_to_hold(self, id: int, command: str) -> Key | None:
+        """None: this timer may run in the current round."""
+        if command in self.held:
+            return command
+        return id if id in self.held else None
+
+    def interrupted(self, id: int, command: str, now_ns: int) -> None:
+        # A repeating timer that hangs alone does not pause the others. If several hang, their own pauses would not be enough.
+        latest = self.records.get(command)
+        if latest is None or latest.timer != id:
+            self._count(command, id, command, now_ns)
+        if id >= REPEATING_IDS:
+            self._count(id, id, command, now_ns)
+
+    def _count(self, key: Key, id: int, command: str, now_ns: int) -> None:
+        former = self.records.pop(key, None)
+        if former is None:
+            self.records[key] = Record(command, 1, id, now_ns)
+        else:
+            interruptions = former.interruptions + 1
+            self.records[key] = Record(command, interruptions, id, now_ns + self._pause_ns(interruptions))
+        if len(self.records) > RECORDS_MAX:
+            del self.records[next(iter(self.records))]
+
+    def _pause_ns(self, interruptions: int) -> int:
+        return self._limit_ns << min(interruptions, DOUBLINGS_MAX)
+
+    def ended(self, id: int, command: str, now_ns: int) -> None:
+        """A run has ended within the time limit.
+
+        That alone proves little, because only some of the timers may hang. So a record stays until there has been no
+        interruption for as long as the longest pause takes. Otherwise timers that hang a little later each would never be paused.
+        """
+        for key in id, command:
+            record = self.records.get(key)
+            if record is not None and now_ns >= record.until_ns + self._pause_ns(DOUBLINGS_MAX):
+                del self.records[key]
+
+    def forget_timer(self, id: int, command: str) -> None:
+        """An operator has cancelled this timer. It may have been the last one of its command that hangs."""
+        self.records.pop(id, None)
+        self.records.pop(command, None)
+
+    def forget_command(self, command: str) -> None:
+        """An operator has cancelled all its timers."""
+        for key, record in list(self.records.items()):
+            if record.command == command:
+                del self.records[key]
+
+    def paused(self, now_ns: int) -> dict[Key, Record]:
+        """Those that are paused. They count for one more time limit, because their next run has no outcome before that."""
+        return {
+            key: record
+            for key, record in dict(self.records).items()
+            if record.interruptions > 1 and now_ns < record.until_ns + self._limit_ns
+        }

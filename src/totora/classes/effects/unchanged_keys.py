@@ -1,0 +1,48 @@
+"""Notes the keys that a command has assigned, deleted or fetched without a change (docs/design/rules.md#unchanged-keys).
+
+An undo must not reverse such a write only because a mistake had the same effect before.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from contextlib import suppress
+from typing import Any, Final
+
+import msgspec
+
+from ...raft.core.rules import Rule
+from ..store.changes import Name, UnchangedKeys
+from ..transactions.draft import Draft, Encoded
+
+FETCHED_MAX: Final = 100
+"""If a command leaves more fetched rows of a table unchanged, the note names the whole table."""
+
+_ENCODE: Final = msgspec.msgpack.Encoder().encode
+
+
+def unchanged_keys(name: Name, draft: Draft, changed: Encoded, rules: int) -> UnchangedKeys | None:
+    """changed: the rows of the draft that the log gets. None: these rules have no notes."""
+    if rules < Rule.UNCHANGED_KEYS:
+        return None
+    changed_keys = {key: None for key, _ in changed}  # `dict(changed)` would stop all threads.
+    fetched: list[Any] = []
+    assigned: list[bytes] = []
+    for key in draft.written:
+        if key in changed_keys:
+            continue
+        if key in draft.assigned:
+            assigned.append(_ENCODE(key))
+        elif len(fetched) <= FETCHED_MAX:
+            fetched.append(key)
+    deleted = _encoded(draft.missed) if draft.missed else []
+    return UnchangedKeys(*name, assigned, deleted, _ENCODE(fetched) if len(fetched) <= FETCHED_MAX else None)
+
+
+def _encoded(keys: Iterable[Any]) -> list[bytes]:
+    found: list[bytes] = []
+    for key in keys:
+        # A command may try to delete a key that no row can have, such as an integer of more than 64 bits.
+        with suppress(OverflowError, TypeError, ValueError):
+            found.append(_ENCODE(key))
+    return found

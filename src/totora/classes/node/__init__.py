@@ -1,0 +1,1 @@
+"""Runs replicated objects in a node. The node knows this package only through `raft.node.plugin`."""

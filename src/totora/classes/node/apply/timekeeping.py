@@ -1,0 +1,50 @@
+"""`ObjectsTime`: the time and the version of replicated objects."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+from ....ports import Clock
+from ....raft.machine.moment import Run
+from ....raft.state.apply.timekeeping import (
+    MachineTime,
+)
+from ...declaring.replicated import Replicated
+from ...objects import Objects
+from ...transactions.running import RUNNING
+
+
+class ObjectsTime(MachineTime):
+    """The same for replicated objects. They get the complete version, and not only that of the program."""
+
+    def __init__(self, machine: Any) -> None:
+        super().__init__(machine)
+        objects: Objects = getattr(machine, "machine", machine)  # The simulator wraps them.
+        self._kept = objects.program.kept
+        self._has_own_deadlines = _has_own_deadlines(objects)
+        self._reported, self._begin_term = int, machine.begin_term
+        self._in_steps = getattr(machine, "pass_time_in_steps", None)
+
+    def start(self, clock: Clock, log: Callable[..., None], run: Run | None = None) -> None:
+        self._run, self._running = run, RUNNING
+        super().start(clock, log)
+
+    @property
+    def may_have_deadlines(self) -> bool:
+        # The objects of the release are fixed. Kept queues and their leases come and go with the catalog.
+        return self._has_own_deadlines or self._kept.has_queues
+
+    def watch(self, on_deadlines: Callable[[], None]) -> None:
+        self._kept.on_added = on_deadlines
+
+
+def _has_own_deadlines(objects: Objects) -> bool:
+    """Whether an object of the release, or a subclass of `Objects`, overrides `next_deadline`."""
+    if _overrides(objects.next_deadline, Objects.next_deadline):
+        return True
+    return any(_overrides(each.next_deadline, Replicated.next_deadline) for each in objects.listed.values())
+
+
+def _overrides(method: object, inherited: object) -> bool:
+    return getattr(method, "__func__", None) is not inherited

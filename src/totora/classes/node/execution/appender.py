@@ -1,0 +1,164 @@
+"""`Appender`: appends effects with their calls. Large effects take several turns of the event loop."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from functools import partial
+from typing import Final, TypeAlias
+
+from msgspec import Struct
+
+from ....config import Settings
+from ....raft.core.batch import HEADER_BYTES
+from ....raft.core.events import EffectsProposed, Proposed
+from ....raft.core.proposals import can_continue
+from ....raft.core.roles import Leader
+from ....raft.session.engine import Engine
+from ....raft.session.groups import LENGTH_BYTES
+from ....types import LogIndex, Term
+from ...store.effects import RangeItem, encode_effects, is_last_piece, pieces_of
+from .answers import Answers
+from .work import Part
+
+PIECE_BYTES: Final = 256 << 10
+STEP_BYTES: Final = 1 << 20
+"""So much is appended in one turn of the event loop."""
+
+UNCOMMITTED_BYTES: Final = 8 << 20
+"""Further pieces wait while this much is not committed, so that heartbeats and other writes wait for little."""
+
+Basis: TypeAlias = tuple[Term, int, int]
+"""See `EffectsProposed.basis`."""
+
+
+def piece_bytes_for(settings: Settings) -> int:
+    return min(settings.threshold(PIECE_BYTES), settings.batch_limit_bytes - HEADER_BYTES - LENGTH_BYTES)
+
+
+class Pieces:
+    """The pieces of one set of effects, on their way into the log. all_pieces: gives them from the first one.
+
+    after: the last one in the log, which the caller sets; 0: there is none.
+    """
+
+    def __init__(self, engine: Engine, settings: Settings, all_pieces: Callable[[], Iterator[bytes]]) -> None:
+        self._state: Final = engine.raft.state
+        self._settings: Final = settings
+        self._all: Final = all_pieces
+        self._rest: Iterator[bytes] | None = None
+        self.after: LogIndex = 0
+
+    @property
+    def must_wait(self) -> bool:
+        """Whether further pieces wait for a commit. The first ones never do."""
+        leader = self._state.role
+        if not self.after or not isinstance(leader, Leader):
+            return False
+        return leader.uncommitted_bytes > self._settings.threshold(UNCOMMITTED_BYTES)
+
+    def take(self) -> list[bytes]:
+        """Those for this turn. They begin again if another entry has come in between, such as a change of the members."""
+        if self._rest is None or not can_continue(self._state, self.after):
+            self._rest = self._all()
+            self.after = 0
+        pieces = [next(self._rest)]
+        while not is_last_piece(pieces[-1]):
+            if len(pieces) * len(pieces[0]) >= self._settings.threshold(STEP_BYTES):
+                return pieces
+            pieces.append(next(self._rest))
+        self._rest = None
+        return pieces
+
+
+class Appending(Struct):
+    """What the appender has, until it gives the last piece to the core. parts: empty: the pieces hold row ranges."""
+
+    pieces: Pieces
+    parts: Sequence[Part]
+    basis: Basis
+
+
+class Appender:
+    """Call `begin`, and then `step` until it is no longer busy. Each proposal has got its response or its entries by then.
+
+    appending: None: it is not busy.
+    last_index: the last call that it has appended.
+    ranges_index: the last piece of row ranges.
+    """
+
+    def __init__(self, engine: Engine, settings: Settings) -> None:
+        self._engine: Final = engine
+        self._log: Final = engine.raft.state.log
+        self._settings: Final = settings
+        self._piece_bytes: Final = piece_bytes_for(settings)
+        self.answers: Final = Answers()
+        self.appending: Appending | None = None
+        self.last_index: LogIndex = 0
+        self.ranges_index: LogIndex = 0
+
+    @property
+    def is_busy(self) -> bool:
+        return self.appending is not None
+
+    @property
+    def can_step(self) -> bool:
+        """Whether it is busy, and need not wait for a commit."""
+        return self.appending is not None and not self.appending.pieces.must_wait
+
+    def begin(self, parts: Sequence[Part], basis: Basis) -> None:
+        items: list[bytes] = []
+        for part in parts:
+            items += part.items
+        all_pieces = partial(pieces_of, items, self._piece_bytes)
+        self.appending = Appending(Pieces(self._engine, self._settings, all_pieces), parts, basis)
+
+    def begin_ranges(self, ranges: Sequence[RangeItem], basis: Basis) -> None:
+        all_pieces = partial(pieces_of, list(map(encode_effects, ranges)), self._piece_bytes, are_ranges=True)
+        self.appending = Appending(Pieces(self._engine, self._settings, all_pieces), (), basis)
+
+    def step(self) -> bool:
+        """Append the next pieces, and after the last one the calls. Returns False if the core has refused any of them."""
+        appending = self.appending
+        assert appending is not None, "it has begun"
+        has_begun = appending.pieces.after > 0
+        if has_begun and not self.can_step:
+            return True
+        pieces = appending.pieces.take()
+        if is_last_piece(pieces[-1]):
+            self.appending = None  # Before the core gets them, because its responses may lead back here.
+            if appending.parts:
+                return self._append_with_calls(appending, pieces)
+        return self._append_pieces(appending, pieces)
+
+    def _append_with_calls(self, appending: Appending, pieces: list[bytes]) -> bool:
+        """The core responds to each of the proposals, also if it refuses them."""
+        expected_index = self._log.last_index + len(pieces)
+        proposals: list[Proposed] = []
+        for part in appending.parts:
+            proposals.append(part.proposal)
+            expected_index += part.proposal.count
+        self._engine.append(EffectsProposed(appending.basis, appending.pieces.after, pieces, proposals))
+        self.last_index = self._log.last_index
+        if self._log.summary.last_user_index != expected_index:
+            return False
+        term, _, _ = appending.basis
+        self.answers.add(appending.parts, expected_index, term)
+        return True
+
+    def _append_pieces(self, appending: Appending, pieces: list[bytes]) -> bool:
+        expected_index = self._log.last_index + len(pieces)
+        if not appending.parts:
+            self.ranges_index = expected_index
+        self._engine.append(EffectsProposed(appending.basis, appending.pieces.after, pieces, []))
+        appending.pieces.after = self._log.last_index
+        if self._log.last_index == expected_index:
+            return True
+        for part in self.cancel():  # The core has not seen these proposals, so it has not responded.
+            self._engine.refuse(part.proposal, "transfer")
+        return False
+
+    def cancel(self) -> Sequence[Part]:
+        """Give up, and return the proposals. The next entry makes their pieces void."""
+        appending = self.appending
+        self.appending = None
+        return () if appending is None else appending.parts

@@ -1,0 +1,71 @@
+"""`Bypass`: decides which proposals are appended at once, without waiting for the commands before them.
+
+These are calls of ready-made objects that change nothing that a command can read. Every node executes them, so they have no
+effects. That is why leases are renewed, and jobs are taken, beside a slow command (docs/design/overload.md).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+from ....raft.core.roles import Leader
+from ....raft.core.rules import Rule
+from ....raft.core.version_numbers import library_of
+from ....raft.core.versions import needs_migration
+from ....raft.state.replica.context import Context
+from ...effects.recorder import Role, roles_of
+from ...program.program import Program
+from ...store.effects import is_renewal
+from .appender import Appender
+from .work import Work
+
+
+class Bypass:
+    """executes_calls: see `Executor._executes_calls`."""
+
+    def __init__(
+        self, context: Context, program: Program, appender: Appender, executes_calls: Callable[[], bool]
+    ) -> None:
+        self._raft: Final = context.raft.state
+        self._local: Final = context.local
+        self._program: Final = program
+        self._appender: Final = appender
+        self._executes_calls: Final = executes_calls
+        self._commands: Final = {name for name, role in roles_of(program).items() if role is Role.OTHER}
+
+    def allows(self, work: Work, now: int) -> bool:
+        """Whether the proposal may be appended now, if no earlier one of its client waits. Then call `mark`."""
+        if not work.names <= self._commands or self._may_use_new_object(work):
+            return False
+        # Any entry but a marked renewal would void the pieces of effects that the appender has begun to append.
+        if all(map(is_renewal, work.calls)):
+            return self._may_mark_renewals() or not self._appender.is_busy
+        # A call that may be late goes through a job, which can give it the error Overloaded.
+        return now < work.safe_ns and not self._appender.is_busy
+
+    def mark(self, work: Work) -> None:
+        """Tell the core whether the proposal may come between pieces of effects, and during a migration."""
+        work.proposal.is_renewal = all(map(is_renewal, work.calls)) and self._may_mark_renewals()
+
+    def _may_use_new_object(self, work: Work) -> bool:
+        """The other members may lack a queue until the catalog has it. A job refuses the calls of such an object."""
+        kept = self._program.kept
+        has_applied_earlier_terms = self._local.time.term == self._raft.current_term
+        if self._program.database.catalog or has_applied_earlier_terms:
+            new_objects = kept.undeclared
+        else:  # An entry that is not applied yet may begin a catalog that lacks any of them.
+            new_objects = kept.own_parts
+        return bool(new_objects) and any(name.rpartition(".")[0] in new_objects for name in work.names)
+
+    def _may_mark_renewals(self) -> bool:
+        """Whether a renewal disturbs neither the effects that are being appended, nor an upgrade."""
+        leader = self._raft.role
+        may_come_between_pieces = library_of(self._raft.log.summary.machine_version) >= Rule.PASSING_RENEWALS
+        if not isinstance(leader, Leader) or leader.upgrade is None:
+            return may_come_between_pieces
+        leader_migrates = self._executes_calls() and needs_migration(
+            self._raft, leader.upgrade.machine_version
+        )
+        has_no_pieces_yet = leader.upgrade_index == leader.upgrade.first_index
+        return leader_migrates and (may_come_between_pieces or has_no_pieces_yet)

@@ -1,0 +1,504 @@
+"""`Executor`: takes the proposals of a leader through their execution into the log.
+
+    engine -> `Waiting` -> `CallOrder` chooses -> `Runner` runs a `Job` on the leader's state -> `Appender` -> the core
+
+Nothing of a call is in the log until its execution has ended, and only the leader's state has its effects until then. So a
+running command is cancelled by dropping that state (`_drop_state`). Three things can happen while a command runs:
+
+* It reaches `command_timeout_s`. See `Runner._timed_out`, and then `_timed_out`: the call is appended with CommandInterrupted.
+  The timeout of its caller does not stop it. That only keeps a call from beginning, see `Deadlines`.
+* This node loses the leadership. See `abandon`: the call is refused, and its sender proposes it to the next leader.
+* Its sender proposes it again. See `add`: the retry waits for the original, and is not executed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import lru_cache, partial
+from typing import Final
+
+from ....ports import CallThreads
+from ....raft.core.batch import UNCOMMITTED_BYTES_MAX
+from ....raft.core.events import Proposed, ProposedTogether
+from ....raft.core.messages import RefusalReason
+from ....raft.core.proposals import is_appended
+from ....raft.core.roles import Leader
+from ....raft.core.rules import Rule
+from ....raft.core.summary import HOLDER_MASK
+from ....raft.core.version_numbers import library_of
+from ....raft.node.peers import Peers
+from ....raft.state.observers import Observer
+from ....types import LogIndex, Term
+from ...effects.leader_state import LeaderState
+from ...effects.recorder import Recorder, roles_of
+from ...effects.timer_pauses import TimerPauses
+from ...objects import Objects
+from ...store.effects import GROUP_MAX
+from ..replica.confirmation import Confirmation
+from ..replica.context import ObjectsContext
+from .appender import Appender
+from .bypass import Bypass
+from .order import CONFIRMATION_NS, CallOrder
+from .range_writer import RangeWriter
+from .runner import Runner
+from .stages import RENEW_BYTES, CatchingUp, Executing, NoState, Origin, Ready, Stage
+from .usage import Usage
+from .waiting import Waiting
+from .wakeups import Wakeups
+from .work import Failure, Work
+
+REPORT_NS: Final = 250_000_000
+"""At this interval, clients whose calls wait learn that the leader is executing. Otherwise they would leave their node."""
+
+POLL_NS: Final = 10_000_000
+"""While it cannot go on, it looks again at this interval, and whenever entries are applied."""
+
+
+class Executor(Observer):
+    """Gets every proposal of a leader whose program runs commands once.
+
+    Each call is executed on the effects of all earlier ones. So if one of those does not reach the log, the leader's state is
+    dropped. A new one is taken only when all earlier commands are applied (`stages`).
+
+    A job and the appender can be at work together, because the calls before a slow one do not wait for it.
+
+    runs_once: False: it executes commands only until all members have chosen to execute them on every node.
+    timer_pauses: they outlast each state.
+    """
+
+    def __init__(
+        self,
+        context: ObjectsContext,
+        objects: Objects,
+        threads: CallThreads,
+        confirmation: Confirmation,
+        on_slow: Callable[[str, int], None],
+        peers: Peers,
+    ) -> None:
+        settings = context.settings
+        self.objects: Final = objects
+        self.runs_once: Final = context.local.runs_once(settings)
+        self.timer_pauses: Final = TimerPauses(settings.command_timeout_ns)
+        self._context: Final = context
+        self._engine: Final = context.engine
+        self._raft: Final = context.raft.state
+        self._attempts: Final = context.supervisor.attempts
+        self._peers: Final = peers
+        self._can_run_once: Final = lru_cache(maxsize=1)(objects.can_run_once)
+        self._renew_bytes: Final = settings.threshold(RENEW_BYTES)
+
+        self._order: Final = CallOrder(self._raft, settings.threshold(GROUP_MAX))
+        self._waiting: Final = Waiting(self._order, context.clock)
+        self._runner: Final = Runner(
+            context, objects, threads, self._order, self._advance, self._timed_out, on_slow
+        )
+        self._appender: Final = Appender(context.engine, settings)
+        self._bypass: Final = Bypass(context, objects.program, self._appender, self._executes_calls)
+        self._ranges: Final = RangeWriter(context, objects, self._appender, confirmation, self.review, peers)
+        self._wakeups: Final = Wakeups(context.clock, context.guard, self._advance)
+
+        self._stage: Stage = NoState()
+        self._next_report_ns = 0
+        self._is_advancing = False
+
+    # -- questions
+
+    @property
+    def has_work(self) -> bool:
+        """`abandon` frees all that a former leader has."""
+        return isinstance(self._raft.role, Leader)
+
+    @property
+    def is_active(self) -> bool:
+        """Whether it must get all proposals. Otherwise they could overtake those that wait."""
+        return bool(self._waiting.calls) or self._executes_calls()
+
+    def _executes_calls(self) -> bool:
+        """False: every node executes them, so the leader only appends."""
+        summary = self._raft.log.summary
+        if self.runs_once:
+            return summary.rules >= Rule.EFFECTS and self._can_run_once(summary.machine_version)
+        # execute_on="all" begins only when the catalog has ended.
+        if self.objects.database.catalog is not None:
+            return True
+        # An entry that is not applied yet may begin a catalog.
+        context = self._context
+        is_behind = context.progress.is_restoring or context.local.time.term < self._raft.current_term
+        return is_behind and library_of(summary.machine_version) >= Rule.LOGGED_CATALOG
+
+    @property
+    def is_appending(self) -> bool:
+        return self._appender.is_busy
+
+    @property
+    def is_busy(self) -> bool:
+        """Whether a job runs or effects are being appended. A change of the leader would then discard long work."""
+        return self._runner.running is not None or self._appender.appending is not None
+
+    @property
+    def running_ns(self) -> int:
+        """For how long the current commands have been running; 0: none are."""
+        running = self._runner.running
+        return 0 if running is None else running.age_ns
+
+    @property
+    def waiting_calls(self) -> int:
+        """The number of calls that are not appended yet, including the one that runs."""
+        return self._waiting.calls
+
+    @property
+    def usage(self) -> Usage:
+        return self._runner.usage
+
+    @property
+    def late_calls(self) -> int:
+        """The number of calls that have failed with Overloaded, because they could not be answered in time."""
+        return self._runner.deadlines.late_calls
+
+    def unappended(self) -> list[Proposed]:
+        return self._waiting.unappended(self._stage.group)
+
+    # -- events
+
+    def take_outcomes(self, index: LogIndex, term: Term) -> list[object] | None:
+        """Give away the outcomes of a committed batch, if this leader knows them before it has applied it, and may tell them."""
+        gate = self._context.gate
+        if gate.refusal is not None or gate.calls.is_held:
+            return None
+        return self._appender.answers.take(index, term)
+
+    def add(self, proposals: list[Proposed]) -> None:
+        """Queue these proposals, unless they are retries or need no execution."""
+        if not isinstance(self._raft.role, Leader):
+            self._engine.append(ProposedTogether(proposals))  # The core refuses them.
+            return
+        waiting = self._waiting
+        now = self._context.clock.now_ns()
+        if not waiting.calls:
+            self._next_report_ns = now + REPORT_NS
+        for_core: list[Proposed] = []
+        for proposal in proposals:
+            if not proposal.arrived_ns:  # Otherwise it is a retry that has waited here for its original.
+                proposal.arrived_ns = now
+                if waiting.calls:
+                    self._order.heard(proposal.session & HOLDER_MASK, now)
+            if waiting.calls and is_appended(self._raft, proposal):
+                # A retry of calls in the log. The core responds with their index, and that need not wait for other calls.
+                # If none waits, `_take_group` finds it.
+                for_core.append(proposal)
+                continue
+            if waiting.calls and waiting.has_original(proposal):
+                # A retry of calls that are queued or running. It comes here again when they are appended.
+                waiting.add_retry(proposal)
+                continue
+            work = Work(proposal)
+            if self._bypass.allows(work, now) and not waiting.has_client(work):
+                self._bypass.mark(work)
+                for_core.append(proposal)
+            elif waiting.add(work):
+                self._runner.deadlines.latest = proposal.session, proposal.sequence + proposal.count - 1
+            else:
+                self._engine.refuse(proposal, "overloaded")
+        if for_core:
+            self._engine.append(ProposedTogether(for_core))
+        if not self._wakeups.is_soon:
+            self._advance()
+
+    def applied(self, index: LogIndex) -> None:
+        """The entries up to this index are applied."""
+        if self._appender.answers.batches:
+            self._appender.answers.forget(index)
+        stage = self._stage
+        is_all_applied = not stage.group and not self.is_busy and index >= self._appender.last_index
+        if is_all_applied and self._attempts.largest is not None:
+            self._attempts.committed(index)
+        if is_all_applied and isinstance(stage, Ready):
+            stage.recorder.state.settle()
+            if stage.is_too_large(self._renew_bytes):
+                self._drop_state()
+        self.review()
+
+    def review(self) -> None:
+        """Call this regularly, because a member may get the release of this node without any entry."""
+        if not self._wakeups.is_soon and (self._order.size or self._poll_ranges()):
+            self._context.guard(self._advance)
+
+    def _timed_out(self, failure: Failure) -> None:
+        """The running call has reached the time limit, and its job is abandoned.
+
+        That job may have left a part of a command in the state. So the state is dropped, and the calls of the group that are not
+        appended are executed again on a new one. Only this call is not: `Job._begin` gives it the failure as its outcome.
+        """
+        for work in self._stage.group:
+            position = len(work.items)
+            if position < len(work.calls):
+                work.failures[position] = failure
+                break
+        self._drop_state()
+        self._advance()
+
+    def abandon(self) -> None:
+        """This node no longer leads. A running job is abandoned, and the leader's state is dropped.
+
+        No call that waits or runs is in any log. So all are refused, and their senders propose them to the next leader, which
+        executes them from the beginning.
+        """
+        self._refuse_all("not_leader")
+        self._attempts.lost_leadership()
+        self._appender.answers.clear()
+
+    def stop(self) -> None:
+        """The node stops."""
+        self._ranges.stop()
+        self._wakeups.cancel_timer()
+
+    # -- the loop
+
+    def _advance(self) -> None:
+        """Do what is possible in this iteration of the event loop, and arrange for the next look."""
+        if self._is_advancing:  # A response to this node itself has led back here.
+            return
+        self._is_advancing = True
+        try:
+            if self._stage.group or self._appender.appending is not None:
+                self._append_finished()
+            has_begun = not self.is_busy and self._begin_next()
+            if has_begun:
+                self._append_finished()
+            if self._waiting.calls:
+                self._report_when_due()
+        finally:
+            self._is_advancing = False
+
+        running = self._runner.running
+        if self._appender.appending is not None:
+            self._advance_again(at_once=self._appender.can_step)
+        elif running is not None:
+            # The calls that have ended before the slow one must not wait for it. The interval grows with the age of the job.
+            self._wakeups.within(max(POLL_NS, min(running.age_ns, REPORT_NS)))
+        elif self._waiting.calls:
+            self._advance_again(at_once=has_begun)
+
+    def _advance_again(self, *, at_once: bool) -> None:
+        if at_once:
+            self._wakeups.soon()
+        else:
+            self._wakeups.within(POLL_NS)
+
+    def _begin_next(self) -> bool:
+        """Begin a job, or give the appender what `RangeWriter` has. Returns whether it has done either."""
+        leader = self._raft.role
+        if not isinstance(leader, Leader) or not (self._waiting.calls or self._poll_ranges()):
+            return False
+        is_state_wrong = self._context.gate.refusal is not None  # Its effects would give that state to all.
+        if leader.is_leaving or leader.upgrade is not None or is_state_wrong:
+            self._refuse_all("transfer")  # The senders try again in a moment.
+            return False
+        if not self._executes_calls():
+            # A member has returned with an earlier release, before the log required these rules.
+            self._engine.append(ProposedTogether(self._take_all()))
+            return False
+        if isinstance(self._stage, Executing) and self._is_turn_over(self._stage):
+            self._end_turn(self._stage)
+        stage = self._prepare_state()
+        if stage is None:
+            return False
+        if isinstance(stage, Ready):
+            if self._ranges.poll():
+                return self._begin_ranges(stage)
+            if leader.uncommitted_bytes > UNCOMMITTED_BYTES_MAX:
+                return False  # The core sets no limit for calls that are executed already.
+            stage = self._take_group(stage)
+            if stage is None:
+                return False
+        self._runner.run(stage, leader)
+        return True
+
+    def _take_group(self, stage: Ready) -> Executing | None:
+        """Go on to the next proposals. None: there are none to execute."""
+        while self._order.line:
+            if group := self._order.take_group():
+                self._stage = executing = stage.execute(group)
+                return executing
+            if (work := self._order.take_next()) is not None:
+                # It is a retry, it has a gap before it, its session has ended, or its condition has failed.
+                self._leave_to_core(work)
+        return None
+
+    def _is_turn_over(self, stage: Executing) -> bool:
+        """The time of a job counts only when it has ended."""
+        return self._runner.running is None and self._order.is_turn_over(stage.group, is_short=stage.is_short)
+
+    def _ends_turn_soon(self, stage: Executing) -> bool:
+        """Whether the running job is the last of a turn. A part that left now would extend that turn, perhaps again and again."""
+        if self._runner.running is None or self.running_ns >= CONFIRMATION_NS:
+            return False
+        return self._order.is_turn_over(stage.group, is_short=stage.is_short)
+
+    def _end_turn(self, stage: Executing) -> None:
+        """Let the next client of the group go on. The state is kept, so it must have no effects that are not appended."""
+        first = stage.group[0]
+        if len(first.items) > first.appended:
+            first.must_end = True
+            return
+        if stage.recorder.interrupted:
+            stage.recorder.state.is_uncertain = True  # As at the end of its proposal, see `Job._execute`.
+        self._order.put_back(stage.take_first_client())
+        if not stage.group:
+            self._end_group(stage.finish())
+
+    def _end_group(self, next_stage: Ready | NoState) -> None:
+        self._stage = next_stage
+        if works := self._order.end_group():
+            self._give_back(works)
+
+    def _give_back(self, works: list[Work]) -> None:
+        """Their clients may be gone. A live one proposes them again in a moment, with the same numbers."""
+        for proposal in self._waiting.forget_all(work.rest for work in works):
+            self._engine.refuse(proposal, "transfer")
+
+    def _append_finished(self) -> None:
+        """Go on with the effects that the appender has. If it has none, give it the calls that have their effects."""
+        if self._appender.appending is not None:
+            is_complete = self._append_step()
+            if is_complete:
+                self._append_bypassing()  # They could not come between the pieces.
+        elif isinstance(self._stage, Executing):
+            has_begun = self._begin_appending(self._stage)
+            if has_begun:
+                self._append_step()
+
+    def _append_step(self) -> bool:
+        """Returns whether the appender is free again."""
+        if not self._appender.step():
+            self._drop_state()  # It has the effects of a call that the core has refused.
+        if self._appender.appending is not None:
+            return False
+        if retries := self._waiting.forget_parts():
+            self.add(retries)
+        return True
+
+    def _begin_appending(self, stage: Executing) -> bool:
+        """Returns whether the appender has got any calls."""
+        first = stage.group[0]
+        if len(first.items) == first.appended:
+            return False
+        if stage.origin != self._current_origin() or self._context.gate.refusal is not None:
+            self._drop_state()  # The calls were executed on a state that is outdated or wrong.
+            return False
+        self._waiting.collect_parts(stage.group)
+        if not stage.group:
+            self._end_group(stage.finish())
+        elif self._raft.log.summary.rules >= Rule.DIVIDED_PROPOSALS:
+            is_turn_over = self._is_turn_over(stage)
+            # A part of short commands is not worth another message of the sender.
+            if is_turn_over or not (stage.is_short or self._ends_turn_soon(stage)):
+                self._waiting.divide(stage.group[0], self.running_ns, at_once=is_turn_over)
+        if not self._waiting.parts:
+            return False
+        basis, _ = stage.origin
+        self._appender.begin(self._waiting.parts, basis)
+        return True
+
+    def _report_when_due(self) -> None:
+        """Tell the senders that their calls wait for commands. A leader that waits for anything else may be stuck."""
+        now = self._context.clock.now_ns()
+        if now < self._next_report_ns:
+            return
+        self._next_report_ns = now + REPORT_NS
+        self._give_back(self._order.take_absent(now))
+        if not self._appender.is_busy:
+            self._append_bypassing()
+        if self.is_busy or now - self._runner.began_ns < REPORT_NS:
+            for proposal in self._waiting.last_attempts(self._stage.group):
+                self._engine.refuse(proposal, "executing")  # Only a report: the proposal goes on waiting.
+
+    # -- the leader's state
+
+    def _current_origin(self) -> Origin:
+        summary = self._raft.log.summary
+        basis = self._raft.current_term, summary.machine_version, summary.rules
+        return basis, self._context.progress.restore_count
+
+    def _prepare_state(self) -> Ready | Executing | None:
+        """Move towards a stage with a usable state, and return it. None: the state after the last command is not known yet."""
+        origin = self._current_origin()
+        if self._stage.origin != origin or self._needs_new_state():
+            self._drop_state()
+            self._stage = CatchingUp(origin, self._raft.log.last_index)
+        progress = self._context.progress
+        if progress.is_restoring or progress.is_unusable or self._context.gate.calls.is_held:
+            return None
+        stage = self._stage
+        if isinstance(stage, CatchingUp):
+            # Until the log requires these rules, a member could go back to a release that cannot apply effects.
+            requires_effects = library_of(self._raft.log.summary.machine_version) >= Rule.EFFECTS
+            if requires_effects and progress.applied_index >= stage.last_index:
+                stage = self._stage = stage.begin(self._new_recorder())
+        return stage if isinstance(stage, Ready | Executing) else None
+
+    def _needs_new_state(self) -> bool:
+        stage = self._stage
+        if isinstance(stage, Ready):
+            return stage.recorder.state.is_uncertain or stage.is_too_large(self._renew_bytes)
+        if isinstance(stage, Executing):
+            # A proposal that has begun its turn ends it on the same state.
+            first = stage.group[0]
+            return stage.recorder.state.is_uncertain and len(first.items) == first.turn_start
+        return False
+
+    def _new_recorder(self) -> Recorder:
+        summary = self._raft.log.summary
+        state = LeaderState(self.objects.program, summary.rules)
+        state.check_types(summary.machine_version, self._peers.have_same_types)
+        return Recorder(state, roles_of(state.program), self._context.local.commands.read, self.timer_pauses)
+
+    def _drop_state(self) -> None:
+        """Abandon the running job, and forget all effects that the appender has not got. Their proposals are queued again."""
+        self._runner.abandon()
+        self._order.put_back(self._stage.group)
+        self._end_group(NoState())
+
+    # -- entries that belong to no call
+
+    def _poll_ranges(self) -> bool:
+        """See `RangeWriter.poll`. Its entries come only between groups."""
+        if not isinstance(self._raft.role, Leader) or self._stage.group:
+            return False
+        return self._executes_calls() and self._ranges.poll()
+
+    def _begin_ranges(self, stage: Ready) -> bool:
+        if not self._ranges.can_begin():
+            return False
+        basis, _ = stage.origin
+        is_outdated = self._ranges.begin(stage.recorder.state, basis)
+        if is_outdated:
+            self._drop_state()
+        return True
+
+    # -- proposals that leave without an execution
+
+    def _append_bypassing(self) -> None:
+        """Append the proposals that `Bypass` allows, and that have only waited for large effects or for their client's calls."""
+        allows = partial(self._bypass.allows, now=self._context.clock.now_ns())
+        works = self._order.take_early(allows, self._stage.group)
+        for work in works:  # Before any is appended, so that the marks follow from the same log as `allows`.
+            self._bypass.mark(work)
+        for work in works:
+            self._leave_to_core(work)
+
+    def _leave_to_core(self, work: Work) -> None:
+        """Let the core append or refuse a proposal that has left the queue."""
+        self._engine.append(ProposedTogether([work.rest]))
+        if retries := self._waiting.forget(work.rest):
+            self.add(list(retries))
+
+    def _take_all(self) -> list[Proposed]:
+        self._drop_state()
+        # If the core has just got the parts, there is nothing to cancel, and they get their responses from the core.
+        cancelled = self._appender.cancel()
+        return self._waiting.take_all(with_parts=bool(cancelled))
+
+    def _refuse_all(self, reason: RefusalReason) -> None:
+        for proposal in self._take_all():
+            self._engine.refuse(proposal, reason)

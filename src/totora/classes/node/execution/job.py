@@ -1,0 +1,198 @@
+"""`Job`: the commands that are executed at a time."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Final
+
+from ....ports import Clock
+from ....raft.machine.moment import Moment
+from ....raft.state.supervision.attempts import Attempts, Call
+from ...caller.execution import Execution
+from ...effects.leader_state import EFFECTS_BYTES_MAX
+from ...effects.recorder import Recorder
+from ...transactions.running import CurrentCall
+from ..user_code.passive import passive_error
+from .deadlines import Deadlines
+from .work import Spent, Work
+
+SLICE_NS: Final = 2_500_000
+"""A job begins no call after this time. So the calls before it are appended, and the next ones get a new time."""
+
+ROUND_NS: Final = 500_000_000
+"""A proposal begins no timer after this time. The rest stays due, so progress is committed and commands go in between."""
+
+
+class Job:
+    """Executes calls in their order. Their effects go only to its recorder's state, and to the lists of items that it began with.
+
+    So the event loop can abandon it at any time, even if it never ends. Until then, it also sets `Work.began_ns`, notes each
+    call in `Attempts`, and counts the late ones.
+
+    began_ns: the present time.
+    warnings: to be logged on the event loop.
+    name, timer: of the command that it executes. timer: 0 if no timer has called it.
+    call: the identity of that command; None: it has begun none.
+    error: a fault of the node itself, which must stop it.
+    is_short: it runs on the event loop.
+    spent: the durations of the calls that have ended.
+    """
+
+    def __init__(
+        self,
+        recorder: Recorder,
+        works: Sequence[Work],
+        moment: Moment,
+        clock: Clock,
+        attempts: Attempts,
+        deadlines: Deadlines,
+        *,
+        began_ns: int,
+        is_short: bool,
+    ) -> None:
+        self.is_short: Final = is_short
+        self._recorder: Final = recorder
+        self._moment: Final = moment
+        self._clock: Final = clock
+        self._attempts: Final = attempts
+        self._deadlines: Final = deadlines
+        # The event loop may change the group, and replace `Work.items`, while the job runs in its thread.
+        self._works: Final[list[tuple[Work, list[bytes]]]] = []
+        for work in works:
+            self._works.append((work, work.items))
+        self.warnings: Final[list[Callable[[Callable[..., None]], None]]] = []
+        self.error: Exception | None = None
+        self.spent: Final[list[Spent]] = []
+
+        # Durations are times of `awake_ns`, and deadlines are times of `now_ns`. Each call reads only the first clock.
+        self._awake_ns = 0
+        self._offset_ns = 0
+
+        # The current call:
+        self._work = works[0]
+        self._position = 0
+        self._began_ns = began_ns
+        self._command = ""
+        self.name = "a command"
+        self.timer = 0
+        self.call: Call | None = None
+
+    def __call__(self) -> None:
+        with Execution(self._warn) as execution:
+            execution.rules = self._moment.batch.rules
+            execution.moment = self._moment
+            execution.group = self._recorder.state.program.group
+            try:
+                self._execute(execution.call)
+                # The note may be that of a later job if this one is abandoned.
+                if not (self.is_short or execution.call.is_expired):
+                    self._attempts.end()
+            except Exception as error:
+                self.error = error
+
+    def _execute(self, current: CurrentCall) -> None:
+        recorder = self._recorder
+        recorder.enter(
+            self._moment, self._begin, self._may_fire, self._refuse_if_late, gets_signals=self.is_short
+        )
+        self._awake_ns = self._clock.awake_ns()
+        self._offset_ns = self._began_ns - self._awake_ns
+        until_ns = self._awake_ns + SLICE_NS
+        for work, items in self._works:
+            if not self._begin_proposal(work, len(items)):
+                return
+            for position in range(len(items), len(work.calls)):
+                self._position = position
+                self._began_ns = self._awake_ns + self._offset_ns
+                self._command = ""
+                item = recorder.record(work.calls[position], work.proposal.matches)
+                if current.is_expired:
+                    return  # The job is abandoned, and its state is dropped.
+                self._end_call(item, items)
+                # A call that has hit the time limit has used up the turn of its client.
+                if self._awake_ns >= until_ns or position in work.failures:
+                    return
+
+    def _begin_proposal(self, work: Work, position: int) -> bool:
+        """Go on with its call at this position. Returns False if that needs a new state."""
+        recorder = self._recorder
+        if position == work.turn_start:
+            if recorder.state.is_uncertain:
+                return False
+            recorder.state.room_bytes = EFFECTS_BYTES_MAX
+            work.began_ns = self._awake_ns
+        if work.failures:
+            # The failures among its appended calls count too, although an earlier recorder may have had them.
+            earlier_failures = sum(failed < position for failed in work.failures)
+            recorder.interrupted = max(recorder.interrupted, earlier_failures)
+        self._work = work
+        return True
+
+    def _end_call(self, item: bytes, items: list[bytes]) -> None:
+        """Give the effects of the current call to the event loop, and note its duration."""
+        work = self._work
+        if self._attempts.running is not None:
+            self._attempts.executed(len(item), is_in_group=not self.is_short)
+        items.append(item)
+        if self._recorder.interrupted and len(items) == len(work.calls):
+            # The next command may end the process too, so it waits until this outcome is committed.
+            self._recorder.state.is_uncertain = True
+
+        ended_ns = self._clock.awake_ns()
+        duration_ns = ended_ns - self._awake_ns
+        self._awake_ns = ended_ns
+        last = self.spent[-1] if self.spent else None
+        if last is not None and last.work is work and last.command == self._command:
+            last.duration_ns += duration_ns
+        else:
+            self.spent.append(Spent(work, self._command, duration_ns))
+
+    def spent_until(self, now: int) -> list[Spent]:
+        """Like `spent`, with the call that is still running."""
+        return [*self.spent, Spent(self._work, self._command, now - self._began_ns)]
+
+    def _refuse_if_late(self, name: str) -> bool:
+        """Return whether the call is refused, and count it then. A call that was interrupted keeps that error."""
+        work = self._work
+        if self._began_ns < work.safe_ns or self._position in work.failures:
+            return False
+        if not self._deadlines.is_late(work.proposal, self._position, name, self._began_ns):
+            return False
+        self._deadlines.late_calls += 1
+        return True
+
+    def _may_fire(self) -> bool:
+        """The first timer always runs. A round with a failure must reach it, or its timer would use up the time limit again."""
+        work = self._work
+        if self._position == 0 or work.failures:
+            return True
+        return not work.must_end and self._clock.awake_ns() - work.began_ns < ROUND_NS
+
+    def _begin(self, name: str, timer: int) -> None:
+        """Code of the user is about to run. Raises the error of a call that must not be executed again."""
+        self.name = name
+        self._command = name
+        self.timer = timer
+        failure = self._work.failures.get(self._position)
+        # On a new state, the same call may fire another timer, which is not at fault.
+        if failure is not None and failure.timer == timer:
+            raise failure.error
+        proposal = self._work.proposal
+        self.call = (0, timer) if timer else (proposal.session, proposal.sequence + self._position)
+        self._attempts.begin(self.call, name, is_short=self.is_short)
+
+    def blocked(self) -> None:
+        """It has kept the event loop from running."""
+        if self.call is not None:
+            self._attempts.blocked(self.call)
+
+    def _warn(self, *values: object, **fields: object) -> None:
+        for details in values:
+            if isinstance(details, dict) and "exc_info" in details:  # The event loop formats this error.
+                details["exc_info"] = passive_error(details["exc_info"])
+        self.warnings.append(partial(_warn_with, values, fields))
+
+
+def _warn_with(values: tuple[object, ...], fields: dict[str, object], warn: Callable[..., None]) -> None:
+    warn(*values, **fields)

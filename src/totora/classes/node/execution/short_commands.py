@@ -1,0 +1,32 @@
+"""`ShortCommands`: the commands that the leader executes on its event loop, which saves two changes of thread."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from ...effects.recorder import Role, roles_of
+from ...objects import Objects
+from ..user_code.short_code import is_short
+
+
+class ShortCommands:
+    """The code decides, as for queries, and is read at the first call."""
+
+    def __init__(self, objects: Objects) -> None:
+        roles = roles_of(objects.program)
+        self._unread: Final = {
+            name: kind for kind in objects.command_types if roles[name := kind.message.__name__] is Role.USER
+        }
+        # The leader only counts these. A timer, a key or an import may lead to any code.
+        self._short: Final = {name for name, role in roles.items() if role in (Role.JOB, Role.OTHER)}
+
+    def include(self, names: set[str]) -> bool:
+        """Whether all these commands are short."""
+        for name in self._unread.keys() & names:
+            if is_short(self._unread.pop(name)):
+                self._short.add(name)
+        return names <= self._short
+
+    def took_long(self, name: str) -> None:
+        """A command was slow. If it looked short, its next calls get a thread."""
+        self._short.discard(name)

@@ -1,0 +1,98 @@
+"""The stages of the `Executor`, one class each. A field that is valid in only one stage is only in its class.
+
+The leader's state is the applied state plus the effects of all calls that the leader has executed since. The stages say whether
+there is such a state, and whether it has effects that are not appended yet:
+
+    NoState -> CatchingUp -> begin -> Ready -> execute -> Executing -> finish -> Ready
+    any stage -> `Executor._drop_state` -> NoState
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from typing import ClassVar, Final, TypeAlias
+
+from msgspec import Struct
+
+from ....types import LogIndex
+from ...effects.recorder import Recorder
+from .appender import Basis
+from .work import Work
+
+RENEW_CALLS: Final = 16_384
+RENEW_BYTES: Final = 16 << 20
+"""After this much, the leader waits until all is applied, and takes a new state. That frees what only the old one has."""
+
+Origin: TypeAlias = tuple[Basis, int]
+"""The term, the version and the rules, and the number of restores of this node. A state is valid only while all stay the same."""
+
+
+class NoState(Struct):
+    """This node does not lead, has had nothing to execute, or has just dropped its state."""
+
+    origin: ClassVar[None] = None
+    group: ClassVar[tuple[()]] = ()
+
+
+class CatchingUp(Struct):
+    """Calls wait until the log is applied up to `last_index`, because they must see the effects of all earlier ones."""
+
+    group: ClassVar[tuple[()]] = ()
+    origin: Origin
+    last_index: LogIndex
+
+    def begin(self, recorder: Recorder) -> Ready:
+        return Ready(self.origin, recorder, call_count=0)
+
+
+class Ready(Struct):
+    """All effects in the state of the recorder are in the log, or with the `Appender`.
+
+    call_count: the number of calls that were chosen for this state.
+    """
+
+    group: ClassVar[tuple[()]] = ()
+    origin: Origin
+    recorder: Recorder
+    call_count: int
+
+    def execute(self, group: deque[Work]) -> Executing:
+        call_count = self.call_count
+        for work in group:
+            call_count += work.rest.count
+        return Executing(self.origin, self.recorder, call_count, group)
+
+    def is_too_large(self, limit_bytes: int) -> bool:
+        """See `RENEW_CALLS`."""
+        return self.call_count >= RENEW_CALLS or self.recorder.state.size_bytes >= limit_bytes
+
+
+class Executing(Struct):
+    """One `Job` after the other executes the calls of a group.
+
+    group: the chosen proposals, client by client. Each leaves it when all its calls have gone to the `Appender`, or when the turn
+        of its client is over. It is never empty.
+    is_short: the latest job ran on the event loop.
+    """
+
+    origin: Origin
+    recorder: Recorder
+    call_count: int
+    group: deque[Work]
+    is_short: bool = False
+
+    def take_first_client(self) -> list[Work]:
+        """Remove the proposals of the client whose turn it is. Their calls count again when they are chosen again."""
+        client = self.group[0].client
+        works: list[Work] = []
+        while self.group and self.group[0].client == client:
+            work = self.group.popleft()
+            self.call_count -= work.rest.count
+            works.append(work)
+        return works
+
+    def finish(self) -> Ready:
+        return Ready(self.origin, self.recorder, self.call_count)
+
+
+Stage: TypeAlias = NoState | CatchingUp | Ready | Executing

@@ -1,0 +1,63 @@
+"""`JobTypes`: writes the types of jobs to the log when releases differ in them. Old workers learn the new defaults there."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from contextlib import suppress
+from functools import partial
+from typing import Final
+
+import msgspec
+
+from ...errors import RaftError
+from ...raft.core.rules import Rule
+from ...raft.schema.catalog import Catalog
+from ...raft.schema.schema import Schema
+from ...raft.state.replica.context import Context
+from ..declaring.metadata import object_name
+from ..program.program import Program
+from ..ready_made.set_aside import TYPES_MAX, SetAside
+
+
+class JobTypes:
+    """stored: the catalog of the data directory, which has the types of earlier releases."""
+
+    def __init__(self, context: Context, program: Program, stored: Catalog) -> None:
+        self._context, self._own = context, program.interface.values
+        self._queues: Final = {
+            object_name(each.queue): each
+            for each in program.release.objects.values()
+            if isinstance(each, SetAside)
+        }
+        self._pending: Final[dict[tuple[str, bytes], bool]] = {}
+        """Each with whether it is being sent."""
+        for name, types in stored.objects.items():
+            for each in types.values:
+                self.compare({name: each.schema})
+
+    def compare(self, values: Mapping[str, Schema]) -> None:
+        """Another release has these types of values."""
+        for name in self._queues:
+            if name in values and values[name] != self._own[name] and len(self._pending) < TYPES_MAX:
+                for schema in (self._own[name], values[name]):
+                    self._pending.setdefault((name, msgspec.msgpack.encode(schema)), False)
+
+    def tick(self) -> None:
+        context = self._context
+        if context.progress.is_restoring or context.raft.log.summary.rules < Rule.SET_ASIDE:
+            return
+        for name, schema in [key for key, is_sent in self._pending.items() if not is_sent]:
+            if schema in self._queues[name].types:
+                del self._pending[name, schema]
+                continue
+            call = msgspec.msgpack.encode((f"{object_name(self._queues[name])}.add_type", schema))
+            deadline_ns = context.clock.now_ns() + context.settings.request_timeout_ns
+            with suppress(RaftError):
+                context.engine.proposals.submit((call,), None, deadline_ns, partial(self._sent, name, schema))
+                self._pending[name, schema] = True
+            context.engine.flush()
+
+    def _sent(self, name: str, schema: bytes, outcome: object) -> None:
+        self._pending[name, schema] = False
+        if not isinstance(outcome, RaftError):
+            del self._pending[name, schema]

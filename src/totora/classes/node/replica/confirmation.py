@@ -1,0 +1,46 @@
+"""`Confirmation`: lets a leader find out that a majority has the same state as itself."""
+
+from __future__ import annotations
+
+from ....raft.state.replica.full_comparison import ATTEMPT_INTERVALS
+from ....raft.state.replica.replica import Replica
+from ....types import LogIndex
+
+
+class Confirmation:
+    """Members report only differences by themselves. So their silence proves nothing, and they are asked."""
+
+    def __init__(self, replica: Replica) -> None:
+        self._context, self._auditor, self._checkpoints = (
+            replica.context,
+            replica.auditor,
+            replica.checkpoints,
+        )
+        self._writer = replica.writer
+        self._index: LogIndex = 0
+        self._until_ns = 0
+        self._is_given = False
+
+    def restart(self) -> None:
+        """Only a comparison after the present end of the log counts from now on."""
+        self._index, self._until_ns, self._is_given = self._context.raft.log.last_index, 0, False
+
+    @property
+    def is_given(self) -> bool:
+        """Whether a majority has agreed, and no difference of this node is known."""
+        return (self._is_given or not self._context.raft.link_peers) and not self._auditor.is_in_doubt
+
+    def ask(self) -> None:
+        """Take the next step. Call this from time to time until `is_given`."""
+        auditor, now = self._auditor, self._context.clock.now_ns()
+        if auditor.is_in_doubt:
+            self.restart()
+        elif auditor.agrees_with_majority(self._index):
+            self._is_given = True
+        elif now >= self._until_ns:
+            if self._until_ns:  # In an idle cluster, the last entry may be the point that was skipped.
+                self._writer.request_new_point()
+            self._until_ns = now + ATTEMPT_INTERVALS * self._checkpoints.interval_ns
+            auditor.compare_after(self._context.raft.log.last_index)
+        else:
+            auditor.ask_members()

@@ -1,0 +1,135 @@
+"""`TentativeMigration`: the leader runs the migrations of a version before the log has that version, and can take them back.
+
+    checkpoint in memory -> migrations -> the entry is committed: keep the state | otherwise: restore the checkpoint
+
+The applier lends its state machine for all that time. So no caller and no file gets a state that is not the result of
+a prefix of the log, and a crash leaves nothing behind.
+
+The migrations run in a thread (`migration_run`). On the event loop, a long one would cost the leadership, and so would the
+attempt of each next leader.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import Final
+
+from ....errors import SnapshotFailed
+from ....raft.core.batch import Batch
+from ....raft.core.summary import Snapshot
+from ....raft.machine.migration_failed import MigrationFailed
+from ....raft.state.apply.parts import parts_of
+from ....raft.state.replica.saver import SaveJob
+from ....raft.storage.memory import MemoryDisk
+from ....raft.storage.snapshots import SnapshotFiles
+from ...caller.execution import marked
+from .context import ObjectsContext
+from .migration_run import MigrationRun
+
+
+class TentativeMigration:
+    """One attempt. Call `start` between two batches, when the state includes all entries before `batch`.
+
+    batch: the entry that would raise the version.
+    decide: appends the outcome, and returns whether it has appended `batch`. It gets the error; None: nothing speaks against
+        the version. The second argument says why there is no exact checkpoint, if the migrations have not run.
+    is_wanted: whether the leader still waits for the outcome.
+    is_over: the applier has the state machine again.
+    """
+
+    def __init__(
+        self,
+        context: ObjectsContext,
+        batch: Batch,
+        decide: Callable[[MigrationFailed | None, str | None], bool],
+        is_wanted: Callable[[], bool],
+    ) -> None:
+        self._context, self._applier = context, context.applier
+        self._gate, self._local, self._progress = context.gate, context.local, context.progress
+        self._batch, self._decide, self._is_wanted = batch, decide, is_wanted
+        self._files: Final = SnapshotFiles(MemoryDisk())
+        self._appended_after: Snapshot | None = None
+        self.is_over = False
+
+    def start(self) -> None:
+        self._applier.lend(self._replaced)
+        self._gate.calls.parked.wake_all()  # Otherwise the worker would wake them, while the event loop uses them.
+        # Only the parts are read again, so the file needs no summary of the log.
+        create = partial(self._files.begin, self._progress.applied_index, self._batch.term, b"")
+        job = SaveJob(create, lambda job: self._soon(self._saved, job), must_be_exact=True, is_temporary=True)
+        try:
+            capture = self._local.state.capture_machine(is_temporary=True)
+            job.state = self._context.local.state.parts_kind((), capture, self._context.program)
+        except SnapshotFailed as error:
+            job.failure = error.why
+            job.done(job)
+        else:
+            self._context.saver.start(job)
+
+    def _soon(self, step: Callable[..., None], *arguments: object) -> None:
+        def run() -> None:
+            if not self.is_over:
+                step(*arguments)
+
+        self._context.clock.call_soon(partial(self._context.guard, run))
+
+    def _saved(self, job: SaveJob) -> None:
+        if job.is_cancelled or not self._is_wanted():
+            self._end_unchanged()
+        elif job.snapshot is None:
+            self._decide(None, job.failure or self._context.saver.loss or "the state cannot be saved")
+            self._end_unchanged()
+        else:
+            migrated = partial(self._soon, self._migrated, job.snapshot)
+            MigrationRun(self._context, self._batch, self._is_still_wanted, self._timed_out, migrated).start()
+
+    def _is_still_wanted(self) -> bool:
+        return not self.is_over and self._is_wanted()
+
+    def _timed_out(self, failure: MigrationFailed) -> None:
+        """The other members can go on at once, even if the migration does not end here."""
+        self._decide(failure, None)
+
+    def _migrated(self, checkpoint: Snapshot, is_complete: bool, failure: MigrationFailed | None) -> None:
+        if is_complete and self._is_wanted() and self._decide(failure, None):
+            self._appended_after = checkpoint
+        else:
+            self._restore(checkpoint)
+
+    def review(self) -> None:
+        """Keep the migrated state if its entry is committed, and take it back if another leader may replace that entry."""
+        raft, batch, checkpoint = self._context.raft, self._batch, self._appended_after
+        if checkpoint is None or self.is_over:
+            return
+        if raft.commit_index >= batch.first_index and raft.log.term_at(batch.first_index) == batch.term:
+            self._applier.migrator.tried = batch
+            self._end()
+        elif raft.current_term != batch.term or raft.role_name != "leader":
+            self._appended_after = None
+            self._restore(checkpoint)
+
+    def _restore(self, checkpoint: Snapshot) -> None:
+        def restore() -> None:
+            with marked():
+                self._local.machine.restore(parts_of(self._files.parts(checkpoint)))
+
+        def restored(_: None, error: BaseException | None) -> None:
+            if error is None:
+                self._soon(self._end_unchanged)
+            else:
+                self._context.fail(error)
+
+        self._context.keeper.submit(restore, restored)
+
+    def _end_unchanged(self) -> None:
+        self._local.time.begin()
+        self._end()
+
+    def _end(self) -> None:
+        self.is_over = True
+        self._applier.take_back()
+
+    def _replaced(self) -> None:
+        """The state of another member replaces this one. The worker restores it after a checkpoint that it has got before."""
+        self.is_over = True

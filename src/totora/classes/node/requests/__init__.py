@@ -1,0 +1,1 @@
+"""Checks the calls of other releases."""

@@ -1,0 +1,402 @@
+"""`Puts`: the leader's checks of the values that callers encode for a `Dict`, `Set` or `Queue` (docs/design/calls.md).
+
+With a catalog, each gets only values of its agreed type, like a table. A later release could give any other field a new meaning.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from functools import cache, lru_cache
+from typing import Any, Final
+
+from msgspec import Struct, msgpack
+from msgspec.structs import astuple
+
+from ....errors import InvalidRequest, Unavailable
+from ....raft.core.batch import HEADER_BYTES, UNCOMMITTED_BYTES_MAX, Kind, split_payloads
+from ....raft.core.version_numbers import PROGRAM_VERSION_MAX, program_of
+from ....raft.node.peers import Peers
+from ....raft.schema.catalog import VALUE_TYPES_MAX, VALUES, Catalog
+from ....raft.schema.compatibility import SchemaComparison, Use
+from ....raft.schema.fitting import Unfit, has_type, is_read_alike
+from ....raft.schema.interface import Interface, owner_of
+from ....raft.schema.matching import Matching, Purpose, reads
+from ....raft.schema.schema import Schema
+from ....raft.state.replica.context import Context
+from ....raft.wire.entries import EntryCodec
+from ...declaring.idempotency import inner_call
+from ...declaring.metadata import value_types_of
+from ...effects.callers import reset_text
+from ...effects.catalog_changes import CatalogChanges
+from ...effects.put_values import PutFitting, lacked_fields, with_removed_fields
+from ...program.program import Program
+from ...ready_made.dictionary import Dictionary
+from ...ready_made.plain import Members
+from ...values.parts import Parts
+from ..user_code.passive import is_passive
+from .releases import Releases
+
+COMPARISONS_MAX: Final = 256
+"""The size of each cache."""
+
+
+class _Add(Struct, array_like=True):
+    name: str
+    value: bytes
+
+
+class _Put(Struct, array_like=True):
+    name: str
+    key: str
+    value: bytes
+    ttl_ns: int = 0
+    revision: int | None = None
+
+
+class _Swap(Struct, array_like=True):
+    name: str
+    key: str
+    old: bytes | None
+    value: bytes | None
+
+
+_CALLS: Final[dict[str, type[_Add | _Put | _Swap]]] = {"add": _Add, "put": _Put, "swap": _Swap}
+"""The first arguments of the calls that store a value. `Queue.put` has those of `add`."""
+
+_INVALID: Final = ValueError, TypeError, LookupError, RecursionError
+"""What an invalid call or description raises."""
+
+_NOT_LOGGED: Final = "the log does not have the type of this value yet"
+_NOT_APPLIED: Final = "it has not applied the latest entries yet"
+
+
+class _CatalogTypes(Struct):
+    """What the catalog in the log says about the values of each `Dict`, `Set` and `Queue`, by the name of that object.
+
+    source: the `Database.agreed` that this was worked out for.
+    logged: all types of each object's values, the latest last. Empty: there is no catalog.
+    agreed: the type that a new value must have, for the objects of this release.
+    differs: this release has a type that is not the agreed one, or that is not logged.
+    will_declare: a leader with this release will add its types to the catalog.
+    """
+
+    source: object = None
+    logged: dict[str, list[Schema]] = {}
+    agreed: dict[str, Schema] = {}
+    differs: bool = False
+    will_declare: bool = False
+
+
+class Puts:
+    """In this class, the owner of a value is the name of its object, and `known` is the type that the caller has for it.
+
+    met: for each `Dict` of records, the types of all releases that this node has met. They count only without a catalog.
+    """
+
+    def __init__(self, context: Context, program: Program, releases: Releases, peers: Peers) -> None:
+        self._context: Final = context
+        self._raft: Final = context.raft
+        self._program: Final = program
+        self._releases: Final = releases
+        self._peers: Final = peers
+        self._own: Final = releases.own.values
+        """The types that this node's release has for the values."""
+        self._matching = lru_cache(COMPARISONS_MAX)(Matching)
+        self._fitting = lru_cache(COMPARISONS_MAX)(PutFitting)
+        self._lacked = lru_cache(COMPARISONS_MAX)(lacked_fields)
+        self._codec = cache(self._new_codec)
+        self.met: Final = {
+            name: deque([each], maxlen=VALUE_TYPES_MAX)
+            for name, each in self._own.items()
+            if each.records and isinstance(program.objects[name], Dictionary)
+        }
+        self._swaps: Final = [
+            f"{name}.swap".encode()
+            for name, each in self._own.items()
+            if each.kind not in ("any", "bytes", "int", "str")
+            and isinstance(program.objects[name], Dictionary)
+        ]
+        """The calls whose expected value may be stored with other bytes."""
+        self._admitted: Final[dict[tuple[str, str], list[_Put | _Swap]]] = {}
+        """By owner and key, the writes of the current proposal that `_predicted` does not include yet."""
+        self._predicted: Final[dict[tuple[str, str], tuple[bytes | None, int | None]]] = {}
+        """The value and the revision after the earlier writes. No caller knows the revision of a pending one."""
+        self._prefixes: Final = [f"{name}.".encode() for name in self._own]
+        """The name of each call of these objects begins with one of them."""
+        self._catalog = _CatalogTypes()
+        self._lacks_fields = False
+        """Whether a type in `met` has a field that this release lacks."""
+
+    def add_types(self, values: Mapping[str, Schema]) -> None:
+        """Values may have been stored with these types."""
+        for name, types in self.met.items():
+            if name in values and values[name] not in types:
+                with suppress(*_INVALID):
+                    self._lacks_fields |= bool(self._lacked(self._own[name], values[name], self._version))
+                    types.append(values[name])
+
+    def add_former_types(self, stored: Catalog) -> None:
+        """The previous release may return until a removal is in force, even if no member runs it now.
+
+        A new host has never seen that release, so it has only the marks of its own.
+        """
+        for name in self.met.keys() & stored.objects.keys():
+            former = (each.schema for each in reversed(stored.objects[name].values))
+            for each in (*former, with_removed_fields(self._own[name])):
+                both = self._own[name], each
+                if self._lacked(*both, self._version) != self._lacked(*both, PROGRAM_VERSION_MAX):
+                    self.add_types({name: each})
+                    break
+
+    def begin_proposal(self) -> None:
+        """Call it at the leader before `must_check` and `checked`."""
+        self._admitted.clear()
+        self._predicted.clear()
+        if self._program.database.agreed is not self._catalog.source:
+            self._catalog = self._read_catalog()
+            self.add_types(self._catalog.agreed)
+
+    def _read_catalog(self) -> _CatalogTypes:
+        database = self._program.database
+        catalog = database.catalog
+        if not catalog:
+            return _CatalogTypes(database.agreed)
+        logged = {name: [each.schema for each in types.values] for name, types in catalog.objects.items()}
+        agreed = {name: each.schema for name in self._own if (each := database.agreed.get((name, VALUES)))}
+        has_new_type = any(name in logged and own not in logged[name] for name, own in self._own.items())
+        has_other_type = any(each.digest != self._own[name].digest for name, each in agreed.items())
+        return _CatalogTypes(
+            database.agreed,
+            logged,
+            agreed,
+            differs=has_new_type or has_other_type,
+            will_declare=has_new_type and bool(CatalogChanges(self._program, catalog.version).adds_names),
+        )
+
+    def must_check(self, body: bytes) -> bool:
+        """Whether calls of this node's release may need `checked`. It only searches for names, so it may say so too often."""
+        differs = self._catalog.differs if self._catalog.logged else self._lacks_fields
+        names = self._prefixes if differs or self._is_behind else self._swaps
+        return any(map(body.__contains__, names))
+
+    @property
+    def _is_behind(self) -> bool:
+        """Whether the entries of earlier leaders may have other agreed types."""
+        context = self._context
+        is_behind = context.progress.is_restoring or context.local.time.term < self._raft.state.current_term
+        return is_behind and context.engine.executor is not None and context.engine.executor.is_active
+
+    @property
+    def _version(self) -> int:
+        return program_of(self._raft.log.summary.machine_version) or 1
+
+    def checked(self, name: str, call: bytes, caller: Interface, left_ns: int) -> bytes:
+        """A call as it is to be appended. Raises Unavailable, InvalidRequest."""
+        owner = owner_of(name)
+        method = name.rpartition(".")[2]
+        known = caller.values.get(owner)
+        if known is None or method not in _CALLS:
+            return call  # It stores no value.
+        if owner in self._own and self._is_behind:
+            raise Unavailable(_NOT_APPLIED)
+        self._await_additions(owner, known, left_ns)
+        if owner not in self._own:
+            return call
+        try:
+            has_keys = isinstance(self._program.objects[owner], Dictionary)
+            put = msgpack.decode(call, type=_CALLS[method if has_keys else "add"])
+            self._adapt(owner, put, known, left_ns)
+            # The caller may have sent fewer arguments than `put` has fields, or more.
+            given = msgpack.decode(call)
+            first = astuple(put)[: len(given)]
+            return msgpack.encode((*first, *given[len(first) :]))
+        except InvalidRequest:
+            raise
+        except _INVALID as error:
+            raise InvalidRequest(f"{name} does not match its description: {error!r:.200}") from None
+
+    def _adapt(self, owner: str, put: _Add | _Put | _Swap, known: Schema, left_ns: int) -> None:
+        """Change the values in `put` to the form in which they are stored. Raises Unavailable, InvalidRequest."""
+        if owner in self.met and not isinstance(put, _Add):
+            self._require_kept(owner, put.key, known)
+        # A new object has no agreed type directly after its version has come into force.
+        agreed = self._catalog.agreed.get(owner, self._own[owner]) if self._catalog.logged else known
+        if put.value is not None and known != agreed:
+            put.value = self._fitted(owner, known, agreed, put.value, left_ns)
+        # Only the leader knows the latest value of a key.
+        if isinstance(put, _Add) or self._raft.role_name != "leader":
+            return
+        if isinstance(put, _Swap) and put.old:
+            put.old = self._expected(owner, put.key, put.old, known, agreed)
+        self._admitted.setdefault((owner, put.key), []).append(put)
+
+    # -- the agreed type
+
+    def _await_additions(self, owner: str, known: Schema, left_ns: int) -> None:
+        """A member with further fields must lead and record them first. Raises Unavailable."""
+        logged = self._catalog.logged.get(owner)
+        catalog = self._program.database.catalog
+        if not (logged and catalog) or known in logged:
+            return
+        own = self._own.get(owner)
+        peers = [id for id, each in self._releases.others.items() if each.values.get(owner) == known]
+        if known != own and not peers:
+            if self._releases.awaits_member(left_ns):
+                raise Unavailable("a member with the type of this value may be starting")
+            return
+        if not self._matching(known, logged[-1], Purpose.STORED).extra:
+            return  # The caller's type has no further field.
+        if known == own:
+            is_due = self._catalog.will_declare and catalog.version == self._version
+            will_be_logged = is_due and not self._peers.is_outnumbered(catalog.leaders)
+        else:
+            will_be_logged = own in logged and self._releases.hand_over(peers)
+        if will_be_logged:
+            raise Unavailable(_NOT_LOGGED)
+
+    def _fit(self, owner: str, known: Schema, agreed: Schema, value: bytes) -> bytes:
+        return self._fitting(known, agreed, isinstance(self._program.objects[owner], Members))(value)
+
+    def _fitted(self, owner: str, known: Schema, agreed: Schema, value: bytes, left_ns: int) -> bytes:
+        try:
+            return self._fit(owner, known, agreed, value)
+        except Unfit as unfit:
+            path = unfit.path
+        has_same_defaults = not SchemaComparison(known, agreed, Use.STATE).defaults
+        if has_same_defaults and agreed.digest == self._own[owner].digest and self._reads(owner, value):
+            return value
+        program = self._program
+        name = owner, VALUES
+        if (wider := CatalogChanges(program, self._version).widened(name)) is not None:
+            with suppress(Unfit):
+                self._fit(owner, known, wider.schema, value)
+                if have_types := self._peers.have_same_types():
+                    program.too_narrow |= {name}  # The executor then logs the wider type.
+                if have_types or self._releases.awaits_member(left_ns):
+                    raise Unavailable(_NOT_LOGGED)
+        raise InvalidRequest(
+            f"{owner}{path[:200]} cannot be stored with this value until all members run a release that allows it, and "
+            "its version is in force"
+        )
+
+    def _reads(self, owner: str, value: bytes) -> bool:
+        """Whether this release decodes all of a value. A client may describe it in another way, such as `dict` for a record."""
+        return self._has_own_type(owner, value) and reads(own := msgpack.encode(self._own[owner]), own, value)
+
+    def _has_own_type(self, owner: str, value: bytes) -> bool:
+        """This is the event loop, so the schema decides if a decoder may run code of the user."""
+        hint = value_types_of(self._program.objects[owner]).hint
+        schema = self._own[owner]
+        try:
+            if not is_passive(hint):
+                return has_type(schema, schema.kind, value)
+            self._codec(owner).decode(value)
+        except (ValueError, RecursionError):
+            return False
+        return True
+
+    def _new_codec(self, owner: str) -> EntryCodec[Any]:
+        return EntryCodec(value_types_of(self._program.objects[owner]).hint)
+
+    # -- fields that a caller lacks
+
+    def _require_kept(self, owner: str, key: str, known: Schema) -> None:
+        """Raises InvalidRequest if a call would replace a value of which its caller knows only a part."""
+        agreed = self._catalog.agreed.get(owner)
+        for stored in self.met[owner] if agreed is None else (agreed,):
+            lacked = self._lacked(known, stored, self._version)
+            if not lacked:
+                continue
+            for value in (self._stored(owner, key)[0], *(each.value for each in self._pending(owner, key))):
+                used: list[str] = []
+                with suppress(*_INVALID):  # The value may have any type.
+                    parts = Parts(stored, stored, lacked).of(value) if value else ()
+                    used += (part.name_of(field) for part in parts for field in part.used)
+                if used:
+                    raise InvalidRequest(reset_text(used[0], f"{owner}[{key[:100]!r}]"))
+
+    def _expected(self, owner: str, key: str, old: bytes, known: Schema, agreed: Schema) -> bytes:
+        """The bytes that a swap must compare, because another release may have stored the value that its caller has read.
+
+        Call `_require_kept` first. Raises Unavailable, InvalidRequest.
+        """
+        stored = self._stored(owner, key)[0]
+        members = self._releases.own, *self._releases.others.values()
+        is_mixed = any(each.values.get(owner, known) != known for each in members)
+        if old == stored and not is_mixed:
+            return old
+        found = stored if _is_expected(known, old, stored) else None
+        if found or is_mixed:
+            latest = self._predict(owner, key)
+            if latest != stored and _is_expected(known, old, latest):
+                found = latest
+        if found is None:
+            with suppress(Unfit):
+                return old if known == agreed else self._fit(owner, known, agreed, old)
+        if found is None or found == old:
+            return old
+        types = map(
+            msgpack.encode, (known, agreed, *self._catalog.logged.get(owner, self.met.get(owner, ())))
+        )
+        if not any(reads(each, each, found) for each in types):
+            raise InvalidRequest(
+                f"{owner}[{key[:100]!r}] has a field that the caller lacks, so the swap had no effect: use a release that has "
+                "it, or put_if to discard it"
+            )
+        return found
+
+    def _predict(self, owner: str, key: str) -> bytes | None:
+        """The value after the admitted writes. If it is wrong, as after a repeated idempotency key, a swap only fails."""
+        item = owner, key
+        writes: list[_Put | _Swap] = []
+        if item in self._predicted:
+            value, revision = self._predicted[item]
+        else:
+            value, revision = self._stored(owner, key)
+            writes += self._pending(owner, key)
+        writes += self._admitted.pop(item, ())
+        for write in writes:
+            succeeds = write.old == value if isinstance(write, _Swap) else write.revision in (None, revision)
+            if succeeds:
+                value = write.value
+                revision = 0 if value is None else None
+        self._predicted[item] = value, revision
+        return value
+
+    def _stored(self, owner: str, key: str) -> tuple[bytes | None, int | None]:
+        """The applied value and its revision."""
+        dictionary = self._program.objects[owner]
+        item = dictionary.items.get(key) if isinstance(dictionary, Dictionary) else None
+        return (None, 0) if item is None else (item.value, item.revision)
+
+    def _pending(self, owner: str, key: str) -> Iterator[_Put | _Swap]:
+        """The writes to this key that are admitted, but not applied, in their order. Raises Unavailable."""
+        log = self._raft.log
+        applied = self._context.progress.applied_index
+        batches = (applied < log.last_index and log.batches_from(applied + 1, UNCOMMITTED_BYTES_MAX)) or []
+        if (batches[-1].last_index if batches else applied) < log.last_index:
+            raise Unavailable(_NOT_APPLIED)
+        bodies = [(each.data[HEADER_BYTES:], each.count) for each in batches if each.kind == Kind.ENTRIES]
+        bodies += ((each.body, each.count) for each in self._context.engine.unappended())
+        put, swap = (msgpack.encode((f"{owner}.{method}", key))[1:] for method in ("put", "swap"))
+        for body, count in bodies:
+            if put not in body and swap not in body:
+                continue
+            for entry in split_payloads(memoryview(body), count):
+                with suppress(*_INVALID):
+                    if (call := inner_call(bytes(entry))).startswith(put, 1):
+                        yield msgpack.decode(call, type=_Put)
+                    elif call.startswith(swap, 1):
+                        yield msgpack.decode(call, type=_Swap)
+
+
+def _is_expected(known: Schema, old: bytes, value: bytes | None) -> bool:
+    """Whether a caller reads this value as `old`. That may have further fields, because a client of 0.5.0 sends no type."""
+    if value is None or value == old:
+        return value == old
+    try:
+        return is_read_alike(known, known.kind, old, value) and reads(own := msgpack.encode(known), own, old)
+    except _INVALID:  # The value may have any type.
+        return False

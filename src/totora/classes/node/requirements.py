@@ -1,0 +1,60 @@
+"""Writes to the log which rules of totora a state machine depends on, so that no older node takes part.
+
+They are written only when they matter. Until then, every node can return to its former release.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from ...raft.core.version_numbers import includes, library_of, library_version, program_of
+from ...raft.core.versions import is_held, must_prepare
+from ...raft.session.engine import Engine
+from ...raft.state.observers import Observer
+from ...types import LogIndex
+from ..objects import Objects
+
+
+class Requirements(Observer):
+    """Writes the requirements of the state machine while this node leads. guard: calls a function while the node runs."""
+
+    def __init__(self, engine: Engine, objects: Objects, guard: Callable[..., None]) -> None:
+        self._engine = engine
+        self._objects = objects
+        self._guard = guard
+        objects.group.on_rules = self.register
+
+    @property
+    def _may_write(self) -> bool:
+        """Whether this node leads, and knows more than the log requires."""
+        state = self._engine.raft.state
+        return state.role.name == "leader" and state.log.summary.machine_version != state.known_version
+
+    @property
+    def has_work(self) -> bool:
+        if not self._may_write:
+            return False
+        required = self._engine.raft.log.summary.machine_version
+        return self._objects.versions.may_outgrow(required) or not includes(
+            required, self._objects.needed_version()
+        )
+
+    def applied(self, _: LogIndex) -> None:
+        """More entries are executed."""
+        if not self._may_write:
+            return
+        state = self._engine.raft.state
+        summary = state.log.summary
+        needed = self._objects.needed_version()
+        if includes(summary.machine_version, needed):
+            return
+        # During an upgrade, the state depends only on the rules that are in force.
+        version = library_version(min(library_of(needed), summary.rules))
+        if not (is_held(state) or must_prepare(state, needed)):
+            version |= program_of(needed)
+        if not includes(summary.machine_version, version):
+            self._guard(lambda: self._engine.keep_time(machine_version=version))
+
+    def stop(self) -> None:
+        """The node stops. Its objects may outlive it."""
+        self._objects.group.on_rules = lambda: None

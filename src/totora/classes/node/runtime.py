@@ -1,0 +1,226 @@
+"""`ObjectsRuntime`: the parts that a running node has only for replicated objects."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from dataclasses import replace
+from functools import partial
+
+import msgspec
+
+from ...config import Settings
+from ...ports import Ports
+from ...raft.api.backend import Backend, ResultQueue
+from ...raft.core.batch import Batch
+from ...raft.machine.migration_failed import MigrationFailed
+from ...raft.node.health.faults import Fault
+from ...raft.node.health.metrics import Metric
+from ...raft.node.machine_runtime import (
+    MachineRuntime,
+)
+from ...raft.node.node_links import NodeLinks
+from ...raft.node.requests.requests import Requests
+from ...raft.schema.catalog import Catalog
+from ...raft.schema.schema import Schema
+from ...raft.state.apply.local_machine import LocalMachine
+from ...raft.state.apply.progress import Surroundings
+from ...raft.state.observers import Observer
+from ...raft.state.replica.node_context import NodeContext
+from ...raft.state.supervision.supervisor import Supervisor
+from ...types import NodeId, NodeStatus
+from ..effects.timer_pauses import TimerPauses
+from ..objects import Objects
+from ..transactions.lost_changes import LostChange
+from .apply.applier import ObjectsApplier
+from .apply.local import LocalObjects, runs_once
+from .execution.executor import Executor
+from .execution.migration import LeaderMigration
+from .health.application import Application
+from .hooks import require_runnable_objects
+from .job_types import JobTypes
+from .replica.confirmation import Confirmation
+from .replica.context import ObjectsContext
+from .replica.tentative_migration import TentativeMigration
+from .requests.admission import Admission
+from .requests.releases import Releases
+from .requirements import Requirements
+from .threads.local_results import LocalResults
+from .threads.local_values import LocalValues
+from .timers.timer_runner import TimerRunner
+
+
+class ObjectsRuntime(MachineRuntime):
+    """Replicated objects also have queries in threads, commands at the leader, timers and metrics."""
+
+    applier_kind = ObjectsApplier
+    context: ObjectsContext
+    executor: Executor | None
+    admission: Admission | None
+
+    def __init__(
+        self, local: LocalObjects, around: Surroundings, node: NodeContext, links: NodeLinks
+    ) -> None:
+        objects, threads = local.objects, node.ports.calls
+        self._local, self._peers = local, links.peers
+        self._supervisor = Supervisor(node.ports, node.settings, node.guard, node.log)
+        own = node.opened.types.program.interface
+        releases = None if own is None else Releases(node, own, links.links.send)
+        super().__init__(local, replace(around, read_time=self._query_time_ns), node, links)
+        self.supervisor, self.migrations, links.releases = self._supervisor, self, releases
+        self.timers: TimerRunner | None = None
+        context, replica = self.context, self.replica
+        stored = Catalog.decode(node.opened.types.schemas) or Catalog()
+        objects.versions.previous.releases = stored.releases
+        if threads is not None and (local.runs_once(node.settings) or objects.program.has_transactions):
+            confirmation = Confirmation(replica)
+            self.executor = Executor(context, objects, threads, confirmation, around.on_slow, links.peers)
+        self._program, self._releases = objects.program, releases
+        objects.program.usability.is_edited = links.peers.has_rarer_types
+        self._job_types = JobTypes(context, objects.program, stored)
+        if releases is not None:
+            releases.on_values = self._add_types
+            self.admission = Admission(context, objects.program, releases, links.peers)
+            self.admission.puts.add_former_types(stored)
+        self._objects = objects
+        objects.group.lost_changes.log = partial(_log_lost_change, node.ports, node.engine.raft.id)
+        self._application = Application(objects, context.progress, context.clock)
+
+    def _new_context(self, local: LocalMachine, around: Surroundings) -> ObjectsContext:
+        node = self._node
+        threads = None if node.ports.calls is None else self._supervisor
+        return ObjectsContext(
+            node, ObjectsApplier(self._local, around, node.settings, threads), self._supervisor
+        )
+
+    def local_decoders(self, backend: Callable[[], Backend]) -> tuple[ResultQueue | None, object]:
+        if self._node.ports.calls is None:
+            return None, None
+        results = LocalResults(self._supervisor, self._local.signature.result_of)
+        return results, LocalValues(self._supervisor, backend, lambda: self.context.progress.applied_index)
+
+    def can_run_alone(self, version: int) -> bool:
+        return self.executor is not None and self.executor.runs_once and self._objects.can_run_once(version)
+
+    def alone(
+        self,
+        batch: Batch,
+        is_wanted: Callable[[], bool],
+        failed: Callable[[MigrationFailed], object],
+        succeeded: Callable[[], None],
+    ) -> LeaderMigration:
+        return LeaderMigration(
+            self.context, self._objects, batch, is_wanted, failed, succeeded, self._peers.have_same_types
+        )
+
+    def tentative(
+        self,
+        batch: Batch,
+        decide: Callable[[MigrationFailed | None, str | None], bool],
+        is_wanted: Callable[[], bool],
+    ) -> TentativeMigration:
+        return TentativeMigration(self.context, batch, decide, is_wanted)
+
+    def describe(self, status: NodeStatus) -> NodeStatus:
+        local, is_restoring = self._local, self.context.progress.is_restoring
+        timers, jobs = (0, 0) if is_restoring else local.set_aside()
+        release, lacks = local.release()
+        if self.executor is not None:
+            status = with_execution(status, self.executor, self.timers, self.context.clock.now_ns())
+        return msgspec.structs.replace(
+            status,
+            records_checksum=local.records_checksum(),
+            stuck=tuple(f"node {status.id} {each}" for each in self._supervisor.problems()),
+            abandoned_threads=self._supervisor.lingering,
+            timers_set_aside=timers,
+            jobs_set_aside=jobs,
+            release=release,
+            lacks=lacks,
+            possible_copies=local.possible_copies(),
+            lost_changes=local.lost_changes(),
+            failed_timers=None if is_restoring else local.failed_timers(),
+            oldest_taken_job_s=max((queue.taken_s for queue in self._application.queues()), default=0.0),
+        )
+
+    def sample(self) -> int:
+        delay_ns = 0 if self.timers is None else self.timers.delay_ns()
+        self._application.note_taken_jobs()
+        return delay_ns
+
+    def faults(self) -> Iterable[Fault]:
+        # All nodes have the same queues. The status would repeat each sentence for each of them.
+        if self.context.raft.role_name != "leader":
+            return
+        for queue in self._application.queues():
+            where = f"in the queue {queue.name}"
+            if queue.waiting_s > self._node.settings.stuck_job_s:
+                age = f"has waited for {queue.waiting_s:,.0f} s"
+                yield Fault("waiting_job", f"has a job {where} that {age}: start a worker, or more of them")
+            if queue.taken_s > self._node.settings.stuck_job_s:
+                age = f"has been taken for {queue.taken_s:,.0f} s"
+                remedy = "restart its worker, or raise stuck_job_s"
+                yield Fault("taken_job", f"has a job {where} that {age}: {remedy}")
+            if queue.dead_letters:
+                remedy = "`requeue` or `remove` them"
+                yield Fault("dead_letters", f"has dead letters {where} ({queue.dead_letters:,}): {remedy}")
+
+    def _add_types(self, values: dict[str, Schema]) -> None:
+        """Workers need a type before its first job, so it cannot wait for the next tick."""
+        assert self.admission is not None, "the node meets other releases"
+        self.admission.puts.add_types(values)
+        self._job_types.compare(values)
+        if self.timers is not None:
+            self.context.clock.call_soon(lambda: self.context.guard(self._job_types.tick))
+
+    def tick(self) -> None:
+        if self._releases is not None and self.timers is not None:
+            self._releases.ask()
+            self._job_types.tick()
+            self.timers.offer_set_aside()
+            self.timers.retry_repeating()
+            if not (self._program.database.catalog or self.context.progress.is_restoring):
+                self.applier.review_release()  # It depends on the peers, also while no entry arrives.
+
+    def _query_time_ns(self) -> int:
+        assert self.timers is not None, "the node has started"
+        return self.timers.query_time_ns()
+
+    def new_observers(self, requests: Requests) -> Iterable[Observer]:
+        pauses = TimerPauses(0) if self.executor is None else self.executor.timer_pauses
+        self.timers = TimerRunner(self.context, requests, self._program, self._releases, pauses)
+        self.context.engine.clocks.start()
+        # Before the others, because each of them appends nothing until the entry of another is committed.
+        yield Requirements(self.context.engine, self._objects, self.context.guard)
+        yield from super().new_observers(requests)
+        if self.executor is not None:
+            yield self.executor
+        yield self.timers
+        yield self._application
+
+    def metrics(self) -> Iterable[Metric]:
+        return self._application.metrics()
+
+
+def _log_lost_change(ports: Ports, node: NodeId, change: LostChange) -> None:
+    """This runs in the thread of a call, so it must not use the node."""
+    fields = {"node": node, "file": change.line.file, "line": change.line.number, "cause": change.cause}
+    ports.log("warning", "change_lost", fields)
+
+
+def with_execution(
+    status: NodeStatus, executor: Executor, timers: TimerRunner | None, now: int
+) -> NodeStatus:
+    is_leader = status.role == "leader"
+    return msgspec.structs.replace(
+        status,
+        waiting_calls=executor.waiting_calls,
+        busiest_clients=executor.usage.busiest_clients(now),
+        busiest_commands=executor.usage.busiest_commands(now),
+        paused_timers=timers.describe_pauses(executor.timer_pauses) if timers and is_leader else (),
+    )
+
+
+def check(machine: object, objects: Objects | None, settings: Settings) -> None:
+    """Refuse a program before anything is opened. Raises ConfigurationError."""
+    require_runnable_objects(machine)
+    if objects is not None:
+        runs_once(objects, settings)

@@ -1,0 +1,1 @@
+"""Gives threads to code of the user."""

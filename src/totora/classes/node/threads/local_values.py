@@ -1,0 +1,191 @@
+"""`LocalValues`: decodes stored values for callers in the node's process (docs/design/slow-calls.md)."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import OrderedDict, defaultdict
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass, field
+from functools import partial
+from itertools import chain
+from typing import Any, Final, TypeVar
+
+from ....errors import NodeStopped, Unavailable
+from ....raft.api.backend import Backend
+from ....raft.api.futures import new_future
+from ....raft.state.supervision.naming import Activity
+from ....raft.state.supervision.supervisor import SupervisedCall, Supervisor, Terms
+from ....types import FAR_NS, LogIndex
+
+R = TypeVar("R")
+
+THREADS_MAX: Final = 16
+"""For each object, because a limit for all would let one stop the others.
+
+Abandoned threads count until they end. Those of one job count as one.
+"""
+
+JOB_THREADS_MAX: Final = 3
+"""More than one, because a decoding may hang only once. Few, because one that always hangs is delivered again and again."""
+
+
+@dataclass(slots=True, eq=False)
+class _Decoding:
+    """owner: the name of the object.
+
+    limit_ns: counts from its beginning.
+    job: its ID; None: the value is no job. A job begins also if its object has `THREADS_MAX` threads.
+    ended: done when its thread has left it, or the node has stopped.
+    outcome: the value in a tuple, because a value may be an error too. The thread writes it.
+    """
+
+    owner: str
+    decode: Callable[[], object]
+    limit_ns: int
+    job: int | None = None
+    ended: asyncio.Future[Any] = field(default_factory=new_future)
+    future: asyncio.Future[Any] = field(default_factory=new_future)
+    outcome: tuple[object] | BaseException | None = None
+
+    @property
+    def name(self) -> str:
+        return f"the decoding of a value of {self.owner!r}"
+
+    def run_in_thread(self) -> None:
+        try:
+            self.outcome = (self.decode(),)
+        except BaseException as error:  # A `SystemExit` of the user would end the thread.
+            self.outcome = error
+
+    def answer(self) -> None:
+        """Give the caller what is known now, unless it has an answer or was cancelled."""
+        outcome = self.outcome
+        if self.future.done():
+            return
+        if isinstance(outcome, tuple):
+            self.future.set_result(outcome[0])
+        elif isinstance(outcome, Exception):
+            self.future.set_exception(outcome)
+        else:
+            self.future.set_exception(Unavailable(f"{self.name} has not finished"))
+
+
+def _count_threads(decodings: Iterable[_Decoding]) -> int:
+    """For `THREADS_MAX`."""
+    return len({each if each.job is None else each.job for each in decodings})
+
+
+class LocalValues:
+    """`binding.ValueThread`. Values need no order, so each decoding is a call of its own.
+
+    backend: gives the deadlines of calls. applied_index: for messages.
+    """
+
+    def __init__(
+        self,
+        supervisor: Supervisor,
+        backend: Callable[[], Backend],
+        applied_index: Callable[[], LogIndex],
+    ) -> None:
+        self._supervisor: Final = supervisor
+        self._clock: Final = supervisor.ports.clock
+        self._backend: Final = backend
+        self._applied_index: Final = applied_index
+        self._waiting: Final = defaultdict[str, OrderedDict[_Decoding, None]](OrderedDict)
+        """By object. The objects take turns in this order."""
+        self._running: Final = defaultdict[str, dict[_Decoding, SupervisedCall]](dict)
+        self._is_pausing = False
+        self._has_stopped = False
+        supervisor.on_stop.append(self._stop)
+
+    def run(self, owner: str, decode: Callable[[], R], timeout_s: float | None) -> asyncio.Future[R]:
+        deadline_ns = self._backend().deadline_ns(timeout_s)
+        decoding = _Decoding(owner, decode, FAR_NS)
+        self._add(decoding)
+        if not decoding.future.done():
+            timer = self._clock.call_at(deadline_ns, partial(self._supervisor.guard, decoding.answer))
+            decoding.future.add_done_callback(lambda _: timer.cancel())
+        return decoding.future
+
+    def check_room_for_job(self, owner: str) -> None:
+        abandoned = (each for each, call in self._running[owner].items() if call.is_abandoned)
+        if _count_threads(abandoned) >= THREADS_MAX:
+            raise Unavailable(
+                f"{THREADS_MAX} abandoned threads are still decoding values of {owner!r}, so this process takes no "
+                "further job: correct the code that decodes them"
+            )
+
+    async def run_job(self, owner: str, id: int, decode: Callable[[], R], limit_ns: int) -> R:
+        """If earlier deliveries of the job use all its threads, this first waits up to `limit_ns` for one of them."""
+        decoding = _Decoding(owner, decode, limit_ns, id)
+        ends = [each.ended for each in self._running[owner] if each.job == id]
+        if len(ends) >= JOB_THREADS_MAX:
+            ended, _ = await asyncio.wait(ends, timeout=limit_ns / 1e9, return_when=asyncio.FIRST_COMPLETED)
+            if not ended:
+                raise Unavailable(f"{decoding.name} has not finished")
+        if self._has_stopped:  # Nothing would watch its thread.
+            raise NodeStopped(self._supervisor.stop_cause)
+        self._add(decoding)
+        value: R = await decoding.future
+        return value
+
+    def _add(self, decoding: _Decoding) -> None:
+        self._waiting[decoding.owner][decoding] = None
+        self._advance()
+        if not decoding.future.done():
+            decoding.future.add_done_callback(lambda _: self._give_up(decoding))
+
+    def _give_up(self, decoding: _Decoding) -> None:
+        """Its caller has an answer, or was cancelled."""
+        self._waiting[decoding.owner].pop(decoding, None)
+        if (call := self._running[decoding.owner].get(decoding)) is not None:
+            call.abandon()
+
+    def _advance(self) -> None:
+        """The event loop waits a moment for each decoding, so it begins only one in each iteration."""
+        if self._is_pausing or (decoding := self._take_next()) is None:
+            return
+        self._is_pausing = True
+        self._clock.call_soon(partial(self._supervisor.guard, self._resume))
+        if not decoding.future.done():
+            self._begin(decoding)
+
+    def _resume(self) -> None:
+        self._is_pausing = False
+        self._advance()
+
+    def _take_next(self) -> _Decoding | None:
+        for owner, waiting in self._waiting.items():
+            first = next(iter(waiting), None)
+            if first is not None and (
+                first.job is not None or _count_threads(self._running[owner]) < THREADS_MAX
+            ):
+                del waiting[first]
+                self._waiting[owner] = self._waiting.pop(owner)  # The other objects come first next time.
+                return first
+        return None
+
+    def _begin(self, decoding: _Decoding) -> None:
+        call = SupervisedCall(self._supervisor)
+        if call.run(decoding.run_in_thread):
+            decoding.answer()
+            return
+        self._running[decoding.owner][decoding] = call
+        activity = Activity("value", decoding.name, self._applied_index())
+        ended = partial(self._end, decoding)
+        call.watch(Terms(lambda: activity, decoding.limit_ns, lambda _: decoding.answer(), ended))
+
+    def _end(self, decoding: _Decoding) -> None:
+        """Its thread has left it."""
+        del self._running[decoding.owner][decoding]
+        decoding.answer()
+        decoding.ended.set_result(None)
+        self._advance()
+
+    def _stop(self) -> None:
+        self._has_stopped = True
+        for decoding in chain(*self._waiting.values(), *self._running.values()):
+            decoding.answer()
+            decoding.ended.set_result(None)
+        self._waiting.clear()
+        self._running.clear()

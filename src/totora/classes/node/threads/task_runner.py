@@ -1,0 +1,44 @@
+"""`TaskRunner`: runs a `Task` on the event loop if its values are passive, and otherwise in a thread."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import Final
+
+from ....raft.state.supervision.naming import Activity
+from ....raft.state.supervision.supervisor import SupervisedCall, Supervisor, Terms
+from ....types import FAR_NS, LogIndex
+from ...caller.execution import marked
+from ...store.tasks import Task
+from ..user_code.passive import is_passive
+
+
+class TaskRunner:
+    def __init__(self, supervisor: Supervisor) -> None:
+        self._supervisor: Final = supervisor
+
+    def run(self, task: Task, index: LogIndex, on_end: Callable[[], None], limit_ns: int = FAR_NS) -> bool:
+        """Returns whether the task has ended. Otherwise it is named while it runs, and `on_end` follows once.
+
+        index: the last applied entry, for messages.
+        limit_ns: after this time `on_end` is called although the task has not ended. Its result must not be read then.
+        """
+        if self._supervisor.ports.calls is None or is_passive(task.hint):
+            _execute(task)
+            return True
+        call = SupervisedCall(self._supervisor)
+        if call.run(partial(_execute, task)):
+            return True
+
+        def ended() -> None:
+            if not call.is_abandoned:
+                on_end()
+
+        call.watch(Terms(lambda: Activity("check", task.name, index), limit_ns, lambda _: on_end(), ended))
+        return False
+
+
+def _execute(task: Task) -> None:
+    with marked():
+        task.run()

@@ -1,0 +1,1 @@
+"""Runs timers at the leader."""

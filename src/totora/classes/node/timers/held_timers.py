@@ -1,0 +1,61 @@
+"""`HeldTimers`: hides the due timers that are paused or wait for a stuck check, so that the others pass them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from itertools import islice
+from typing import Final
+
+from ...declaring.timers import Timers
+from ...effects.timer_pauses import Key, TimerPauses
+
+STEP_MAX: Final = 4_096
+"""So many timers are hidden or shown in one iteration of the event loop."""
+
+
+class HeldTimers:
+    """They keep their times, and so their order. The log and the other nodes know nothing of this."""
+
+    def __init__(self, timers: Timers, pauses: TimerPauses) -> None:
+        self._timers: Final = timers
+        self._pauses: Final = pauses
+        self._reasons: Final[set[Key]] = set()
+        """Those for which timers may be hidden."""
+
+    @property
+    def has_hidden(self) -> bool:
+        return bool(self._reasons)
+
+    def first_end_ns(self) -> int | None:
+        """When the first pause of hidden timers ends; None: no pause hides any."""
+        records = map(self._pauses.records.get, self._reasons)
+        return min((each.until_ns for each in records if each is not None), default=None)
+
+    def review(self, now_ns: int, stuck_commands: Iterable[str]) -> bool:
+        """Decide what the next round leaves out, and show all other timers. False: call it again before that round."""
+        held = frozenset((*self._pauses.ends_ns(now_ns), *stuck_commands))
+        self._pauses.held = held
+        room = STEP_MAX
+        for reason in self._reasons - held:
+            ids = list(islice(self._timers.held_for(reason), room))
+            for id in ids:
+                self._timers.try_again(id)
+            room -= len(ids)
+            if not room:
+                return False
+            self._reasons.remove(reason)
+        return True
+
+    def due(self, now_ns: int, count_max: int) -> list[tuple[int, str]]:
+        """Like `Timers.due`, without those that are held. Empty: further ones may follow those that this has hidden."""
+        if not self._pauses.held:
+            return self._timers.due(now_ns, count_max)
+        due: list[tuple[int, str]] = []
+        for id, command in self._timers.due(now_ns, count_max + STEP_MAX):
+            reason = self._pauses.reason_to_hold(id, command)
+            if reason is None:
+                due.append((id, command))
+            else:
+                self._timers.hold(id, reason)
+                self._reasons.add(reason)
+        return due[:count_max]

@@ -1,0 +1,159 @@
+"""`TimerArguments`: finds the due timers whose arguments this release rejects or changes. That runs code of the user."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+from itertools import takewhile
+from typing import Final, NamedTuple, TypeAlias, cast
+
+from ....ports import Clock
+from ....raft.schema.matching import Mismatch
+from ...effects.timer_pauses import TimerPauses
+from ...program.program import Program
+from ...store.tasks import Task
+from ...transactions.running import HERE
+from ..apply.stored_values import ObjectValues
+from ..replica.context import ObjectsContext
+from ..threads.task_runner import TaskRunner
+
+STUCK_NS_MAX: Final = 1_000_000_000
+"""A check is stuck if one timer has taken this time, or a quarter of the time limit."""
+
+Due: TypeAlias = list[tuple[int, str]]
+"""The IDs of timers, each with the name of its command, in the order in which they fire."""
+
+
+class _Timer(NamedTuple):
+    """call: in the form of this release."""
+
+    id: int
+    due_ns: int
+    command: str
+    call: bytes
+
+
+class _Check:
+    """One task. Its thread writes the attributes, and the event loop may read them at any time.
+
+    begin_ns: it begins further timers only for this time, so that each has the whole time limit.
+    verdicts: for each timer that it has checked, why that must be set aside; None: it may run.
+    """
+
+    def __init__(self, timers: list[_Timer], clock: Clock, begin_ns: int) -> None:
+        self._timers: Final = timers
+        self._clock: Final = clock
+        self._current = timers[0], clock.awake_ns()
+        self._last_begin_ns: Final = clock.awake_ns() + begin_ns
+        self.verdicts: Final[dict[_Timer, str | None]] = {}
+
+    def run(self, problem_in: Callable[[int, str, bytes], str | None]) -> None:
+        for timer in self._timers:
+            now_ns = self._clock.awake_ns()
+            if self.verdicts and now_ns > self._last_begin_ns:
+                return
+            self._current = timer, now_ns
+            problem = None
+            # If memory is short, the command fails when it decodes the same arguments.
+            with suppress(MemoryError):
+                problem = problem_in(timer.id, timer.command, timer.call)
+            if HERE.call.is_expired:  # The problem may be the interruption itself.
+                return
+            self.verdicts[timer] = problem
+
+    def stuck_at(self, duration_ns: int) -> _Timer | None:
+        """The timer that it is checking, if that alone has taken this time."""
+        timer, began_ns = self._current
+        is_stuck = timer not in self.verdicts and self._clock.awake_ns() - began_ns >= duration_ns
+        return timer if is_stuck else None
+
+
+class TimerArguments:
+    """Each timer's check has the time limit of a command. One that reaches it fails without an execution, and counts in `pauses`.
+
+    on_end: a check has ended after `checked` had returned.
+    problems: of the timers that `checked` has returned last, by ID.
+    """
+
+    def __init__(
+        self, context: ObjectsContext, program: Program, pauses: TimerPauses, on_end: Callable[[], None]
+    ) -> None:
+        self._context: Final = context
+        self._program: Final = program
+        self._pauses: Final = pauses
+        self._on_end: Final = on_end
+        self._values: Final = cast(ObjectValues, context.local.state.values)
+        self._tasks: Final = TaskRunner(context.supervisor)
+        self._limit_ns: Final = context.settings.command_timeout_ns
+        self._stuck_ns: Final = min(STUCK_NS_MAX, self._limit_ns // 4)
+        self._running: Final[list[_Check]] = []
+        self._verdicts: dict[_Timer, str | None] = {}
+        """Those of the checks that took long, until they are used."""
+        self.problems: dict[int, str] = {}
+
+    @property
+    def is_busy(self) -> bool:
+        """Whether a check makes progress. All timers wait for it, so that they keep their order."""
+        return any(check.stuck_at(self._stuck_ns) is None for check in self._running)
+
+    def stuck_commands(self) -> set[str]:
+        """Their timers wait for a check that makes no progress. Those of other commands pass them."""
+        stuck = (check.stuck_at(self._stuck_ns) for check in self._running)
+        return {timer.command for timer in stuck if timer is not None}
+
+    def checked(self, due: Due) -> Due:
+        """The first of these timers, as far as they are checked. Empty: call this again after `on_end`."""
+        timers = self._to_check(due)
+        verdicts = self._verdicts
+        self._verdicts = {}
+        # More timers have become due during a long check. If it waited for those, steady load would let none fire.
+        if verdicts and (first := self._covered_by(verdicts, timers, due)):
+            return first
+        if timers:
+            check = _Check(timers, self._context.clock, self._stuck_ns)
+            if not self._run(check, timers[0].command):
+                self._running.append(check)
+                return []
+            verdicts = check.verdicts
+        return self._covered_by(verdicts, timers, due)
+
+    def _to_check(self, due: Due) -> list[_Timer]:
+        executor = self._context.engine.executor
+        if executor is None or not executor.is_active:  # If every node executes timers, none is set aside.
+            return []
+        program = self._program
+        pauses = self._pauses
+        dues = program.timers.dues
+        pauses.timed_out = {id: due_ns for id, due_ns in pauses.timed_out.items() if dues.get(id) == due_ns}
+        commands = set(filter(self._values.checks_timers_of, {command for _, command in due}))
+        timers: list[_Timer] = []
+        for id, command in due:
+            if command not in commands or id in pauses.timed_out:
+                continue
+            with suppress(Mismatch):  # Its types set it aside.
+                call, _ = program.timer_types.read(id, program.timers.calls[id], program.interface)
+                timers.append(_Timer(id, dues[id], command, call))
+        return timers
+
+    def _covered_by(self, verdicts: dict[_Timer, str | None], timers: list[_Timer], due: Due) -> Due:
+        """A repeating timer may have got other arguments meanwhile, so the calls are compared too."""
+        missing = {timer.id for timer in timers if timer not in verdicts}
+        self.problems = {timer.id: problem for timer in timers if (problem := verdicts.get(timer))}
+        return list(takewhile(lambda each: each[0] not in missing, due))
+
+    def _run(self, check: _Check, command: str) -> bool:
+        """Returns whether the check has ended."""
+        message = self._program.stored.commands[command].message
+        run = partial(check.run, self._values.problem_in_timer)
+        task = Task(f"the check of the timers of {command}", message, run)
+        index = self._context.progress.applied_index
+        return self._tasks.run(task, index, partial(self._end, check), self._stuck_ns + self._limit_ns)
+
+    def _end(self, check: _Check) -> None:
+        self._running.remove(check)
+        self._verdicts.update(check.verdicts)
+        if (timer := check.stuck_at(self._limit_ns)) is not None:
+            self._pauses.timed_out[timer.id] = timer.due_ns
+            self._verdicts[timer] = None
+        self._on_end()

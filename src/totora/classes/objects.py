@@ -1,0 +1,280 @@
+"""Combines replicated objects into one state machine.
+
+inventory.take("pear", 2) -> Inventory.take("pear", 2), a struct -> the log -> Objects.apply -> Replicated
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+from typing import Any, Final
+
+from msgspec.structs import astuple
+
+from ..raft.core.version_numbers import joined
+from ..raft.machine.steps import Steps, complete, finish, steps_of
+from ..raft.schema.catalog import Catalog
+from .declaring.binding import Caller, Relay
+from .declaring.call_types import CallType
+from .declaring.finished import call_hook
+from .declaring.listing import Handle, require_free
+from .declaring.metadata import binding_of, is_ready_made, require_present
+from .declaring.replicated import Replicated
+from .plain.plain_values import PlainValues
+from .program.program import Program
+from .program.versions import Versions
+from .program.views import end_catalog
+from .saving.reuse import begin
+from .saving.saving import Saving
+from .snapshots.agreed_values import agree
+from .snapshots.capture import Capture
+from .snapshots.contents import is_used
+from .snapshots.stored_types import may_refuse
+from .store.changes import Change, TypeAgreed
+from .transactions.draft import Draft, Encoded
+
+
+class Objects:
+    """The state machine of a group of replicated objects. `Node(..., objects=[...])` creates it, and simulations use it too.
+
+    It supports snapshots and time (`ports.SnapshotMachine`, `ports.TimedMachine`). Raises ConfigurationError if two objects have
+    the same name.
+
+    The work is done by its parts `program`, `versions` and `saving`. `Program` describes the other attributes.
+    """
+
+    def __init__(self, objects: Iterable[Replicated | Handle], *, needs_marks: bool = True) -> None:
+        self.program = program = Program(objects, needs_marks=needs_marks)
+        self.versions: Final = Versions(program)
+        self.saving: Final = Saving(program, self.versions)
+        self.objects = program.objects
+        self.listed = program.listed
+        self.signature = program.signature
+        self.group = program.group
+        self.database = program.database
+        self.timers = program.timers
+        self.keys = program.keys
+
+    def wrap_commands(self, wrap: Callable[[str, Callable[..., Any]], Callable[..., Any]]) -> None:
+        """Replace the function of each command of the user's objects. `wrap` gets its name and the function."""
+        self.wrap_calls(
+            lambda kind: wrap(kind.message.__name__, kind.run) if kind.method.changes else kind.run
+        )
+
+    def wrap_calls(self, wrap: Callable[[CallType], Callable[..., Any]]) -> None:
+        """Replace the function `run` of each command and query of the user's objects with what `wrap` returns."""
+        for message, kind in (self.program.commands | self.program.queries).items():
+            if not is_ready_made(type(kind.replica)):
+                kind.run = self.program.run[message] = wrap(kind)
+        self.saving.watch()
+
+    # -- for the node or client that uses the objects
+
+    def begin(self) -> None:
+        """Prepare the objects for the start of a node or client. Objects that were used before are reset. Raises
+        ConfigurationError if this is not possible.
+        """
+        self.group.used_rules = 0
+        self.database.reset()
+        self.program.kept.show()
+        self.versions.failed_migration = None
+        self.group.next_number = 0
+        self.versions.previous.forget()
+        self.database.equal_rows.replace({}, is_untouched=True)
+        for replica in self.objects.values():
+            begin(replica)
+
+    def bind(self, caller: Caller, in_use: Callable[[], bool] = lambda: True) -> None:
+        """Send the calls of the objects through this node or client. Raises ConfigurationError if another one that is running
+        uses them.
+
+        in_use: whether this node or client is running. Afterwards another one may use the objects.
+        """
+        for replica in self.objects.values():
+            if binding_of(replica).caller is not caller:
+                require_free(replica)
+        self.attach(caller, in_use, None)
+
+    def attach(self, caller: Caller, in_use: Callable[[], bool], portal: Callable[[], Relay] | None) -> None:
+        """Like `bind`, even if a node executes the objects. portal: see `Binding`."""
+        self.program.adopt()
+        kinds = [*self.program.commands.values(), *self.program.queries.values()]
+        for replica in self.objects.values():
+            binding = binding_of(replica)
+            binding.in_use = in_use
+            binding.portal = portal
+            if binding.caller is not caller:  # The feeds of another caller do not continue here.
+                binding.feeds = {}
+            messages = {kind.method.name: kind.message for kind in kinds if kind.replica is replica}
+            replica.bind(caller, messages)
+
+    # -- the state machine
+
+    def apply(self, command: Any) -> Any:
+        """Execute a command by calling its method."""
+        return complete(self.start_command, command)
+
+    def start_command(self, command: Any) -> Any:
+        """The first step of `apply`. Raises `steps.Unfinished` if there are more."""
+        return self.program.run[type(command)](*astuple(command))
+
+    def query(self, query: Any) -> Any:
+        """Execute a query by calling its method. Raises InvalidRequest if its object was removed."""
+        return complete(self.start_query, query)
+
+    def start_query(self, query: Any) -> Any:
+        """The first step of `query`. Raises `steps.Unfinished` if there are more."""
+        require_present(self.program.queries[type(query)].replica, self.group.version)
+        return self.program.run[type(query)](*astuple(query))
+
+    def kind_of_query(self, message: type) -> CallType:
+        """The query with this type of message."""
+        return self.program.queries[message]
+
+    def is_own_query(self, message: type) -> bool:
+        """Whether the query with this type of message belongs to a class of totora, and not of the user."""
+        return is_ready_made(type(self.program.queries[message].replica))
+
+    def require_present(self, replica: Replicated) -> None:
+        """Raises InvalidRequest if the version in force has removed this object."""
+        require_present(replica, self.group.version)
+
+    def use_version(self, version: int) -> None:
+        """See `Versions.use_version`."""
+        self.versions.use_version(version)
+
+    def migrate(self, before: int, now: int) -> bool:
+        """The version in force has risen. For each version in between, run its migrations and reset the objects that it removes.
+
+        Returns whether a migration has run. Raises ConfigurationError if one fails. The state must not be used then.
+        """
+        return finish(self.migrate_in_steps(before, now))
+
+    def migrate_in_steps(
+        self, before: int, now: int, *, is_trial: bool = False, recorded: Steps[None] | None = None
+    ) -> Steps[bool]:
+        """See `Versions.migrate`."""
+        return self.versions.migrate(before, now, recorded, is_tentative=is_trial)
+
+    def migrations_between(self, before: int, now: int) -> Iterator[tuple[int, list[tuple[Replicated, str]]]]:
+        """See `Program.migrations_between`."""
+        return self.program.migrations_between(before, now)
+
+    def pass_time(self, age_ns: int) -> None:
+        """Pass the age of the log to every object. An error in one object is raised after all others were called."""
+        finish(self.pass_time_in_steps(age_ns))
+
+    def pass_time_in_steps(self, age_ns: int) -> Steps[None]:
+        """The steps of `pass_time`."""
+        if self.program.records.exports:
+            self.program.records.exports.expire(age_ns)
+        if self.program.records.uploads:
+            self.program.records.uploads.expire(age_ns)
+        failed: Exception | None = None
+        for replica in self.listed.values():
+            try:
+                steps = steps_of(type(replica).pass_time)
+                if steps is not None:
+                    yield from steps(replica, age_ns)
+                else:
+                    call_hook(replica, "pass_time", age_ns)
+            except Exception as error:
+                failed = failed or error
+        if failed is not None:
+            raise failed
+
+    def skip_numbers(self, next_number: int) -> None:
+        """See `Versions.skip_numbers`."""
+        self.versions.skip_numbers(next_number)
+
+    def begin_term(self) -> None:
+        """Tell the objects of totora that there was an election. In users' classes, this name may mean something else."""
+        for replica in self.objects.values():
+            begin_term = getattr(replica, "begin_term", None) if is_ready_made(type(replica)) else None
+            if begin_term is not None:
+                begin_term()
+
+    @property
+    def command_types(self) -> Iterable[CallType]:
+        """The commands of all objects."""
+        return self.program.commands.values()
+
+    def can_run_once(self, version: int) -> bool:
+        """See `Program.can_run_once`."""
+        return self.program.can_run_once(version)
+
+    def depend_on(self, rules: int) -> None:
+        """See `Group.depend_on`."""
+        self.group.depend_on(rules)
+
+    def fit(self, encoded: list[tuple[Draft, Encoded]], changes: list[Change]) -> None:
+        """See `Group.restrict`."""
+        if self.group.restrict is not None:
+            self.group.restrict(encoded, changes)
+
+    def why_not_back(self, version: int, rules: int, *, runs_once: bool) -> str | None:
+        """See `Versions.why_not_back`."""
+        return self.versions.why_not_back(version, rules, runs_once=runs_once)
+
+    def needed_version(self) -> int:
+        """See `Versions.needed_version`."""
+        return self.versions.needed_version()
+
+    def next_deadline(self) -> int | None:
+        """The earliest deadline of all objects; None: there is none."""
+        deadlines: list[int | None] = [
+            call_hook(replica, "next_deadline") for replica in self.listed.values()
+        ]
+        return min((deadline for deadline in deadlines if deadline is not None), default=None)
+
+    def agree(self, change: TypeAgreed) -> Steps[None]:
+        """See `agreed_values.agree`."""
+        return agree(self.group, change)
+
+    def end_agreement(self) -> Steps[None]:
+        """See `views.end_catalog`."""
+        return end_catalog(self.program)
+
+    # -- snapshots: see `contents`
+
+    def capture(self, *, sort_sets: bool = False) -> Capture:
+        """Begin a snapshot in steps. Unused objects of a later version are left out, because members with an
+        earlier version do not know them.
+
+        Raises SnapshotFailed, with the name of the attribute, if the snapshot would be incomplete.
+        """
+        return self.saving.capture(self.group.version, self.database.equal_rows.extents, sort_sets=sort_sets)
+
+    def capture_for_trial(self) -> Capture:
+        """Begin a snapshot that only this program restores. So it need not wait until a removed attribute is gone everywhere."""
+        version = joined(self.group.version, self.signature.version)
+        return self.saving.capture(version, self.database.equal_rows.extents, sort_sets=False)
+
+    def snapshot(self) -> Iterator[bytes]:
+        """The states of all objects as they are at this call: `capture` in one step, with all sets sorted."""
+        return self.saving.capture(self.group.version, {}, sort_sets=True).parts()
+
+    def verify(self, part: bytes) -> None:
+        """Check that `restore` can read this part of a snapshot. Raises SnapshotFailed if it cannot."""
+        self.saving.verifier.verify(part)
+
+    def checksums(self) -> dict[str, int]:
+        """The checksums of the states (`classes.values.checksums`), in one step. Raises SnapshotFailed."""
+        return Capture(self.in_use(), PlainValues).verify_all().checksums
+
+    def in_use(self) -> dict[str, Replicated]:
+        """The listed objects, and the timers and keys once they have a state."""
+        return {name: each for name, each in self.objects.items() if name in self.listed or is_used(each)}
+
+    def assume(self, catalog: Catalog) -> None:
+        """Use the catalog of the data directory for snapshots of earlier releases, which have none."""
+        self.saving.assumed = catalog
+
+    def may_refuse(self, parts: Iterator[bytes], assumed: Catalog | None) -> bool:
+        """Whether `restore` may refuse a snapshot. This changes nothing. assumed: as in `assume`."""
+        return may_refuse(parts, self.program.catalog(), assumed or Catalog())
+
+    def restore(self, parts: Iterator[bytes]) -> None:
+        """Replace the states of all objects with those in a snapshot. Objects that it does not contain are reset. Raises
+        ConfigurationError if the snapshot does not match the objects.
+        """
+        self.saving.restore(parts)

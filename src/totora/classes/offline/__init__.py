@@ -1,0 +1,1 @@
+"""Reads and creates the data of objects without a node."""

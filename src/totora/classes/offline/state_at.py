@@ -1,0 +1,235 @@
+"""`state_at`: the state of your objects as it was after any entry of the log, for debugging."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
+from contextlib import contextmanager, suppress
+from os import PathLike, fspath
+from pathlib import Path
+from typing import Any, cast
+
+from ...config import Settings
+from ...errors import Compacted, ConfigurationError, OutOfRange, StorageError
+from ...raft.api.machine_api import codec_of
+from ...raft.core.batch import Batch
+from ...raft.machine.signature import signature_of
+from ...raft.offline.past import Past, _rest_of, open_past
+from ...raft.service.service import Service
+from ...raft.state.apply.parts import pieces_of
+from ...raft.state.apply.progress import Surroundings
+from ...raft.state.apply.reading import LogReader
+from ...raft.storage.snapshot_format import Damage
+from ...raft.wire.entries import EntryCodec
+from ...types import LogIndex
+from ..caller.execution import marked
+from ..declaring.listing import Handle
+from ..declaring.replicated import Replicated
+from ..node.apply.applier import ObjectsApplier
+from ..node.apply.local import LocalObjects
+from ..objects import Objects
+from .one_key import KeyIn, Selection
+
+
+def state_at(
+    source: str | PathLike[str],
+    objects: Service | Iterable[Replicated | Handle],
+    index: LogIndex | None = None,
+) -> LogIndex:
+    """Bring your objects into the state that they had after an entry. Call their methods with `direct` then::
+
+        inventory = Inventory()
+        state_at("data/1", [inventory], 1_200)
+        inventory.left.direct("pear")
+
+    source: the data directory of a stopped node, a backup, or the `.replaced` file of a repair. It is not changed.
+    objects: new objects, in all as many as the nodes of the cluster have, or their `Service`.
+    index: the last entry to execute; None: the last one in the log.
+
+    Returns the index. Raises Compacted if the source does not have this state any more, OutOfRange if it ends before, and
+    ConfigurationError, StorageError.
+    """
+    return execute(source, Objects(objects.objects if isinstance(objects, Service) else objects), index)
+
+
+def execute(source: str | PathLike[str], whole: Objects, index: LogIndex | None) -> LogIndex:
+    """The same as `state_at`, for objects that are combined already."""
+    with open_past(Path(fspath(source))) as past:
+        begin, last = _range_in(past, index)
+        _execute(past, whole, past.snapshots[begin]() if begin else None, begin, last)
+    return last
+
+
+@contextmanager
+def open_replay(source: Path, whole: Objects, first: LogIndex) -> Generator[Replay]:
+    """Like `execute` for the entry `first`, but the replay can continue to later ones."""
+    with marked():
+        whole.begin()  # The objects may have the state of an earlier replay, and no snapshot may replace it.
+    with open_past(source) as past:
+        begin, _ = _range_in(past, first)
+        pieces = past.snapshots[begin]() if begin else None
+        replay = Replay(past, whole, pieces, begin, past.last_index)
+        replay.run_to(first)
+        yield replay
+
+
+def execute_for_key(source: Path, whole: Objects, index: LogIndex | None, key_in: KeyIn) -> LogIndex:
+    """Like `execute`, but afterwards a table may lack all rows except the wanted one."""
+    with open_past(source, checks_parts=False) as past:
+        begin, last = _range_in(past, index)
+        selection = None
+        if begin in past.unread:
+            # After damage, the second attempt chooses another file, or reports it.
+            with suppress(Damage, StorageError, OSError, ValueError):
+                selection = Selection(whole, past.unread[begin](), key_in)
+        if selection is not None:
+            with marked():
+                whole.begin()  # The first call notes the initial state, and a second one returns to it.
+            if _executes_with(selection, past, whole, begin, last):
+                return last
+    with open_past(source) as past:
+        begin, last = _range_in(past, index)
+        if selection is not None and not begin:  # No snapshot replaces what the attempt has left.
+            with marked():
+                whole.begin()
+        _execute(past, whole, past.snapshots[begin]() if begin else None, begin, last)
+    return last
+
+
+class _RowsMissing(BaseException):
+    """Ends code of the user that reads an incomplete table. It passes `except Exception`."""
+
+
+def _executes_with(selection: Selection, past: Past, whole: Objects, begin: LogIndex, last: LogIndex) -> bool:
+    """Effects in the log need no other rows. False: code of the user may have, so the state is useless."""
+    is_missed, end_count = False, whole.database.equal_rows.end_count
+
+    def miss() -> None:
+        nonlocal is_missed
+        is_missed = True
+        raise _RowsMissing
+
+    stores = [store for name, store in whole.program.stores.items() if name in selection.incomplete]
+    for store in stores:
+        store.before_use = miss
+    selection.parts.reverse()  # Each is freed as soon as it is restored.
+    parts = (selection.parts.pop() for _ in range(len(selection.parts)))
+    try:
+        _execute(past, whole, (piece.data for piece in pieces_of(parts)), begin, last)
+    except (Exception, _RowsMissing):
+        if not stores:
+            raise
+        return False
+    finally:
+        for store in stores:
+            store.before_use = None
+    return not (stores and (is_missed or whole.database.equal_rows.end_count != end_count))
+
+
+def _range_in(past: Past, index: LogIndex | None) -> tuple[LogIndex, LogIndex]:
+    """The index of the state to begin with, which is 0 for the initial one, and the last entry to execute."""
+    last = past.last_index if index is None else index
+    first_index = past.earliest_index
+    if last < first_index:
+        raise Compacted(first_index)
+    if last > past.last_index:
+        raise OutOfRange(first_index, past.last_index)
+    return max((known for known in past.snapshots if known <= last), default=0), last
+
+
+def _execute(
+    past: Past, whole: Objects, pieces: Iterator[bytes] | None, begin: LogIndex, last: LogIndex
+) -> None:
+    Replay(past, whole, pieces, begin, last).run_to(last)
+
+
+class Replay:
+    """Gives the objects the state after the entry `begin`, from these pieces. It reads no entry after `last`."""
+
+    def __init__(
+        self, past: Past, whole: Objects, pieces: Iterator[bytes] | None, begin: LogIndex, last: LogIndex
+    ) -> None:
+        signature = signature_of(whole)
+        codec: EntryCodec[Any] = codec_of(None, signature)
+        local = LocalObjects(whole, codec, signature)
+        if pieces is not None:
+            local.state.restore_to_read(pieces)
+        self._whole = whole
+        self._results = local.state.kept
+        self._begin_ns = past.times_ns.get(begin, 0)
+        self._turns = _Turns()
+        self._reader = _Reader(past.batches(begin + 1, last))
+        # Other objects than those of the log would be left empty, so each entry must decode.
+        around = Surroundings(cast(LogReader, self._reader), self._turns, _call, must_decode=lambda: True)
+        self._applier = ObjectsApplier(local, around, Settings())
+        self._applier.start(begin)
+
+    @property
+    def time_ns(self) -> int:
+        """That of the present state, since 1970; 0: unknown."""
+        return self._reader.time_ns or self._begin_ns
+
+    def outcome_of(self, index: LogIndex) -> object:
+        """Execute up to this call, which must come after the present state. Returns its result or its error."""
+        self.run_to(index)
+        outcomes = self._results.find(index, 1, frozenset())
+        assert outcomes is not None, "the latest result is always kept"
+        return outcomes[0]
+
+    def run_to(self, index: LogIndex) -> None:
+        self._reader.last_index = index
+        self._applier.committed(index)
+        self._turns.run()
+        for conflict in self._whole.program.usability.conflicts():
+            raise ConfigurationError(f"the log holds data of another type: {conflict.text}")
+
+
+class _Reader:
+    """Gives the applier the batches of a stopped node up to `last_index`. It keeps the rest of a batch for a later limit."""
+
+    def __init__(self, batches: Iterator[Batch]) -> None:
+        self._batches = batches
+        self._pending: Batch | None = None
+        self.last_index: LogIndex = 0
+        self.time_ns = 0
+        self.log = self
+        """The log in memory, from which a running node reads first."""
+
+    def batches_from(self, start: LogIndex, size_bytes: int) -> Sequence[Batch]:
+        batch = self._pending or next(self._batches, None)
+        if batch is None or batch.first_index > self.last_index:
+            self._pending = batch
+            return []
+        self._pending = _rest_of(batch, self.last_index + 1) if batch.last_index > self.last_index else None
+        self.time_ns = batch.utc_ns
+        return [batch.upto(self.last_index)]
+
+
+class _Turns:
+    """A clock that stands still, and runs callbacks at once."""
+
+    def __init__(self) -> None:
+        self._callbacks: deque[Callable[[], None]] = deque()
+
+    def now_ns(self) -> int:
+        return 0
+
+    def awake_ns(self) -> int:
+        return 0
+
+    def wall_ns(self) -> int:
+        return 0
+
+    def call_soon(self, callback: Callable[[], None]) -> None:
+        self._callbacks.append(callback)
+
+    def call_at(self, when_ns: int, callback: Callable[[], None]) -> Any:
+        raise AssertionError("a replay never waits")
+
+    def run(self) -> None:
+        while self._callbacks:
+            self._callbacks.popleft()()
+
+
+def _call(work: Callable[[], None]) -> None:
+    work()

@@ -1,0 +1,111 @@
+"""The catalog of a data directory, where the log has one too. That of the log decides, but lacks the ready-made commands.
+
+The directory records each program that was started on it, also one that joined the cluster and could not use its data.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from msgspec.structs import replace
+
+from ...raft.core.version_numbers import program_of
+from ...raft.schema.additions import addable_objects, shared_parts
+from ...raft.schema.catalog import Catalog, Command
+from ...raft.schema.conflicts import Conflict
+from ...raft.schema.upgrade import Upgrade
+from .edits.release_diff import upgrade_conflicts
+
+
+def directory_conflicts(stored: Catalog, now: Catalog, logged: Catalog, version: int) -> Iterator[Conflict]:
+    """The conflicts in what only the directory has: the ready-made objects, and the commands of a version that the log lacks.
+
+    stored, now: the catalogs of the directory and of this program. version: the one in force.
+    """
+    stored = _with_marks_of(now, corrected(stored, logged), logged)
+    stored, now = shared_parts(stored, now, program_of(version) or 1)
+    if logged.version >= program_of(version):
+        stored = replace(stored, commands=_ready_made_commands(stored))
+        now = replace(now, commands=_ready_made_commands(now))
+    return Upgrade(stored, now, version, is_logged=True).conflicts()
+
+
+def corrected(stored: Catalog, logged: Catalog) -> Catalog:
+    """The catalog of a data directory, without what its programs had and their cluster never did."""
+    result = _without_unused_objects(stored, logged)
+    result = _without_stale_removals(result, logged)
+    result = _with_logged_values(result, logged)
+    if _contradicts(stored, logged):
+        classes = {name: types for name, types in logged.objects.items() if types.is_transactional}
+        commands = _ready_made_commands(result) | logged.commands
+        result = replace(result, commands=commands, objects=result.objects | classes)
+        result = replace(result, history=None)
+    return _with_logged_history(result, logged)
+
+
+def _with_logged_history(stored: Catalog, logged: Catalog) -> Catalog:
+    """Only the directory knows the migrations of a version whose catalog the log does not have yet."""
+    if logged.history is None:
+        return replace(
+            stored, history=None
+        )  # The directory may only have assumed that its migrations have run.
+    if stored.history is None and stored.version > logged.version:
+        return stored
+    return replace(stored, history=logged.history.continued(stored.migrations, logged.version))
+
+
+def _without_unused_objects(stored: Catalog, logged: Catalog) -> Catalog:
+    """An addition without a mark holds no data until the log has it."""
+    unmarked = {
+        _owner_of(name)
+        for name, command in stored.commands.items()
+        if program_of(command.since) <= logged.version and not command.removed
+    }
+    unused = (addable_objects(stored) & unmarked) - logged.objects.keys()
+    commands = {name: each for name, each in stored.commands.items() if _owner_of(name) not in unused}
+    objects = {name: each for name, each in stored.objects.items() if name not in unused}
+    return replace(stored, commands=commands, objects=objects)
+
+
+def _without_stale_removals(stored: Catalog, logged: Catalog) -> Catalog:
+    """A new host may have recorded the removal of a ready-made object that the log still has in that version."""
+    commands = dict(stored.commands)
+    for name, command in _ready_made_commands(stored).items():
+        if _owner_of(name) in logged.objects and 0 < command.removed <= logged.version:
+            commands[name] = replace(command, removed=0)
+    return replace(stored, commands=commands)
+
+
+def _with_logged_values(stored: Catalog, logged: Catalog) -> Catalog:
+    """Values can only have the types that the log has recorded, or those from before its catalog."""
+    objects = dict(stored.objects)
+    for name in objects.keys() & logged.objects.keys():
+        values = logged.objects[name].values
+        earlier = (each for each in objects[name].unlogged if each not in values)
+        objects[name] = replace(objects[name], values=(*earlier, *values))
+    return replace(stored, objects=objects)
+
+
+def _contradicts(stored: Catalog, logged: Catalog) -> bool:
+    """Whether the log refuses the last program of the directory, which then says nothing about the user's classes."""
+    commands = {name: each for name, each in stored.commands.items() if not each.is_builtin}
+    return next(upgrade_conflicts(logged, replace(stored, commands=commands)), None) is not None
+
+
+def _with_marks_of(now: Catalog, stored: Catalog, logged: Catalog) -> Catalog:
+    """A queue needs no mark, so members may differ in it. Each mark is right with which a node can execute the whole log."""
+    commands = dict(stored.commands)
+    for name in commands.keys() & now.commands.keys():
+        since = now.commands[name].since
+        first_version = logged.first_versions.get(_owner_of(name))
+        if first_version is not None and program_of(since) <= first_version:
+            commands[name] = replace(commands[name], since=since)
+    return replace(stored, commands=commands)
+
+
+def _ready_made_commands(catalog: Catalog) -> dict[str, Command]:
+    return {name: each for name, each in catalog.commands.items() if each.is_builtin}
+
+
+def _owner_of(command: str) -> str:
+    return command.rpartition(".")[0]

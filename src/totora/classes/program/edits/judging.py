@@ -1,0 +1,100 @@
+"""`conflicts`: judges the edits of a release, and so decides whether it can use the data of a log (docs/design/schemas.md)."""
+
+from __future__ import annotations
+
+import enum
+from collections.abc import Iterable, Iterator, Mapping
+from itertools import chain
+from typing import assert_never
+
+from ....raft.schema.catalog import VALUES, Catalog
+from ....raft.schema.conflicts import Conflict
+from ....raft.schema.schema import Schema
+from ...store.changes import Agreed, Name
+from ..release import Release
+from . import kinds
+from .release_diff import ReleaseDiff, early_removals, lacked_names, late_marks
+from .type_diff import TypeDiff, lost_defaults, unreadable_values
+from .wording import describe, with_additions_as_reason
+
+
+class Outcome(enum.Enum):
+    REFUSED = enum.auto()
+    REFUSED_WITH_ADDITIONS = enum.auto()
+    """The release lacks an addition, as after going back. If it also adds something, that may be a rename."""
+
+
+def outcome_of(problem: kinds.Problem) -> Outcome:
+    match problem:
+        case kinds.AdditionMissing() | kinds.ValueFieldMissing() | kinds.FieldMissing():
+            return Outcome.REFUSED_WITH_ADDITIONS
+        case kinds.AttributeMissing() | kinds.MadePlain():
+            return Outcome.REFUSED if problem.is_required else Outcome.REFUSED_WITH_ADDITIONS
+        case (
+            # Stored values would be lost, or get another meaning.
+            kinds.RequiredFieldMissing()
+            | kinds.KeyFieldMissing()
+            | kinds.TypeChanged()
+            | kinds.FormChanged()
+            | kinds.NarrowedWithoutMigration()
+            | kinds.FirstDefaultLost()
+            | kinds.ValuesUnreadable()
+            | kinds.AdditionReplaced()
+            | kinds.UpgradeConflict()
+            # The data or the entries of a removed name would be confused with those of the new one.
+            | kinds.NameReused()
+            | kinds.ReadyMadeObjectReused()
+            | kinds.LeasesReused()
+            | kinds.FieldReused()
+            | kinds.ValueFieldReused()
+            # The release would not have something that the version in force uses.
+            | kinds.ObjectRemovedTooEarly()
+            | kinds.FieldRemovedTooEarly()
+            | kinds.QueueAddedTooLate()
+        ):
+            return Outcome.REFUSED
+        case _:
+            assert_never(problem)
+
+
+def conflicts(logged: Catalog, agreed: Mapping[Name, Agreed], release: Release) -> list[Conflict]:
+    """Why a release cannot use the data with this catalog and these types. Empty: it can."""
+    edits = list(ReleaseDiff(logged, agreed, release).edits())
+    additions = [edit for edit in edits if isinstance(edit, kinds.Addition)]
+    problems = [edit for edit in edits if not isinstance(edit, kinds.Addition)]
+    refused = [each for each in problems if outcome_of(each) is Outcome.REFUSED]
+    lacked = [each for each in problems if outcome_of(each) is Outcome.REFUSED_WITH_ADDITIONS]
+    found = _described(refused, logged.version, release)
+    if lacked and additions:
+        first, *others = _described(lacked, logged.version, release)
+        found.append(with_additions_as_reason(first, lacked_names(logged, agreed, release), additions))
+        found += others
+    return list(dict.fromkeys(found))
+
+
+def can_use(name: Name, agreed: Agreed, schema: Schema, version: int) -> bool:
+    """The part of `conflicts` that needs only the type of one name, for a release of the version in force."""
+    if name[1] == VALUES:
+        return not unreadable_values(agreed.schema, schema, version, is_set=False)
+    diff = TypeDiff(".".join(name), agreed, schema, version, version + 1)
+    problems = chain(diff.changed_types(), diff.losses(), diff.narrowed_types())
+    return all(outcome_of(each) is not Outcome.REFUSED for each in problems)
+
+
+def conflicts_of_marks(logged: Catalog, release: Release) -> list[Conflict]:
+    """The marks with which a release could not execute the commands of the ready-made objects in a log."""
+    executed = [name for name, each in release.objects.items() if not each.__totora_transactional__]
+    problems = chain(early_removals(logged, release, executed), late_marks(logged, release))
+    return _described(problems, logged.version, release)
+
+
+def conflicts_before_catalog(agreed: Mapping[Name, Agreed], release: Release) -> Iterator[Conflict]:
+    """The only conflicts of a running node before the first catalog, because release 0.5.0 has accepted the others."""
+    for name, place in release.places.items():
+        if name in agreed:
+            problems = lost_defaults(place.attribute.label, agreed[name], place.attribute.schema)
+            yield from _described(problems, agreed[name].version, release)
+
+
+def _described(problems: Iterable[kinds.Problem], version: int, release: Release) -> list[Conflict]:
+    return [describe(each, version, release.next_version(version)) for each in problems]

@@ -1,0 +1,222 @@
+"""`Edit`: each way in which a release can differ from the catalog and the agreed types of a log.
+
+An edit states facts. `judging` gives it an outcome, and `wording` a message. In all of them:
+
+name: that of an object, an attribute, a command or a field, such as "Coupons" or "Ledger.pay.tip".
+attribute: the label of an attribute, such as "Shop.orders".
+record: the name of a class of stored values.
+removed_in: the version that has removed the name. It is in force.
+"""
+
+from __future__ import annotations
+
+from typing import TypeAlias
+
+from msgspec import Struct
+
+from ....raft.schema.compatibility import Difference
+from ....raft.schema.conflicts import Conflict
+from ....raft.schema.schema import Field, Schema
+from ...declaring.replicated import Replicated
+from ...values.attributes import Attribute
+
+# -- what only the release has
+
+
+class NameAdded(Struct, frozen=True):
+    name: str
+
+
+class VersionAdded(Struct, frozen=True):
+    version: int
+
+
+# -- what only the log has
+
+
+class AdditionMissing(Struct, frozen=True):
+    """An object, a command or a parameter that another release has added in this version."""
+
+    name: str
+
+
+class ValueFieldMissing(Struct, frozen=True):
+    """The same for a field of jobs, or of the values of a `Dict`."""
+
+    record: str
+    field: str
+
+
+class FieldMissing(Struct, frozen=True):
+    """A field in an attribute, whose removal is not declared."""
+
+    attribute: str
+    difference: Difference
+
+
+class RequiredFieldMissing(Struct, frozen=True):
+    """Such a field, if the version began with it, or if its class now forbids unknown fields."""
+
+    attribute: str
+    difference: Difference
+
+
+class KeyFieldMissing(Struct, frozen=True):
+    """A field of the keys of a dictionary or the members of a set, with or without a declaration."""
+
+    attribute: str
+    field: str
+
+
+class AttributeMissing(Struct, frozen=True):
+    """An attribute whose removal is not declared for a later version.
+
+    successor: the new attribute that it has probably become.
+    is_required: the version began with it, or a mark shows that the release has not merely gone back.
+    """
+
+    replica: Replicated
+    stored: str
+    successor: Attribute | None
+    is_required: bool
+
+
+class MadePlain(Struct, frozen=True):
+    """An object with a stored attribute is no longer transactional. is_required: see `AttributeMissing`."""
+
+    name: str
+    is_required: bool
+
+
+# -- changed types
+
+
+class TypeChanged(Struct, frozen=True):
+    """The stored values of an attribute would be unreadable, or get another meaning."""
+
+    attribute: str
+    difference: Difference
+
+
+class FormChanged(Struct, frozen=True):
+    """Events became rows or the reverse, or a table has another class of keys."""
+
+    attribute: str
+    former: Schema
+    now: Schema
+
+
+class NarrowedWithoutMigration(Struct, frozen=True):
+    """was_widened: the release allows all that the version began with, so it may be a previous one that is to return."""
+
+    attribute: str
+    difference: Difference
+    was_widened: bool
+
+
+class FirstDefaultLost(Struct, frozen=True):
+    """The type excludes the value that a field has in the records that were stored without it."""
+
+    attribute: str
+    reason: str
+
+
+class ValuesUnreadable(Struct, frozen=True):
+    """The type of a `Dict` or `Set` excludes stored values, or could not tell them apart."""
+
+    name: str
+    difference: Difference
+
+
+class AdditionReplaced(Struct, frozen=True):
+    """In a record that is an array, a field has the position of one that another release has added."""
+
+    record: str
+    added: Field
+    field: Field
+
+
+class UpgradeConflict(Struct, frozen=True):
+    """An edit of commands, values or migrations. `raft.schema.upgrade` has the rules, also for logs without a catalog."""
+
+    conflict: Conflict
+
+
+# -- removed names that are used again
+
+
+class NameReused(Struct, frozen=True):
+    name: str
+    removed_in: int
+
+
+class ReadyMadeObjectReused(Struct, frozen=True):
+    name: str
+    removed_in: int
+
+
+class LeasesReused(Struct, frozen=True):
+    """The release has a queue or a lock, but the last one was removed, and the leases with it."""
+
+
+class FieldReused(Struct, frozen=True):
+    attribute: str
+    record: str
+    field: str
+    removed_in: int
+
+
+class ValueFieldReused(Struct, frozen=True):
+    """A new field of jobs, or of the values of a `Dict`, has the name or the position of a removed one."""
+
+    name: str
+    field: str
+
+
+# -- marks that name the wrong version
+
+
+class ObjectRemovedTooEarly(Struct, frozen=True):
+    name: str
+
+
+class FieldRemovedTooEarly(Struct, frozen=True):
+    attribute: str
+    record: str
+    field: str
+
+
+class QueueAddedTooLate(Struct, frozen=True):
+    name: str
+
+
+Addition: TypeAlias = NameAdded | VersionAdded
+"""The edits that never have a message of their own."""
+
+Problem: TypeAlias = (
+    AdditionMissing
+    | ValueFieldMissing
+    | FieldMissing
+    | RequiredFieldMissing
+    | KeyFieldMissing
+    | AttributeMissing
+    | MadePlain
+    | TypeChanged
+    | FormChanged
+    | NarrowedWithoutMigration
+    | FirstDefaultLost
+    | ValuesUnreadable
+    | AdditionReplaced
+    | UpgradeConflict
+    | NameReused
+    | ReadyMadeObjectReused
+    | LeasesReused
+    | FieldReused
+    | ValueFieldReused
+    | ObjectRemovedTooEarly
+    | FieldRemovedTooEarly
+    | QueueAddedTooLate
+)
+"""The edits for which a release may be refused."""
+
+Edit: TypeAlias = Addition | Problem

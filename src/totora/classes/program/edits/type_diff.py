@@ -1,0 +1,120 @@
+"""Finds the edits in the type of one stored name: an attribute, or the values of a `Dict` or `Set`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+from ....raft.schema.compatibility import Difference, SchemaComparison, Use, paired_fields
+from ....raft.schema.schema import Schema
+from ...schema.reading import lost_first_default
+from ...store.changes import Agreed
+from ..release import narrowed
+from . import kinds
+
+
+class TypeDiff:
+    """The edits that lead from the agreed type of an attribute to its type in a release.
+
+    attribute: its label. version: the one in force. next_version: see `Release.next_version`.
+    """
+
+    def __init__(self, attribute: str, agreed: Agreed, now: Schema, version: int, next_version: int) -> None:
+        self._attribute: Final = attribute
+        self._agreed: Final = agreed
+        self._now: Final = now
+        self._version: Final = version
+        self._comparison: Final = SchemaComparison(
+            agreed.schema, now, Use.STATE, next_version, in_force=version
+        )
+
+    def changed_types(self) -> Iterator[kinds.Problem]:
+        for difference in self._comparison.conflicts:
+            yield kinds.TypeChanged(self._attribute, difference)
+
+    def narrowed_types(self) -> Iterator[kinds.Problem]:
+        required = self._agreed.required
+        for difference in narrowed(self._agreed.schema, self._now):
+            was_widened = required is None or not narrowed(required, self._now)
+            yield kinds.NarrowedWithoutMigration(self._attribute, difference, was_widened)
+
+    def losses(self) -> Iterator[kinds.Problem]:
+        """The edits that lose stored data even if the release has a migration."""
+        yield from self._missing_required_fields()
+        yield from self._renamed_members()
+        yield from lost_defaults(self._attribute, self._agreed, self._now)
+        yield from self._wrongly_dropped_fields()
+
+    def _missing_required_fields(self) -> Iterator[kinds.Problem]:
+        if self._agreed.required is None:
+            return
+        for record, _, field in paired_fields(self._agreed.required, self._agreed.schema):
+            if loss := self._comparison.dropped.get(record, {}).get(field.name):
+                yield kinds.RequiredFieldMissing(self._attribute, loss)
+
+    def _renamed_members(self) -> Iterator[kinds.Problem]:
+        """A declaration is missing if the number of an enum member has another name. One that is gone only narrows the type."""
+        for members in self._comparison.lost.values():
+            for difference in members.values():
+                if difference.missing:
+                    yield kinds.TypeChanged(self._attribute, difference)
+
+    def _wrongly_dropped_fields(self) -> Iterator[kinds.Problem]:
+        for pair in self._comparison.record_pairs:
+            removals = dict(pair.now.removed)
+            for field, loss in self._comparison.dropped.get(pair.former, {}).items():
+                if pair.stays_hashed:
+                    yield kinds.KeyFieldMissing(self._attribute, field)
+                elif loss is not None and pair.now.is_closed:
+                    yield kinds.RequiredFieldMissing(self._attribute, loss)
+                elif 0 < removals.get(field, 0) <= self._version:
+                    yield kinds.FieldRemovedTooEarly(self._attribute, pair.now.label, field)
+
+    def reused_fields(self) -> Iterator[kinds.Problem]:
+        """Only a mark shows that a caller who has removed the former field lacks the new one.
+
+        This asks about names, not about new fields: in an array, a former field may have got the removed name.
+        """
+        first = self._agreed.required or self._agreed.schema
+        first_removals = {record.label: record.removed for record in first.records}
+        for pair in self._comparison.record_pairs:
+            removals = dict(first_removals.get(pair.former.label, ()) + pair.former.removed)
+            for field in pair.now.fields:
+                removed_in = removals.get(field.name, 0)
+                if field.since <= removed_in <= self._version and not pair.had_name(field.name):
+                    yield kinds.FieldReused(self._attribute, pair.now.label, field.attribute, removed_in)
+
+    def missing_fields(self) -> Iterator[kinds.Problem]:
+        for loss in self._comparison.undeclared_drops:
+            yield kinds.FieldMissing(self._attribute, loss)
+
+    def added_fields(self) -> Iterator[kinds.Addition]:
+        # The fields of an earlier leader are not new. They only wait until all members have them.
+        if not self._comparison.added or has_led(self._now, self._agreed):
+            return
+        # Nor are those that all members have had.
+        common = self._agreed.common or self._agreed.schema
+        for path in self._comparison.added & SchemaComparison(common, self._now, Use.STATE).added:
+            yield kinds.NameAdded(f"{self._attribute}.{path}")
+
+
+def has_led(schema: Schema, agreed: Agreed) -> bool:
+    """Whether a leader of this version had this type, so that it was accepted before the later additions."""
+    return any(reader.digest == schema.digest for reader in agreed.readers)
+
+
+def lost_defaults(attribute: str, agreed: Agreed, now: Schema) -> Iterator[kinds.Problem]:
+    if reason := lost_first_default(now, agreed.schema, agreed.common):
+        yield kinds.FirstDefaultLost(attribute, reason)
+
+
+def unreadable_values(agreed: Schema, now: Schema, version: int, *, is_set: bool) -> list[Difference]:
+    """No migration rewrites a `Dict` or `Set`, so its type never narrows."""
+    differences = narrowed(agreed, now)
+    comparison = SchemaComparison(agreed, now, Use.STATE, version + 1)
+    for pair in comparison.record_pairs:
+        # Elsewhere, decoding ignores a field that the class lacks.
+        needs_all_fields = is_set or pair.stays_hashed or pair.now.is_closed
+        if needs_all_fields:
+            differences += filter(None, comparison.dropped.get(pair.former, {}).values())
+    return differences

@@ -1,0 +1,191 @@
+"""`KeptQueues`: the queues that the catalog in the log has, and this release lacks.
+
+Every node executes the commands of a queue, and its leases share their numbers with all others. So such a queue cannot be kept
+as bytes. It joins the objects of the program, but not its release, so no caller is served with it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from copy import copy
+from typing import Any, Final, cast
+
+from ...errors import ConfigurationError
+from ...raft.core.rules import Rule
+from ...raft.core.version_numbers import library_version
+from ...raft.machine.steps import Steps
+from ...raft.schema.additions import LEASES, addable_objects, parts_of_queue, queues_in
+from ...raft.schema.catalog import Catalog
+from ...raft.wire.entries import EntryReader
+from ..declaring.call_types import CallType
+from ..declaring.listing import Since
+from ..declaring.metadata import as_owner, name_of_call, object_name
+from ..declaring.replicated import Replicated, methods_of
+from ..declaring.stored_calls import StoredCalls
+from ..declaring.timer_types import TIMER_TYPES
+from ..declaring.timers import TIMERS
+from ..ready_made.claims import Claims
+from ..ready_made.dead_letters import DeadLetters
+from ..ready_made.delays import Delays
+from ..ready_made.endings import Endings
+from ..ready_made.leases import LeaseHolder, Leases
+from ..ready_made.queues import Queue
+from ..ready_made.set_aside import SetAside
+from ..transactions.group import Group
+from .edits.judging import conflicts_of_marks
+from .release import Release
+
+
+def later_parts(queue: Queue) -> tuple[DeadLetters, Claims, Delays, Endings, SetAside]:
+    """Create the objects that later releases of totora have added to a queue."""
+    names = iter(parts_of_queue(object_name(queue))[1:])
+    letters = DeadLetters(queue, next(names))
+    claims = Claims(letters, next(names))
+    parts = (
+        letters,
+        claims,
+        Delays(letters, next(names)),
+        Endings(queue, next(names)),
+        SetAside(claims, next(names)),
+    )
+    rules = Rule.DEAD_LETTERS, Rule.CLAIMS, Rule.TIMERS, Rule.LIMITED_RETURNS, Rule.SET_ASIDE
+    for rule, part in zip(rules, parts, strict=True):
+        Since(library_version(rule), part)
+    return parts
+
+
+class KeptQueues:
+    """It adds to the objects of `group`, and to `listed`, `run` and `stored` of the `Program`.
+
+    undeclared: the reverse: the parts of this release's queues that the catalog lacks. Nothing may use or save them.
+    on_added: tells the node that it may have a new queue, whose leases expire. Any thread may call it.
+    """
+
+    def __init__(
+        self,
+        release: Release,
+        group: Group,
+        listed: dict[str, Replicated],
+        run: dict[type, Callable[..., Any]],
+        stored: StoredCalls,
+    ) -> None:
+        self._release: Final = release
+        self._group: Final = group
+        self._listed: Final = listed
+        self._run: Final = run
+        self._stored: Final = stored
+        self._objects: Final = cast("dict[str, Replicated]", group.objects)
+        self.own_parts: Final = {part for name in queues_in(release.catalog) for part in parts_of_queue(name)}
+        self.undeclared: set[str] = set()
+        self._readers: dict[str, EntryReader[Any]] = {}
+        self.on_added: Callable[[], None] = lambda: None
+
+    @property
+    def has_queues(self) -> bool:
+        return bool(self._readers)
+
+    def reader(self, own: EntryReader[Any]) -> EntryReader[Any]:
+        """One that also decodes the commands of the kept objects."""
+        if not (readers := self._readers):
+            return own
+        both = copy(own)
+        both.read = lambda call: readers.get(name_of_call(bytes(call)), own).read(call)
+        return both
+
+    def follow(self, before: Catalog | None) -> Steps[None]:
+        """An entry has replaced this catalog. All replicas discard what it removes, and give new queues the same numbers."""
+        if before is None or (now := self._group.database.catalog) is None:
+            self.show()
+            return
+        gone = addable_objects(before) - now.objects.keys()
+        for each in self._ready_made(gone):
+            each.forget()
+        if calls := self._removed_commands(before, now, gone):
+            yield from self._group.objects[TIMERS].cancel_calls(calls)
+        self._discard_removed_parameters(before, now)
+        if now.version > before.version:
+            self._group.objects[TIMERS].end_set_aside()
+        self.show()
+        if self._group.next_number:
+            for each in self._ready_made(addable_objects(now) - before.objects.keys()):
+                each.skip_numbers(self._group.next_number)
+
+    def _removed_commands(self, before: Catalog, now: Catalog, gone: set[str]) -> set[str]:
+        """The commands of the objects that are gone, and those that `Removed` names."""
+        known = (*before.commands, *self._stored.commands)
+        of_objects = {name for name in known if name.rpartition(".")[0] in gone}
+        return of_objects | ((before.commands.keys() - now.commands.keys()) & now.withdrawn.keys())
+
+    def _discard_removed_parameters(self, before: Catalog, now: Catalog) -> None:
+        for name, version in sorted(now.withdrawn.items()):
+            is_parameter = name.rpartition(".")[0] in now.commands
+            if is_parameter and version > before.version:
+                self._group.objects[TIMER_TYPES].discard(name, version)
+
+    def _ready_made(self, names: set[str]) -> Iterator[Replicated]:
+        return (
+            each for name, each in self._listed.items() if name in names and not each.__totora_transactional__
+        )
+
+    def show(self) -> None:
+        """Have exactly the queues of the release and of the present catalog. Raises ConfigurationError."""
+        catalog = self._group.database.catalog
+        if catalog is None:
+            self.undeclared = set()
+            self._keep([])
+            return
+        # The mark has discarded the object, so this node must stop before a snapshot replaces its entries.
+        for conflict in conflicts_of_marks(catalog, self._release):
+            raise ConfigurationError(conflict.text)
+        self.undeclared = self.own_parts - catalog.objects.keys()
+        self._keep(
+            [name for name in queues_in(catalog) if not isinstance(self._release.objects.get(name), Queue)]
+        )
+
+    def _keep(self, queues: list[str]) -> None:
+        """Have these queues beside the objects of the release, and no others."""
+        if not queues and not self._readers:
+            return
+        declared = self._release.objects.keys()
+        kept = {part for name in queues for part in (LEASES, *parts_of_queue(name))}
+        for name in sorted((kept - {LEASES}) & declared):
+            raise ConfigurationError(
+                f"the cluster has a queue {name!r}: give the object of this program another name"
+            )
+        for name in sorted(self._objects.keys() - declared - kept):
+            self._remove(name)
+        self._add_queues(queues)
+        self._connect_leases()
+        commands = self._stored.commands.items()
+        self._readers = {
+            name: EntryReader(each.message) for name, each in commands if object_name(each.replica) in kept
+        }
+        if queues:
+            self.on_added()
+
+    def _add_queues(self, names: list[str]) -> None:
+        if names and LEASES not in self._objects:
+            self._add(Leases())
+        for queue in [Queue(name) for name in names if name not in self._objects]:
+            for part in queue, *later_parts(queue):
+                self._add(part)
+
+    def _connect_leases(self) -> None:
+        if isinstance(leases := self._objects.get(LEASES), Leases):
+            leases.holders = [each for each in self._listed.values() if isinstance(each, LeaseHolder)]
+            for holder in leases.holders:
+                holder.leases = leases
+
+    def _add(self, replica: Replicated) -> None:
+        as_owner(replica).group = self._group
+        other = next(iter(self._listed.values()))
+        Replicated.pass_time(replica, other.log_age_ns)
+        self._objects[object_name(replica)] = self._listed[object_name(replica)] = replica
+        for kind in (CallType(replica, each) for each in methods_of(type(replica)) if each.changes):
+            self._stored.commands[kind.message.__name__] = kind
+            self._run[kind.message] = kind.run
+
+    def _remove(self, owner: str) -> None:
+        del self._objects[owner], self._listed[owner]
+        for name in [each for each in self._stored.commands if each.rpartition(".")[0] == owner]:
+            del self._run[self._stored.commands.pop(name).message]

@@ -1,0 +1,39 @@
+"""What an export leaves out, because its release lacks a part of the stored data."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+
+from ....raft.schema.catalog import VALUES
+from ....raft.schema.matching import reads
+from ....raft.schema.models import encode
+from ....raft.schema.schema import Schema
+from ...store.changes import Name
+from ...store.database import Database
+from .sources import Source
+
+
+def _stored_types(database: Database) -> dict[Name, list[Schema]]:
+    objects = database.catalog.objects if database.catalog else {}
+    found = {(owner, VALUES): [each.schema for each in types.values] for owner, types in objects.items()}
+    return found | {name: [each.schema] for name, each in database.agreed.items()}
+
+
+def lacked_data(database: Database, lacked: Sequence[str]) -> dict[Name, list[str]]:
+    """For each stored name, those among the lacked names that are its object, itself, or its fields."""
+    found: dict[Name, list[str]] = {}
+    for name, types in _stored_types(database).items():
+        fields = {
+            f"{one.label}.{field.name}" for each in types for one in each.records for field in one.fields
+        }
+        whole = [each for each in lacked if each in (name[0], ".".join(name))]
+        if names := whole or [each for each in lacked if each in fields]:
+            found[name] = names
+    return found
+
+
+def lacked_in_values(database: Database, source: Source, names: list[str]) -> Callable[[bytes], list[str]]:
+    """A function that returns these lacked fields of a source, unless a value has only defaults in them."""
+    has_keys, own = source.attribute is not None and source.key_hint is not None, encode(source.schema)
+    types = [encode(each.parameter(1) if has_keys else each) for each in _stored_types(database)[source.name]]
+    return lambda value: [] if any(reads(each, own, value) for each in types) else names

@@ -1,0 +1,306 @@
+"""`Records`: the queries of `totora export`, and the commands of `totora import` and `undo`. Every group of objects has one."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from itertools import chain, repeat
+from typing import ClassVar, Final, TypeAlias
+from zlib import crc32
+
+import msgspec
+
+from ....errors import InvalidRequest
+from ....raft.core.rules import Rule
+from ....raft.core.version_numbers import library_version
+from ....raft.machine.steps import Steps, in_steps
+from ....raft.schema.schema import Schema
+from ...declaring.metadata import group_of, waiters_of
+from ...declaring.replicated import Replicated, command, query
+from ...store.changes import Name, RecordChange, ReturnedRecord
+from ...store.containers.pages import page_of
+from ...transactions.running import require_moment
+from .exports import PIECE_BYTES, Exports, Page
+from .sources import Record, Source, sources_of
+from .uploads import Uploads
+
+RECORDS: Final = "(records)"
+"""The name of the object. No class can have it."""
+
+CHANGES_MAX: Final = 1_000
+"""The records of one entry. They are checked in steps, and stored in one."""
+
+_BYTES_PER_ITEM: Final = 32
+"""Checking this much of a value counts as one item of a step."""
+
+
+Numbered: TypeAlias = Sequence[tuple[int, RecordChange]]
+"""Some changes of an entry, each with its position there."""
+
+
+decode_undo: Final = msgspec.msgpack.Decoder(tuple[int, list[Name], list[ReturnedRecord]]).decode
+"""The joined pieces of `Records.undo`: the version of the program, the names of the sources, and the records."""
+
+
+class Described(msgspec.Struct, frozen=True):
+    """A source as a node has it. types, waits_for, is_unused: see `Source`.
+
+    type_in_force: the encoded schema that new values must fit while the version of the node is not in force; empty: none.
+    """
+
+    name: Name
+    types: bytes
+    waits_for: str | None
+    is_unused: bool
+    type_in_force: bytes = b""
+
+
+class Description(msgspec.Struct, frozen=True):
+    """version: of the program, in force. latest: that of this node. sources: those that exist in `version`.
+
+    lacked: `lacked_data` for the release of this node.
+    has_catalog: the database has one, so the leader executes the commands. Before 0.7.0, it is always False.
+    """
+
+    version: int
+    latest: int
+    sources: tuple[Described, ...]
+    lacked: dict[Name, list[str]] = {}
+    has_catalog: bool = False
+
+
+class Records(Replicated):
+    """It has no replicated state. latest: the version of this program. type_in_force: see `PreviousRelease.type_of`."""
+
+    __totora_uncompared__: ClassVar[tuple[str, ...]] = (
+        "exports",
+        "uploads",
+        "type_in_force",
+        "lacked",
+        "_checksum",
+        "_sources",
+    )
+
+    def __init__(self) -> None:
+        super().__init__(RECORDS)
+        self.exports, self.uploads = Exports(), Uploads()
+        self.latest = 1
+        self.type_in_force: Callable[[Name], Schema | None] = lambda _: None
+        self.lacked: Callable[[], dict[Name, list[str]]] = dict
+        self._checksum = 0
+        self._sources: dict[Name, Source] | None = None
+
+    @property
+    def _version(self) -> int:
+        return self.program_version or 1
+
+    def _all(self) -> dict[Name, Source]:
+        if self._sources is None:
+            self._sources = {each.name: each for each in sources_of([*group_of(self).objects.values()])}
+        return self._sources
+
+    def sources(self) -> list[Source]:
+        """Those of this program, whichever version is in force."""
+        return list(self._all().values())
+
+    def _available(self) -> dict[Name, Source]:
+        return {name: each for name, each in self._all().items() if each.is_available(self._version)}
+
+    def names_checksum(self) -> int:
+        """Of the names of all sources of this program, and never 0. It does not read the state."""
+        self._checksum = self._checksum or 1 + crc32(msgspec.msgpack.encode(sorted(self._all())))
+        return self._checksum
+
+    def _find(self, names: tuple[Name, ...]) -> list[Source]:
+        available = self._available()
+        for name in names:
+            if name not in available:
+                raise InvalidRequest(f"the version in force has no records {'.'.join(filter(None, name))}")
+        return [available[name] for name in names]
+
+    @query
+    def describe(self) -> Description:
+        """The sources of this node."""
+        described = (
+            Described(
+                name,
+                each.types,
+                each.waits_for(self._version, self.latest),
+                each.is_unused,
+                self._values_in_force(each),
+            )
+            for name, each in self._available().items()
+        )
+        has_catalog = group_of(self).database.catalog is not None
+        return Description(self._version, self.latest, tuple(described), self.lacked(), has_catalog)
+
+    def _values_in_force(self, source: Source) -> bytes:
+        if (schema := self.type_in_force(source.name)) is None:
+            return b""
+        is_table = source.attribute is not None and source.key_hint is not None
+        return msgspec.msgpack.encode(schema.parameter(1) if is_table else schema)
+
+    # -- export
+
+    @query
+    @in_steps
+    def begin_export(self, id: bytes, names: tuple[Name, ...]) -> Steps[int]:
+        """Keep the present records of these sources for `page`. Returns their number."""
+        sources = self._find(names)
+        parts: list[Iterator[tuple[int, Record]]] = []
+        for position, source in enumerate(sources):
+            parts.append(zip(repeat(position), (yield from source.frozen())))
+        self.exports.begin(id, chain.from_iterable(parts))
+        return sum(source.count() for source in sources)
+
+    @query
+    def begin_record(self, id: bytes, name: Name, key: bytes) -> None:
+        """Like `begin_export`, for one record."""
+        value = self._find((name,))[0].get(key)
+        self.exports.begin(id, iter([] if value is None else [(0, (key, value, 0))]))
+
+    @query
+    def page(self, id: bytes, number: int, piece: int | None = None) -> Page:
+        """See `Exports.page`. piece: give only this part of `PIECE_BYTES` of each value, counted from 0."""
+        page = self.exports.page(id, number)
+        if piece is None or not page:
+            return page
+        position, (key, value, ttl_ns) = page[-1]  # A long value ends its page.
+        part = value[piece * PIECE_BYTES : (piece + 1) * PIECE_BYTES]
+        return (*(() if piece else page[:-1]), (position, (key, part, ttl_ns)))
+
+    @query
+    def end_export(self, id: bytes) -> None:
+        """Free the records."""
+        self.exports.pop(id, None)
+
+    # -- import
+
+    @query
+    def read(
+        self, names: tuple[Name, ...], keys: tuple[tuple[int, bytes], ...], may_cut: bool = False
+    ) -> tuple[bytes | None, ...]:
+        """The values of the first of these keys, as many as fit into a page. None: the record does not exist.
+
+        may_cut: give at most `PIECE_BYTES` of a value.
+        """
+        sources = self._find(names)
+        values = (sources[position].get(key) for position, key in keys)
+        if may_cut:
+            values = (value and value[:PIECE_BYTES] for value in values)
+        return tuple(page_of(values, lambda value: len(value or b"")))
+
+    @query
+    def ttls_ns(self, name: Name, keys: tuple[bytes, ...]) -> tuple[int, ...]:
+        """The time until each of these records expires; 0: never."""
+        (source,) = self._find((name,))
+        return tuple(map(source.ttl_ns, keys))
+
+    @query
+    def holders(self, name: Name, values: tuple[tuple[str, bytes], ...]) -> tuple[tuple[bytes, ...], ...]:
+        """The keys of the rows that have each of these `Source.unique_values`, for as many as fit into a page."""
+        (source,) = self._find((name,))
+        found = (source.holders(index, head) for index, head in values)
+        return tuple(page_of(found, lambda keys: sum(map(len, keys))))
+
+    @command
+    @in_steps
+    def write(
+        self, version: int, names: tuple[Name, ...], changes: tuple[RecordChange, ...], is_forced: bool
+    ) -> Steps[list[int]]:
+        """Write all of these records, or none. Returns the positions of those that have changed; empty: all were written.
+
+        version: that of the program for which the records were checked.
+        is_forced: write the records whatever values they have.
+        """
+        self.require_valid(version, changes)
+        group_of(self).depend_on(Rule.IMPORTS)
+        present = {number: name for number, name in enumerate(names) if not self._is_of_other_release(name)}
+        sources = dict(zip(present, self._find(tuple(present.values())), strict=True))
+        conflicts: list[int] = []
+        writes: list[Callable[[], object]] = []
+        for position, change in enumerate(changes):
+            if self._is_of_other_release(names[change.source]):
+                continue
+            changed, accepted = yield from compare(sources, [(position, change)], version, is_forced)
+            conflicts += changed
+            writes += [source.prepared(record, version) for source, record in accepted]
+        if not conflicts:
+            for write in writes:
+                write()
+            for source in sources.values():
+                if source.attribute is not None:
+                    waiters_of(source.replica).wake()
+        return conflicts
+
+    @command(since=library_version(Rule.LARGE_IMPORTS))
+    def write_piece(self, id: bytes, offset: int, data: bytes, is_last: bool) -> list[int] | None:
+        """Take a piece of the encoded arguments of `write`, and do that with the last one. None: send all pieces again.
+
+        A leader does that in `record_piece`. If every node executed it, the pieces would have to be in the snapshots.
+        """
+        raise InvalidRequest("every node executes the commands of this program")
+
+    @command(since=library_version(Rule.UNDO))
+    @in_steps
+    def undo(self, id: bytes, offset: int, data: bytes, is_last: bool) -> Steps[list[int] | None]:
+        """Like `write_piece`, for the arguments of `decode_undo`. A leader does that in `record_undo`.
+
+        If every node executes it, it has one piece, and only records of ready-made objects.
+        """
+        if offset or not is_last:
+            raise InvalidRequest(
+                "every node executes the commands of this program, so an undo must fit into an entry"
+            )
+        version, names, changes = decode_undo(data)
+        self.require_valid(version, changes)
+        conflicts, writes = yield from self.prepare_undo(version, names, list(enumerate(changes)))
+        if not conflicts:
+            for write in writes:
+                write()
+        return conflicts
+
+    def prepare_undo(
+        self, version: int, names: Sequence[Name], changes: Sequence[tuple[int, ReturnedRecord]]
+    ) -> Steps[tuple[list[int], list[Callable[[], object]]]]:
+        """For records of ready-made objects: the positions of those that have changed, and the functions that write all."""
+        group_of(self).depend_on(Rule.UNDO)
+        sources = self.sources_for(names, changes)
+        conflicts, _ = yield from compare(sources, changes, version, is_forced=False)
+        return conflicts, [sources[each.source].returned(each) for _, each in changes]
+
+    def require_valid(self, version: int, changes: Sequence[RecordChange]) -> None:
+        """Raises InvalidRequest if no state would accept these arguments of `write`."""
+        if require_moment("an import").batch.rules < Rule.IMPORTS or version != self._version:
+            raise InvalidRequest("another version is in force than at the start of the import")
+        if len(changes) > CHANGES_MAX:
+            raise InvalidRequest(f"an entry has at most {CHANGES_MAX:,} records")
+
+    def sources_for(self, names: Sequence[Name], changes: Numbered) -> dict[int, Source]:
+        """The sources of these changes, by their positions in `names`. Raises InvalidRequest."""
+        used = sorted({change.source for _, change in changes})
+        return dict(zip(used, self._find(tuple(names[number] for number in used)), strict=True))
+
+    def _is_of_other_release(self, name: Name) -> bool:
+        """Whether this program has removed an attribute, or does not have it yet, as after going back.
+
+        It must still write the rest of the entry, like the members that have the attribute.
+        """
+        replica = group_of(self).objects.get(name[0])
+        return replica is not None and replica.__totora_transactional__ and name not in self._all()
+
+
+def compare(
+    sources: Mapping[int, Source], changes: Numbered, version: int, is_forced: bool
+) -> Steps[tuple[list[int], list[tuple[Source, Record]]]]:
+    """The positions of the records that do not have the expected value, and the other records with their sources."""
+    conflicts: list[int] = []
+    accepted: list[tuple[Source, Record]] = []
+    for position, change in changes:
+        source = sources[change.source]
+        current = source.get(change.key)
+        if is_forced or source.are_equal(current, change.expected, version):
+            accepted.append((source, (change.key, change.value, change.ttl_ns)))
+        else:
+            conflicts.append(position)
+        yield 1 + (len(change.value) + len(current or b"")) // _BYTES_PER_ITEM
+    return conflicts, accepted

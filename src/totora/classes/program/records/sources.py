@@ -1,0 +1,423 @@
+"""`Source`: a part of the state that consists of records, such as a table or a `Dict`. Keys and values are encoded.
+
+Nodes use the records of a source. Clients use its types.
+"""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Iterable, Iterator
+from functools import cached_property, partial
+from itertools import chain, islice, repeat
+from typing import Any, Final, TypeAlias, get_args
+
+from ....errors import InvalidRequest
+from ....raft.core.version_numbers import program_of
+from ....raft.machine.steps import Steps, collect, drain
+from ....raft.schema.decoding import decoder_of
+from ....raft.schema.depth import DEPTH_MAX, is_too_deep
+from ....raft.schema.models import encode
+from ....raft.schema.schema import Schema
+from ....raft.schema.schema_reader import schema_of
+from ....raft.schema.translation import FromStored, ToStored
+from ....raft.schema.type_info import set_any_field
+from ....raft.wire.entries import EntryCodec
+from ...declaring.metadata import group_of, lifetime_of, object_name, value_types_of
+from ...declaring.replicated import Replicated
+from ...declaring.tables.attribute import RowAttribute, row_attributes
+from ...declaring.tables.store import Store, stores_of
+from ...ready_made.dictionary import Dictionary
+from ...ready_made.plain import Counter, Members
+from ...schema.json_values import JsonForm
+from ...store.changes import ReturnedRecord
+from ...store.containers.rows import Rows
+from ...store.database import ONLY_KEY
+from ...transactions.indexes.entries import entries_of, index_in
+from ...transactions.indexes.ordering import END
+from ...transactions.running import HERE, running_here
+from ...values.attributes import state_of
+from ...values.hints import in_order
+from ...values.unset_fields import completed
+from ...values.written.before_rules_7 import checks_of
+from ...values.written.check import Checks
+
+Record: TypeAlias = tuple[bytes, bytes, int]
+"""The key, the value, and the nanoseconds until it expires; 0: never."""
+
+NO_KEY: Final = b""
+
+HOLDERS_MAX: Final = 1_000
+"""Several rows have the same value in a unique index only if they are older than the index."""
+
+
+class Source(ABC):
+    """The records of one object or attribute.
+
+    name: the object, and the first name of the attribute. It is the same in all versions of a program.
+    attribute: the name in this program; None: the source is a whole object.
+    key_hint, value_hint: the types; None for the key: there is one record, or its value is its key.
+    """
+
+    def __init__(
+        self, replica: Replicated, key_hint: Any, value_hint: Any, attribute: RowAttribute | None = None
+    ):
+        self.replica: Final = replica
+        self.owner: Final = object_name(replica)
+        self.name: Final = (self.owner, "" if attribute is None else attribute.stored)
+        self.attribute: Final = None if attribute is None else attribute.name
+        self.label: Final = self.owner if attribute is None else f"{self.owner}.{attribute.name}"
+        self.key_hint: Final[Any] = key_hint
+        self.value_hint: Final[Any] = value_hint
+        self.decode_key: Final[Callable[[bytes], Any]] = (
+            (lambda _: ONLY_KEY) if key_hint is None else decoder_of(key_hint)
+        )
+        self._translations: dict[int, ToStored] = {}
+
+    @cached_property
+    def schema(self) -> Schema:
+        return schema_of(self.value_hint, allows_custom=True)
+
+    @cached_property
+    def form(self) -> JsonForm:
+        return JsonForm(self.value_hint)
+
+    @cached_property
+    def key_form(self) -> JsonForm:
+        return JsonForm(self.key_hint)
+
+    @property
+    def types(self) -> bytes:
+        """A digest of the types of keys and values."""
+        return self.schema.digest + schema_of(self.key_hint).digest
+
+    def is_available(self, version: int) -> bool:
+        """Whether all members have these records while this version of the program is in force."""
+        own = lifetime_of(self.replica)
+        since = max(program_of(own.since), self.replica.__totora_converted__)
+        return since <= version and not 0 < own.removed <= version
+
+    @property
+    def is_unused(self) -> bool:
+        """Whether it is an attribute with its initial value. A release may add one without a new version."""
+        return False
+
+    def waits_for(self, version: int, latest: int) -> str | None:
+        """Why an import must wait until the latest version of the program is in force; None: it need not."""
+        if max(self.schema.removals, default=0) > version:
+            return "a field was removed that the previous version still needs"
+        return None
+
+    def _strict(self, version: int) -> ToStored:
+        """Raises VersionTooNew for a value that programs of this version cannot read."""
+        if version not in self._translations:
+            self._translations[version] = ToStored(self.schema, version, is_strict=True)
+        return self._translations[version]
+
+    # -- values
+
+    @abstractmethod
+    def decode(self, value: bytes) -> Any:
+        """Raises anything if the value has another type, or `__post_init__` of the user rejects it."""
+
+    @abstractmethod
+    def encode(self, key: bytes, value: Any, version: int) -> bytes:
+        """A new value, for programs of this version. Raises InvalidRequest, VersionTooNew."""
+
+    def expectation(self, value: bytes, version: int) -> bytes:
+        """A stored value in the form in which all replicas can compare it with their own."""
+        return value
+
+    def are_equal(self, one: bytes | None, other: bytes | None, version: int) -> bool:
+        """Whether two values count as the same in the log. Equal replicas must give the same answer."""
+        return one == other
+
+    def initial(self, key: bytes) -> bytes | None:
+        """The value in a new cluster. Only a client may ask, because it executes no commands."""
+        return None
+
+    def unique_values(self, value: bytes | None) -> list[tuple[str, bytes]]:
+        """What no other record may have if one has this value: the names of unique indexes, each with the packed fields."""
+        return []
+
+    def holders(self, index: str, head: bytes) -> tuple[bytes, ...]:
+        """The keys of the records that have one of the `unique_values`."""
+        return ()
+
+    # -- records
+
+    def ttl_ns(self, key: bytes) -> int:
+        """The time until this record expires; 0: never."""
+        return 0
+
+    def returned(self, record: ReturnedRecord) -> Callable[[], object]:
+        """Like `prepared`, for an undo. The leader writes rows by itself."""
+        raise InvalidRequest(f"{self.label} cannot be undone while every node executes its commands")
+
+    @abstractmethod
+    def count(self) -> int: ...
+
+    @abstractmethod
+    def get(self, key: bytes) -> bytes | None:
+        """None: there is no such record. Raises ValueError or TypeError for an invalid key."""
+
+    @abstractmethod
+    def frozen(self) -> Steps[Iterator[Record]]:
+        """The records as they are now. Later commands do not change them."""
+
+    @abstractmethod
+    def prepared(self, record: Record, version: int) -> Callable[[], object]:
+        """Check a new record, and return the function that stores it, which cannot fail."""
+
+
+class RowSource(Source):
+    """An attribute of a transactional object. Equal replicas have different bytes for its rows."""
+
+    def __init__(self, replica: Replicated, attribute: RowAttribute) -> None:
+        key_hint, value_hint = (None, attribute.hint) if attribute.keys is None else get_args(attribute.hint)
+        super().__init__(replica, key_hint, value_hint, attribute)
+        self._attribute: Final = attribute
+        self._decoders: dict[int, Callable[[bytes], Any]] = {}
+
+    @property
+    def store(self) -> Store:
+        return stores_of(self.replica)[self._attribute.name]
+
+    @property
+    def is_unused(self) -> bool:
+        try:
+            return self._attribute.is_at_beginning(getattr(self.replica, self._attribute.name))
+        except ValueError:  # An import must be able to replace a value that does not decode.
+            return False
+
+    def waits_for(self, version: int, latest: int) -> str | None:
+        if version >= latest:
+            return None
+        if why := super().waits_for(version, latest):
+            return why
+        # An added attribute has no version. But no command may change it before the new version is in force.
+        if self.is_unused:
+            return "it is unused, so the previous version may not have it"
+        return None
+
+    def decode(self, value: bytes) -> Any:
+        return self._attribute.codec.decode(value)
+
+    def encode(self, key: bytes, value: Any, version: int) -> bytes:
+        row, translate = (
+            self.store.encode(self.decode_key(key), value, Checks.AS_WRITTEN),
+            self._strict(version),
+        )
+        return translate(encode(value)) if translate.is_needed else row
+
+    def expectation(self, value: bytes, version: int) -> bytes:
+        if max(self.schema.versions) <= version:
+            return value
+        return ToStored(self.schema, version)(encode(self.decode(value)))
+
+    def _decode_at(self, row: bytes, version: int) -> Any:
+        """Decode a row as programs of this version do, because some replicas may run one."""
+        if max(self.schema.versions) <= version:
+            return self.decode(row)
+        if version not in self._decoders:
+            translate, decode = FromStored(self.schema, version), decoder_of(self.value_hint)
+            self._decoders[version] = lambda row: decode(translate(row))
+        return self._decoders[version](self.expectation(row, version))
+
+    def are_equal(self, one: bytes | None, other: bytes | None, version: int) -> bool:
+        """Even equal bytes are decoded, because that may fail, and another replica has other bytes."""
+        if one is None or other is None:
+            return one == other
+        first, second = (self.form.compared(self._decode_at(_shallow(row), version)) for row in (one, other))
+        return first == second
+
+    def initial(self, key: bytes) -> bytes | None:
+        return self.get(key)
+
+    def unique_values(self, value: bytes | None) -> list[tuple[str, bytes]]:
+        if (indexes := self._attribute.indexes) is None or (fields := indexes.fields_in(value)) is None:
+            return []
+        return [(each.label, head) for each in indexes.unique if (head := each.unique_head(fields))]
+
+    def holders(self, index: str, head: bytes) -> tuple[bytes, ...]:
+        rows = self._rows()
+        for each in () if rows.derived is None else entries_of(rows).definitions.unique:
+            if each.label == index:
+                items = index_in(rows, each).items(head, head + END)
+                return tuple(encode(key) for _, key in islice(items, HOLDERS_MAX))
+        return ()
+
+    def _rows(self) -> Rows:
+        """Those that the current call sees."""
+        tables = HERE.call.rows
+        return self.store.rows if tables is None else tables[self.store.table]
+
+    def count(self) -> int:
+        return self.store.rows.count
+
+    def get(self, key: bytes) -> bytes | None:
+        row = self._rows().get(self.decode_key(key))
+        return row and self.store.codec.prepared(row)
+
+    def frozen(self) -> Steps[Iterator[Record]]:
+        yield 1
+        pack: Callable[[Any], bytes] = (lambda _: NO_KEY) if self.key_hint is None else encode
+        spans, prepared = self.store.rows.copy().spans(), self.store.codec.prepared
+        return chain.from_iterable(
+            zip(map(pack, keys), map(prepared, rows), repeat(0)) for keys, rows in spans
+        )
+
+    def prepared(self, record: Record, version: int) -> Callable[[], object]:
+        return partial(self._put, *self.new_row(record, version))
+
+    def _put(self, key: Any, row: bytes) -> None:
+        group_of(self.store.replica).database.equal_rows.end()  # This node has encoded the row.
+        self.store.rows.put(key, row)
+
+    def new_row(self, record: Record, version: int) -> tuple[Any, bytes]:
+        """Check a new record, and return its key and its row."""
+        key, running = self.decode_key(record[0]), running_here()
+        checks = Checks.AS_WRITTEN if running is None else checks_of(running.rules)
+        return key, self.store.encode(key, self._decode_at(_shallow(record[1]), version), checks)
+
+
+def _shallow(value: bytes) -> bytes:
+    """Check the depth before a value is decoded, which may fail on some versions of Python only."""
+    if is_too_deep(value):
+        raise InvalidRequest(f"the value has more than {DEPTH_MAX} levels")
+    return value
+
+
+class _ValueSource(Source):
+    """An object whose values are encoded by its callers. So all replicas have the same bytes."""
+
+    @cached_property
+    def _codec(self) -> EntryCodec[Any]:
+        return EntryCodec(self.value_hint, are_members=isinstance(self.replica, Members), name="value type")
+
+    def decode(self, value: bytes) -> Any:
+        return self._codec.decode(value)
+
+    def encode(self, key: bytes, value: Any, version: int) -> bytes:
+        encoded = self._codec.encode(value)
+        if (translate := self._strict(version)).is_needed:
+            translate(encode(value))
+        return encoded if self._codec.types.is_plain else _shallow(encoded)
+
+
+class DictSource(_ValueSource):
+    def __init__(self, machine: Dictionary) -> None:
+        super().__init__(machine, str, value_types_of(machine).hint)
+        self._machine: Final = machine
+
+    def count(self) -> int:
+        return len(self._machine.items)
+
+    def get(self, key: bytes) -> bytes | None:
+        item = self._machine.items.get(self.decode_key(key))
+        return None if item is None else item.value
+
+    def frozen(self) -> Steps[Iterator[Record]]:
+        items, age_ns = self._machine.items.shared(), self._machine.log_age_ns
+        keys = yield from collect(self._machine.keys_after("", None))
+        return (
+            (encode(item.key), item.value, item.end_ns and max(item.end_ns - age_ns, 1))
+            for item in items.values_of(keys)
+        )
+
+    def prepared(self, record: Record, version: int) -> Callable[[], object]:
+        """A key that exists keeps the time at which it expires."""
+        key = self.decode_key(record[0])
+        ttl_ns = record[2] if self._machine.items.get(key) is None else self.ttl_ns(record[0])
+        return partial(self._machine.put.direct, key, record[1], ttl_ns)
+
+    def ttl_ns(self, key: bytes) -> int:
+        item = self._machine.items.get(self.decode_key(key))
+        if item is None or not item.end_ns:
+            return 0
+        return max(item.end_ns - self._machine.log_age_ns, 1)
+
+    def returned(self, record: ReturnedRecord) -> Callable[[], object]:
+        key = self.decode_key(record.key)
+        if record.is_deleted:
+            return partial(self._machine.delete.direct, key)
+        return partial(self._machine.put.direct, key, record.value, record.ttl_ns)
+
+
+class SetSource(_ValueSource):
+    """The key of a record is its encoded value."""
+
+    def __init__(self, machine: Members) -> None:
+        super().__init__(machine, None, value_types_of(machine).hint)
+        self._machine: Final = machine
+
+    def encode(self, key: bytes, value: Any, version: int) -> bytes:
+        encoded = super().encode(key, value, version)
+        if isinstance(self.schema.kind, str):
+            return encoded
+        # Equal members need equal bytes, whichever fields are unset, and whether a float is 1 or 1.0.
+        return self._codec.encode(in_order(completed(self._codec.decode(encoded)), assign=set_any_field))
+
+    def count(self) -> int:
+        return len(self._machine.members)
+
+    def get(self, key: bytes) -> bytes | None:
+        return key if key in self._machine.members else None
+
+    def frozen(self) -> Steps[Iterator[Record]]:
+        members = yield from collect(self._machine.members)
+        return ((member, member, 0) for member in drain(members))
+
+    def prepared(self, record: Record, version: int) -> Callable[[], object]:
+        return partial(self._machine.add.direct, record[1])
+
+    def returned(self, record: ReturnedRecord) -> Callable[[], object]:
+        method = self._machine.remove if record.is_deleted else self._machine.add
+        return partial(method.direct, record.key)
+
+
+class CounterSource(_ValueSource):
+    def __init__(self, machine: Counter) -> None:
+        super().__init__(machine, None, int)
+        self._machine: Final = machine
+
+    def initial(self, key: bytes) -> bytes | None:
+        return encode(0)
+
+    def count(self) -> int:
+        return 1
+
+    def get(self, key: bytes) -> bytes | None:
+        return self._encoded()
+
+    def frozen(self) -> Steps[Iterator[Record]]:
+        yield 1
+        return iter([(NO_KEY, self._encoded(), 0)])
+
+    def _encoded(self) -> bytes:
+        try:
+            return encode(self._machine.value)
+        except OverflowError:
+            raise InvalidRequest(
+                f"the counter {self.label!r} has more than 64 bits, which a record cannot have: leave it out, or bring "
+                "it back into that range with `add`. `totora state` shows its value"
+            ) from None
+
+    def prepared(self, record: Record, version: int) -> Callable[[], object]:
+        return partial(setattr, self._machine, "value", self.decode(record[1]))
+
+    def returned(self, record: ReturnedRecord) -> Callable[[], object]:
+        return partial(setattr, self._machine, "value", self.decode(record.value))
+
+
+def sources_of(replicas: Iterable[Replicated]) -> Iterator[Source]:
+    """The sources of these objects. Plain classes, queues, locks and barriers have none."""
+    for replica in replicas:
+        if replica.__totora_transactional__:
+            for attribute in row_attributes(state_of(type(replica)).attributes):
+                yield RowSource(replica, attribute)
+        elif type(replica) is Counter:
+            yield CounterSource(replica)
+        elif type(replica) is Dictionary and value_types_of(replica).stored is not None:
+            yield DictSource(replica)
+        elif type(replica) is Members and value_types_of(replica).stored is not None:
+            yield SetSource(replica)

@@ -1,0 +1,240 @@
+"""`Versions`: the version of a program that is in force, its migrations, and the version that the state needs."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from itertools import filterfalse
+from typing import Final, Protocol, runtime_checkable
+
+from ...raft.core.rules import RULES, Rule
+from ...raft.core.version_numbers import includes, joined, library_of, library_version, program_of
+from ...raft.deferred import require_finished
+from ...raft.machine.migration_failed import MigrationFailed
+from ...raft.machine.steps import Steps
+from ..declaring.events import skip_positions
+from ..declaring.finished import call_hook, require_finished_hooks
+from ..declaring.metadata import is_ready_made, lifetime_of, object_name
+from ..declaring.migrations import table_of
+from ..declaring.replicated import Replicated, prepare
+from ..declaring.tables.migration import migrate_rows
+from ..declaring.tables.store import stores_of
+from ..declaring.transaction_calls import atomic_transaction
+from ..declaring.transactional import Transactional
+from ..snapshots.contents import is_used, used_attributes
+from ..store.changes import Change
+from ..transactions.draft import Draft, Encoded
+from ..transactions.running import HERE, follows, running_here
+from .previous_release import PreviousRelease
+from .program import Program
+from .views import end_catalog
+
+
+@runtime_checkable
+class _NeedsRules(Protocol):
+    """An object of totora whose state may depend on rules that earlier releases do not follow."""
+
+    def needed_rules(self) -> int: ...
+
+
+class Versions:
+    """failed_migration: the last attempt to raise the version, if it has failed. Snapshots contain it.
+
+    current_migration: the name of the one that is running, for messages.
+    """
+
+    def __init__(self, program: Program) -> None:
+        self._program, self._group, self._objects = program, program.group, program.objects
+        signature, records, database = program.signature, program.records, program.database
+        records.latest = latest = program_of(signature.version)
+        self.previous: Final = PreviousRelease(
+            self._objects, signature.objects, latest, signature.saves_since
+        )
+        records.type_in_force = lambda name: self.previous.type_of(name, self._in_force, database.agreed)
+        self.failed_migration: str | None = None
+        self.current_migration: str | None = None
+        self._later: list[Replicated] = []
+        """The objects of a later version than the one in force."""
+        self._with_rules: Final = [
+            each
+            for each in program.listed.values()
+            if is_ready_made(type(each)) and isinstance(each, _NeedsRules)
+        ]
+
+    @property
+    def _in_force(self) -> int:
+        """The version of the program that is in force."""
+        return program_of(self._group.version) or 1
+
+    def is_removed(self, replica: Replicated) -> bool:
+        return lifetime_of(replica).is_removed(self._group.version)
+
+    def _is_logged(self, replica: Replicated) -> bool:
+        """Whether only changes of the leader may alter this object."""
+        return replica.__totora_transactional__ and self._program.database.catalog is not None
+
+    def is_used(self, replica: Replicated) -> bool:
+        """Whether snapshots must contain this object before its version is in force."""
+        return is_used(replica) and not _has_only_skipped(replica, self._group.next_number)
+
+    def use_version(self, version: int) -> None:
+        """Execute the next commands with this version (`raft.core.version_numbers`). Each object gets the program version."""
+        self._group.version = version
+        is_ahead = self._in_force < self.previous.latest
+        self._group.restrict = self._restrict if is_ahead else None
+        self._later = [
+            each for each in self._program.listed.values() if not includes(version, lifetime_of(each).since)
+        ]
+        running = running_here()
+        results: list[tuple[Replicated, object]] = []
+        for replica in self._objects.values():
+            use_version: Callable[[int], object] = replica.use_version
+            results.append((replica, use_version(program_of(version))))
+            if (
+                running is not None
+                and running.rules < Rule.OWN_VERSION_ATTRIBUTE
+                and "_version" in vars(replica)
+            ):
+                # With rules 0, the library stored the version in this attribute, even if the class used it as state.
+                vars(replica)["_version"] = program_of(version)
+        require_finished_hooks("use_version", results)
+
+    def _restrict(self, encoded: list[tuple[Draft, Encoded]], changes: list[Change]) -> None:
+        """A migration may store the additions of all versions that come into force with its own."""
+        if self.current_migration is None:
+            self.previous.restrict(encoded, changes, self._in_force)
+
+    def migrate(
+        self, before: int, now: int, recorded: Steps[None] | None, *, is_tentative: bool
+    ) -> Steps[bool]:
+        """The steps of `Objects.migrate`.
+
+        is_tentative: no other replica runs them if they fail. So errors that would stop the node are failures too.
+        recorded: the leader has run the migrations, and these steps apply their effects.
+        """
+        if recorded is not None:
+            self.use_version(now)
+            yield from recorded
+            yield from self._forget_removed()
+            return True
+        has_run = False
+        for version, migrations in self._program.migrations_between(before, now):
+            self.use_version(joined(before, version))
+            for replica, name in migrations:
+                yield from end_catalog(self._program)
+                self.current_migration = f"the migration {object_name(replica)}.{name}"
+                try:
+                    yield from run_migration(replica, name, version, is_tentative=is_tentative)
+                finally:
+                    self.current_migration = None
+                has_run = True
+            yield from self._forget_removed()
+        self.use_version(now)
+        return has_run
+
+    def _forget_removed(self) -> Steps[None]:
+        names: set[str] = set()
+        for replica in filter(self.is_removed, self._objects.values()):
+            if not self._is_logged(replica):
+                call_hook(replica, "forget")
+            names |= {name for name, kind in self._program.stored.commands.items() if kind.replica is replica}
+        if names:
+            yield from self._program.timers.cancel_calls(names)
+
+    def skip_numbers(self, next_number: int) -> None:
+        """Tell every object that the cluster was restored from a backup."""
+        if follows(Rule.LATER_NUMBERS):
+            self._group.next_number = next_number
+        for stream in self._program.database.streams.values():
+            stream.history.skip_to(next_number)
+        results: list[tuple[Replicated, object]] = []
+        for replica in filterfalse(self._is_logged, self._objects.values()):
+            skip_positions(replica, next_number)
+            skip: Callable[[int], object] = replica.skip_numbers
+            if not isinstance(replica, Transactional):
+                results.append((replica, skip(next_number)))
+            elif type(replica).skip_numbers is not Replicated.skip_numbers:
+                # A transaction ends `equal_rows`.
+                results.append((replica, atomic_transaction(replica).run(skip, (next_number,))))
+        require_finished_hooks("skip_numbers", results)
+
+    def why_not_back(self, version: int, rules: int, *, runs_once: bool) -> str | None:
+        """Why the release of the version in force may be unable to read the state, now or later; None: it can."""
+        program = program_of(version) or 1
+        for each in self._later:
+            if program_of(lifetime_of(each).since) > program and self.is_used(each):
+                return f"{object_name(each)!r} has data, and version {program} does not have that object"
+        return self.previous.obstacle(
+            program,
+            rules,
+            self._group.database.agreed if runs_once and self._program.can_run_once(version) else None,
+        )
+
+    def needed_version(self) -> int:
+        """The version that the state needs; 0: none. It needs one if objects are in use
+        that an older totora does not know, or whose commands have another effect there.
+        """
+        versions = [version for version, is_needed in self._needs() if is_needed]
+        return joined(*versions) if any(versions) else 0
+
+    def may_outgrow(self, version: int) -> bool:
+        """Whether a command can make `needed_version` exceed this version without a call of `Group.depend_on`."""
+        return not all(includes(version, possible) for possible, _ in self._needs())
+
+    def _needs(self) -> Iterator[tuple[int, bool]]:
+        """Each version that the state may come to need, and whether it does now.
+
+        Yield a version also while it is not needed, because the leader watches the state only for those that it finds here.
+        That costs time after each write until the log requires the version. `Group.depend_on` does not, but a restore forgets it.
+        """
+        program = self._program
+        # Any command of a transactional class may have another effect under earlier rules.
+        yield library_version(Rule.OWN_VIEWS), program.has_transactions
+        yield library_version(Rule.LOGGED_CATALOG), program.can_run_once(self._group.version)
+        yield library_version(self._group.used_rules), True
+        has_timers_or_keys = bool(program.timers.now_ns or program.keys.keys)
+        lacks_timers = library_of(self._group.version) < Rule.TIMERS
+        yield library_version(Rule.TIMERS), has_timers_or_keys and lacks_timers
+        has_schedules = bool(program.schedules.periods or program.schedules.failed_runs)
+        yield library_version(Rule.SCHEDULES), has_schedules
+        for each in self._later:
+            yield lifetime_of(each).since, self.is_used(each)
+        for with_rules in self._with_rules:
+            yield library_version(with_rules.needed_rules()), True
+            yield library_version(RULES), False  # It does not tell which rules it may need later.
+
+
+def run_migration(replica: Replicated, name: str, version: int, *, is_tentative: bool) -> Steps[None]:
+    """Raises MigrationFailed. is_tentative: see `Versions.migrate`."""
+    method = getattr(replica, name)
+    try:
+        if (table := table_of(method)) is not None:
+            yield from migrate_rows(atomic_transaction(replica), stores_of(replica)[table], method)
+            return
+        result = method()
+        if HERE.call.new_command is not None or follows(Rule.FINISHED_MIGRATIONS):
+            require_finished("it", result)
+        if not isinstance(replica, Transactional):
+            _prepare_migrated(replica)
+    except BaseException as error:
+        is_local = isinstance(error, MemoryError) or not isinstance(error, Exception)
+        if isinstance(error, GeneratorExit) or (is_local and not is_tentative):
+            raise
+        cause = " ".join((str(error), *getattr(error, "__notes__", ())))
+        raise MigrationFailed(
+            f"the migration {object_name(replica)}.{name} to version {version} raised {type(error).__name__}: {cause}"
+        ) from error
+
+
+def _prepare_migrated(replica: Replicated) -> None:
+    migrated = set(used_attributes(replica))
+    prepare(replica)
+    for reset in sorted(migrated.difference(used_attributes(replica))):
+        raise ValueError(f"prepare() resets {reset}: remove that statement, or reset it in the migration")
+
+
+def _has_only_skipped(replica: Replicated, next_number: int) -> bool:
+    """Whether this is an object of totora whose state follows from that number alone."""
+    name = getattr(type(replica), "__totora_number__", None)
+    if name is None or getattr(replica, name) != next_number - 1:
+        return False
+    return all(each == name for each in used_attributes(replica))

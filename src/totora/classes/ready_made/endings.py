@@ -1,0 +1,89 @@
+"""State machine of the deliveries that have ended without the job being done, so that no job blocks its queue.
+
+Endings are a separate object because earlier releases do not know them (`raft.core.version_numbers`).
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from ...raft.core.rules import Rule
+from ..declaring.replicated import Replicated, command
+from ..store.containers.backlog import Backlog
+from ..transactions.running import running_here
+from .queues import Queue
+
+RETURNS_MAX: Final = 5
+"""So many endings of a job count as no delivery, and so often it returns to the front of the queue. A different number needs
+new rules."""
+
+ERROR_CHARS_MAX: Final = 1_024
+
+
+class Endings(Replicated):
+    """How the deliveries of the jobs in one queue have ended.
+
+    returns: the number of endings that have counted as no delivery, by job.
+    last_leases: the latest lease at the last of those endings, by job.
+    errors: the last error that a worker has reported, and the number of that delivery, by job.
+    is_used: whether the queue has depended on this object. From then on the log requires `Rule.LIMITED_RETURNS`.
+    """
+
+    __totora_builtin__ = True
+
+    returns: Backlog[int, int]
+    last_leases: Backlog[int, int]
+    errors: Backlog[int, tuple[str, int]]
+    is_used: bool
+
+    def __init__(self, queue: Queue, name: str | None = None) -> None:
+        self.queue = queue
+        queue.endings = self
+        super().__init__(name)
+
+    @command
+    def report(self, lease: int, error: str) -> bool:
+        """Record an error of the job of this lease, for its dead letter. Returns False if the lease has no job."""
+        job = self.queue.taken.get(lease)
+        if job is None:
+            return False
+        self.errors[job] = error[:ERROR_CHARS_MAX], self.queue.jobs[job].deliveries
+        self.is_used = True
+        return True
+
+    def excuse(self, job: int, lease: int, *, was_received: bool) -> bool:
+        """Record an ending that should count as no delivery. Returns False if the job has had too many, so that it counts.
+
+        was_received: whether the worker has got the job. Those that have not, and were waiting at the same time, count as one:
+            they may have died together, whatever the job is.
+        """
+        if not _is_in_force() or (not was_received and lease <= self.last_leases.get(job, 0)):
+            return True
+        self.is_used = True
+        self.last_leases[job] = self.queue.leases.last
+        if self.returns.get(job, 0) >= RETURNS_MAX:
+            return False
+        self.returns[job] = self.returns.get(job, 0) + 1
+        return True
+
+    def lets_others_pass(self, job: int) -> bool:
+        """Whether a job has returned so often that it goes to the end of the queue."""
+        if not _is_in_force() or self.returns.get(job, 0) + self.queue.jobs[job].deliveries <= RETURNS_MAX:
+            return False
+        self.is_used = True
+        return True
+
+    def last_error(self, job: int) -> tuple[str, int] | None:
+        """See `errors`; None: no worker has reported one."""
+        return self.errors.get(job)
+
+    def job_left(self, job: int) -> None:
+        """The job is done, or has become a dead letter."""
+        self.returns.pop(job, None)
+        self.last_leases.pop(job, None)
+        self.errors.pop(job, None)
+
+
+def _is_in_force() -> bool:
+    running = running_here()
+    return running is None or running.rules >= Rule.LIMITED_RETURNS

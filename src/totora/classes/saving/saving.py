@@ -1,0 +1,198 @@
+"""`Saving`: the snapshots of a whole program. `snapshots.contents` describes their parts."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from functools import cached_property, partial
+from typing import Final
+
+from msgspec.structs import replace
+
+from ...errors import ConfigurationError, SnapshotFailed
+from ...raft.core.version_numbers import includes, program_of
+from ...raft.schema.additions import LEASES
+from ...raft.schema.catalog import Catalog
+from ...raft.schema.models import encode
+from ..declaring.metadata import lifetime_of, name_of_call, object_name
+from ..declaring.replicated import Replicated
+from ..plain.plain_values import PlainValues
+from ..plain.unsaved import Watched, require_saved
+from ..program.program import Program
+from ..program.versions import Versions
+from ..snapshots.agreed_values import described
+from ..snapshots.capture import Capture
+from ..snapshots.contents import WRITER, Edits, removals
+from ..snapshots.headers import Headers, uncompared_parts
+from ..snapshots.stored_types import catalog_of, checked, schema_part
+from ..snapshots.table_sums import adopt_checksums
+from ..store.equal_rows import Extents
+from .footer import read_footer
+from .logged import marker_part, read_catalog, restore_values
+from .restoring import restore
+
+
+class Saving:
+    """assumed: the catalog of the data directory, for snapshots of earlier releases, which have none.
+
+    unmarked_conversions: see `Edits`. Those of the last restore.
+    """
+
+    def __init__(self, program: Program, versions: Versions) -> None:
+        self._program = program
+        self._versions = versions
+        self._objects = program.objects
+        self._watched: Final = {object_name(each): Watched(each) for each in program.plain}
+        self.assumed = Catalog()
+        self.unmarked_conversions: Sequence[str] = ()
+        self.watch()
+
+    def watch(self) -> None:
+        """Watch for commands that change attributes which no snapshot contains."""
+        for message, kind in self._program.commands.items():
+            watched = self._watched.get(object_name(kind.replica))
+            if watched is not None:
+                watched.watch(self._program.run, message, kind.run)
+
+    @cached_property
+    def verifier(self) -> Capture:
+        """One for all calls, because the part before a state with cycles says how to decode it."""
+        return Capture(self._objects)
+
+    def capture(self, version: int, equal: Extents, *, sort_sets: bool = False) -> Capture:
+        """Begin a snapshot for members with this version. equal, sort_sets: see `Capture`. Raises SnapshotFailed."""
+        self.watch()
+        versions = self._versions
+        present = {name: each for name, each in self._objects.items() if not versions.is_removed(each)}
+        known = [name for name, each in present.items() if includes(version, lifetime_of(each).since)]
+        objects = {name: each for name, each in present.items() if name in known or versions.is_used(each)}
+        catalog = self._program.database.catalog
+        if catalog is not None:
+            return self._capture_logged(objects, known[0], catalog, sort_sets=sort_sets)
+        return self._capture_objects(objects, known, program_of(version), equal, sort_sets=sort_sets)
+
+    def _capture_objects(
+        self,
+        objects: dict[str, Replicated],
+        known: list[str],
+        in_force: int,
+        equal: Extents,
+        *,
+        sort_sets: bool,
+    ) -> Capture:
+        """Without a catalog from the log, it has the types of this release. known: the objects of the version in force."""
+        program = self._program
+        gone_since = max(removals(objects), default=0)
+        if gone_since > in_force:
+            raise SnapshotFailed(
+                f"version {gone_since} of the program has removed an attribute or a field, "
+                f"which members with version {in_force} may still need: "
+                "there are snapshots again once all members are upgraded"
+            )
+        taken = Capture(objects, PlainValues, sort_sets=sort_sets, equal=equal)
+        taken.watch = partial(self._versions.previous.watch, version=in_force or 1)
+        for name in sorted(objects.keys() & self._watched.keys()):
+            require_saved(objects[name])
+            taken.losses.extend(self._watched[name].losses())
+        taken.prepend(*uncompared_parts(objects))
+        newest = program_of(program.signature.version)
+        if newest > in_force:  # Members with the version in force then skip the attributes that they lack.
+            taken.prepend(encode((next(iter(objects)), WRITER, newest)))
+        if known:
+            agreed = dict(program.database.agreed)
+            headers = Headers(dict(equal), agreed, program.group.next_number, self._versions.failed_migration)
+            types = {name: described(name, program.signature.objects[name], agreed) for name in known}
+            catalog = replace(program.catalog(), objects=types)
+            taken.prepend(*headers.parts(known[0], objects))
+            taken.prepend(schema_part(known[0], catalog, program.group.version))
+        return taken
+
+    def _capture_logged(
+        self, objects: dict[str, Replicated], owner: str, catalog: Catalog, *, sort_sets: bool
+    ) -> Capture:
+        """It has nothing that depends on this release, so every member can restore it."""
+        database = self._program.database
+        versions = self._versions
+        if undeclared := self._program.kept.undeclared:
+            undeclared = undeclared | ({LEASES} - catalog.objects.keys())
+        objects = {
+            name: each
+            for name, each in sorted(objects.items())
+            if name not in undeclared or versions.is_used(each)
+        }
+        taken = Capture(objects, PlainValues, sort_sets=sort_sets, database=database)
+        taken.prepend(
+            *Headers({}, {}, self._program.group.next_number, versions.failed_migration).parts(owner, objects)
+        )
+        taken.prepend(*Headers(agreed=dict(database.agreed)).parts(owner, objects))
+        taken.prepend(marker_part(owner, database), schema_part(owner, catalog, self._program.group.version))
+        return taken
+
+    def restore(self, parts: Iterator[bytes]) -> None:
+        """See `Objects.restore`."""
+        program = self._program
+        edits = Edits()
+        headers = edits.headers
+        parts = headers.read(read_catalog(program.database, iter(parts)), self._objects)
+        self._versions.previous.forget()
+        program.kept.show()  # This may add objects for the queues of other releases.
+        if program.database.catalog is None:
+            self._restore_into_objects(parts, edits)
+        else:
+            self._restore_logged(parts, edits)
+        program.group.next_number = headers.next_number
+        self._versions.failed_migration = headers.failed_migration
+        if headers.next_number:
+            _skip_again(self._objects.values(), headers.next_number, edits.version or 1)
+        self.unmarked_conversions = edits.unmarked_conversions
+        self._require_commands_of_timers()
+
+    def _restore_logged(self, parts: Iterator[bytes], edits: Edits) -> None:
+        """The database takes the rows and events as bytes. Only the ready-made objects decode their parts."""
+        program = self._program
+        others = {name: each for name, each in self._objects.items() if not each.__totora_transactional__}
+        _, edits.version = catalog_of(next(parts)) or (None, None)
+        restore(
+            others, restore_values(program, parts), program.signature.version, Edits(version=edits.version)
+        )
+
+    def _require_commands_of_timers(self) -> None:
+        program = self._program
+        catalog = program.database.catalog
+        for id, call in program.timers.calls.items():
+            name = name_of_call(call)
+            if name in program.stored.commands:
+                continue
+            if catalog is not None and (name in catalog.commands or program.timer_types.written(id, name)):
+                continue  # It waits for a release that has the command.
+            raise ConfigurationError(
+                f"the snapshot has a timer for {name}, and the program has no such command: keep the command until its "
+                "timers have run or were cancelled"
+            )
+
+    def _restore_into_objects(self, parts: Iterator[bytes], edits: Edits) -> None:
+        """Without a catalog from the log, the values are checked against the classes, and adapted to them."""
+        program = self._program
+        objects = self._objects
+        headers = edits.headers
+        last = list[bytes]()
+        parts = checked(parts, objects, program.catalog(), self.assumed, edits)
+        restore(objects, self._watched_parts(parts, edits, last), program.signature.version, edits)
+        if edits.as_saved:
+            adopt_checksums(objects, read_footer(last[0])[1], edits.as_saved)
+        equal = {name: each for name, each in headers.equal.items() if name not in edits.rewritten}
+        program.database.equal_rows.replace(equal)
+        program.database.agreed = headers.agreed
+
+    def _watched_parts(self, parts: Iterator[bytes], edits: Edits, last: list[bytes]) -> Iterator[bytes]:
+        """last: gets the last part."""
+        for part in parts:
+            last[:] = [part]
+            self._versions.previous.watch(part, edits.version or self._versions.previous.latest)
+            yield part
+
+
+def _skip_again(objects: Iterable[Replicated], next_number: int, version: int) -> None:
+    """Give the number to the objects of totora that a snapshot of this version of the program leaves out."""
+    for replica in objects:
+        if program_of(lifetime_of(replica).since) > version and hasattr(type(replica), "__totora_number__"):
+            replica.skip_numbers(next_number)

@@ -1,0 +1,61 @@
+"""`BacklogCapture`: the part and the checksums of one `Backlog` in one snapshot."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Iterator
+from functools import partial
+from typing import Final
+from zlib import crc32
+
+import msgspec
+
+from ...raft.machine.fragment import Fragment
+from ...raft.schema.models import encode
+from ..declaring.replicated import Replicated
+from ..store.pieces import collection_head
+from ..values.attributes import Attribute
+from ..values.builder import has_wide
+from ..values.large_dicts import shortest_head
+from .fragments import groups
+
+
+class BacklogCapture:
+    """A backlog as it is when this object is created. That takes microseconds, and commands may continue afterwards.
+
+    checksums, strict: the latter belongs to the whole snapshot. After all fragments were verified, both have what
+        `Capture.verify` gives for the whole part.
+    """
+
+    def __init__(self, owner: str, attribute: Attribute, replica: Replicated, strict: dict[str, int]) -> None:
+        backlog = getattr(replica, attribute.name)
+        self._owner, self._attribute, self._strict = owner, attribute, strict
+        self._count: Final = len(backlog)
+        self._items: Final[Iterator[bytes]] = backlog.frozen()
+        self._label: Final = f"{owner}.{attribute.stored}"
+        self._is_strict: Final = attribute.stored in getattr(replica, "__totora_strict__", ())
+        self._is_compared: Final = attribute.stored not in getattr(replica, "__totora_uncompared__", ())
+        self.checksums: Final = {self._label: 0}
+
+    def fragments(self, on_wide: Callable[[str], None]) -> Iterator[Fragment]:
+        """on_wide: see `Attribute.part`. Raises SnapshotFailed."""
+        names, left = encode((self._owner, self._attribute.stored, None))[:-1], self._count
+        head = names + shortest_head(left, is_list=False)
+        try:
+            for group in groups((item, len(item)) for item in self._items):
+                data, left = b"".join((head, *group)), left - len(group)
+                dictionary = collection_head(True, len(group)) + memoryview(data)[len(head) :]
+                if has_wide(dictionary):
+                    on_wide(self._attribute.label)
+                yield Fragment(data, partial(self._verify, data, len(names), dictionary), ends_part=not left)
+                head = names = b""
+        except (TypeError, ValueError) as error:
+            raise self._attribute.failed(self._owner, error) from error
+
+    def _verify(self, data: bytes, value_start: int, dictionary: bytes) -> None:
+        label = self._label
+        if self._is_strict:
+            self._strict[label] = crc32(data, self._strict.get(label, 0))
+        if self._is_compared:
+            deque(self._attribute.pieces(self._owner, msgspec.Raw(dictionary), is_tree=False), maxlen=0)
+            self.checksums[label] = crc32(memoryview(data)[value_start:], self.checksums[label])

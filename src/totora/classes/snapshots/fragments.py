@@ -1,0 +1,52 @@
+"""`Fragment`: some bytes of a part, so that commands continue while a large part is made.
+
+A backlog or a history of events is one part with the bytes that msgspec would write at once, because earlier releases compute
+checksums from those bytes. But no step encodes, keeps or verifies more than a fragment of it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Generator, Iterable, Iterator
+from typing import Any, Final, TypeVar
+
+from ...raft.machine.fragment import Fragment
+from ..store.parts import PART_BYTES
+
+T = TypeVar("T")
+
+FRAGMENT_ITEMS: Final = 512
+"""A fragment ends with this many items, or with the one that reaches `PART_BYTES`."""
+
+
+def groups(items: Iterable[tuple[T, int]]) -> Iterator[list[T]]:
+    """The items for each fragment, of which there is at least one. Each item comes with its size in bytes."""
+    group: list[T] = []
+    size_bytes = 0
+    for item, item_bytes in items:
+        if len(group) >= FRAGMENT_ITEMS or size_bytes >= PART_BYTES:
+            yield group
+            group, size_bytes = [], 0
+        group.append(item)
+        size_bytes += item_bytes
+    yield group
+
+
+def without_data(steps: Iterator[None]) -> Generator[Fragment, None, Any]:
+    """An empty fragment for each step. Returns the result of the steps."""
+    try:
+        while True:
+            next(steps)
+            yield Fragment(b"")
+    except StopIteration as end:
+        return end.value
+
+
+def whole_parts(fragments: Iterable[Fragment]) -> Iterator[bytes]:
+    """Join fragments into parts. A part that is one fragment remains the same object."""
+    begun: list[bytes] = []
+    for fragment in fragments:
+        if fragment.data:
+            begun.append(fragment.data)
+        if fragment.ends_part:
+            part, begun = b"".join(begun), []
+            yield part

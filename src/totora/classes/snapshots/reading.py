@@ -1,0 +1,37 @@
+"""Turns the fragments of a snapshot into parts for a restore, without holding a whole backlog as one of them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+
+from ...raft.machine.fragment import Fragment
+from ..declaring.replicated import Replicated
+from ..store.parts import head_of
+from ..store.pieces import split_stream
+from ..values.attributes import BacklogAttribute, state_of
+
+
+def short_parts(objects: Mapping[str, Replicated], fragments: Iterable[Fragment]) -> Iterator[bytes]:
+    """Like `whole_parts`, but a backlog becomes several parts. They depend only on its bytes, not on the fragments."""
+    heads = tuple(
+        head_of(name, attribute.stored)
+        for name, replica in objects.items()
+        for attribute in state_of(type(replica)).attributes.values()
+        if isinstance(attribute, BacklogAttribute)
+    )
+    rest = (each for each in fragments if each.data or each.ends_part)
+    for first in rest:
+        if first.data.startswith(heads):
+            head = next(filter(first.data.startswith, heads))
+            value = _data_of(first._replace(data=first.data[len(head) :]), rest)
+            yield from (head + piece for piece in split_stream(value))
+        else:
+            yield b"".join(_data_of(first, rest))
+
+
+def _data_of(fragment: Fragment, rest: Iterator[Fragment]) -> Iterator[bytes]:
+    """The data of this fragment, and of the following ones of its part."""
+    yield fragment.data
+    while not fragment.ends_part and (following := next(rest, None)) is not None:
+        fragment = following
+        yield fragment.data

@@ -1,0 +1,219 @@
+"""`Effects`: what one call did at the leader, and how the log carries that (docs/design/execution.md#the-log).
+
+The calls stay in their batches, as their callers have encoded them. Batches of the kind `EFFECTS` come directly before them.
+Together they hold one encoded list with an item for each of the following calls. Each has one piece of it, after a byte of flags.
+If an empty entry of the leader follows the complete list instead, it raises the version, and the items are those of migrations.
+Such batches can also hold a list of row ranges and agreed types, which belongs to no call.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Iterator, Sequence
+from functools import partial
+from itertools import takewhile
+from operator import is_not
+from typing import Final, TypeAlias, cast
+
+import msgspec
+
+from ...errors import InvalidRequest
+from ...raft.core.batch import Batch, Kind
+from ...raft.core.rules import Rule
+from ...raft.core.version_numbers import library_of
+from ...raft.wire.exceptions import Raised
+from ...raft.wire.results import listed
+from .changes import Change, TypeAgreed, UnchangedKeys
+
+GROUP_MAX: Final = 256
+"""One list of effects is for at most so many proposals, and so for at most so many batches."""
+
+_FIRST: Final = 1
+_LAST: Final = 2
+_RANGES: Final = 4
+
+
+class Effects(msgspec.Struct, array_like=True, gc=False):
+    """result: bytes are its encoding. raised: the error in its place. typed: see `TypedResult`."""
+
+    changes: list[Change]
+    result: int | bytes | None = None
+    raised: Raised | None = None
+    typed: bytes | None = None
+
+
+class NotedEffects(Effects):
+    """Effects with a note for `totora undo`. Nodes of all releases decode them as `Effects`, and so skip the note."""
+
+    unchanged: Sequence[UnchangedKeys] = ()
+
+
+class RowRange(msgspec.Struct, array_like=True, gc=False, tag=0):
+    """All rows of an attribute between two keys (`effects.row_ranges`).
+
+    start, stop: each an encoded list with one key; empty: there is no limit. keys, rows: encoded lists.
+    """
+
+    owner: str
+    attribute: str
+    is_table: bool
+    start: bytes
+    stop: bytes
+    keys: bytes
+    rows: bytes
+
+
+class OwnChanges(msgspec.Struct, array_like=True, gc=False, tag=1):
+    """Changes that the leader makes without a call (`effects.catalog_changes`)."""
+
+    changes: list[Change]
+
+
+RangeItem: TypeAlias = RowRange | TypeAgreed | OwnChanges
+
+encode_effects: Final = msgspec.msgpack.Encoder().encode
+
+EVERYWHERE: Final = encode_effects(None)
+"""The item for a call of totora's own objects, which every node executes itself."""
+
+decode_items: Final = msgspec.msgpack.Decoder(list[Effects | None]).decode
+decode_noted_items: Final = msgspec.msgpack.Decoder(list[NotedEffects | None]).decode
+_DECODE_RANGES: Final = msgspec.msgpack.Decoder(list[RangeItem]).decode
+_DECODE_ITEM: Final = msgspec.msgpack.Decoder(Effects).decode
+_RENEWAL: Final = encode_effects(("leases.keep", ()))[:-1]
+_IS_RECORDED: Final = partial(is_not, None)
+
+
+def checked_item(effects: Effects) -> bytes:
+    """Encode effects. Raises InvalidRequest unless they decode, because such an entry would stop every node."""
+    try:
+        item = encode_effects(effects)
+        _DECODE_ITEM(item)
+    except (msgspec.MsgspecError, TypeError, ValueError, OverflowError) as error:
+        raise InvalidRequest(f"the log cannot hold a value that the command has used: {error}") from None
+    return item
+
+
+def pieces_of(items: Sequence[bytes], piece_bytes: int, *, are_ranges: bool = False) -> Iterator[bytes]:
+    """The entries of the `EFFECTS` batches for these encoded items. Each has at most `piece_bytes`."""
+    whole = memoryview(listed(items))
+    step = piece_bytes - 1
+    for start in range(0, len(whole), step):
+        flags = (0 if start else _FIRST) | (0 if start + step < len(whole) else _LAST)
+        yield bytes((flags | (_RANGES if are_ranges else 0),)) + whole[start : start + step]
+
+
+def is_first_piece(piece: bytes) -> bool:
+    """An empty piece counts too, because nothing before it matters."""
+    return not piece or bool(piece[0] & _FIRST)
+
+
+def is_last_piece(piece: bytes) -> bool:
+    return bool(piece[0] & _LAST)
+
+
+def is_renewal(call: bytes | memoryview) -> bool:
+    """Whether this encoded call renews leases. The leader and all readers of the log must agree on that."""
+    return call[: len(_RENEWAL)] == _RENEWAL
+
+
+def _may_pass(batch: Batch) -> bool:
+    """Whether these calls may come between two pieces."""
+    is_allowed = library_of(batch.machine_version) >= Rule.PASSING_RENEWALS
+    return is_allowed and all(map(is_renewal, batch.each_payload()))
+
+
+class EffectsReader:
+    """Pairs the calls of a log with their effects. Pass it each batch, in their order.
+
+    The effects are void from the first batch on that is not the next piece or call of the same term: their leader was
+    interrupted, and the remaining calls are not in the log. Only renewals of leases may come between two pieces.
+
+    is_waiting: it has effects whose calls have not come yet. They are no part of the state, so no snapshot may begin here.
+    ranges: the row ranges and types that the last batch has completed.
+    """
+
+    def __init__(
+        self, decode: Callable[[bytes | bytearray], Sequence[Effects | None]] = decode_items
+    ) -> None:
+        self._decode: Final = decode
+        self._pieces: bytearray | None = None
+        self._items: deque[Effects | None] = deque()
+        self._term = 0
+        self.is_waiting = False
+        self.ranges: Sequence[RangeItem] = ()
+
+    def read(self, batch: Batch) -> list[Effects | None] | None:
+        """The effects of the calls in this batch; None: every node executes all of them. Raises ValueError."""
+        self.ranges = ()
+        if batch.term != self._term or batch.kind not in (Kind.ENTRIES, Kind.EFFECTS):
+            self.clear()
+        if batch.kind == Kind.EFFECTS:
+            self._add(batch.only_payload())
+            self._term = batch.term
+            return None
+        items = self._items
+        if not items:
+            if self._pieces is None or not _may_pass(batch):
+                self.clear()
+            return None
+        if len(items) < batch.count:
+            raise ValueError(f"there are effects for {len(items)} of {batch.count} calls")
+        found = [items.popleft() for _ in range(batch.count)]
+        self.is_waiting = bool(items)
+        return found
+
+    def read_group(self, upcoming: deque[Batch]) -> tuple[list[Batch], list[Effects]]:
+        """Take the next batches out of `upcoming`, as far as all their calls have effects here. Returns them, and those effects.
+
+        The leader has appended them in one step with the batch that was read last. So they have its time, version and rules.
+        """
+        items = self._items
+        batches = list[Batch]()
+        count = 0
+        effects = cast("list[Effects]", list(takewhile(_IS_RECORDED, items)))
+        while upcoming and (batch := upcoming[0]).kind == Kind.ENTRIES and batch.term == self._term:
+            if count + batch.count > len(effects):
+                break
+            batches.append(upcoming.popleft())
+            count += batch.count
+        for _ in range(count):
+            items.popleft()
+        self.is_waiting = bool(items)
+        return batches, effects[:count]
+
+    def of_migrations(self, batch: Batch) -> list[Effects] | None:
+        """Call this before `read`. The effects of the migrations, if this batch is the entry with their version."""
+        if batch.kind != Kind.NOOP or batch.term != self._term:
+            return None
+        return [each for each in self._items if each is not None] or None
+
+    def _add(self, piece: bytes) -> None:
+        """An empty piece only says that the earlier effects are void."""
+        if is_first_piece(piece):
+            self.clear()
+        if not piece:
+            return
+        is_first = piece[0] & _FIRST != 0
+        is_last = piece[0] & _LAST != 0
+        data: bytes | bytearray = piece[1:]
+        if not (is_first and is_last):  # A single piece needs no buffer.
+            if is_first:
+                self._pieces = bytearray()
+            if self._pieces is None:
+                raise ValueError("the first piece of these effects is missing")
+            self._pieces += data
+            data = self._pieces
+        if is_last and piece[0] & _RANGES:  # They wait for no call.
+            self.ranges = _DECODE_RANGES(data)
+            self.clear()
+            return
+        if is_last:
+            self._items = deque(self._decode(data))
+            self._pieces = None
+        self.is_waiting = True
+
+    def clear(self) -> None:
+        self._pieces = None
+        self.is_waiting = False
+        self._items.clear()

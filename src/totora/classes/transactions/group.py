@@ -1,0 +1,76 @@
+"""`Group`: what the transactions of one state machine share."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any, Protocol
+
+from ...raft.machine.steps import Steps
+from ..store.changes import Change
+from ..store.database import Database
+from .draft import Draft, Encoded
+from .kept import KeptRecords
+from .lost_changes import LostChanges
+
+
+class Calls(Protocol):
+    """See `stored_calls.StoredCalls`."""
+
+    def encode(self, replica: Any, method: str, args: Sequence[Any], kwargs: Mapping[str, Any]) -> bytes: ...
+
+    def execute(self, call: bytes) -> Steps[Any]: ...
+
+    def execute_timer(self, call: bytes) -> Steps[None]: ...
+
+    def require_available(self, name: str) -> None: ...
+
+    def identity(self, call: bytes) -> bytes: ...
+
+    def may_repeat(self, call: bytes, error: Exception) -> bool: ...
+
+    def result_type(self, command: str) -> bytes: ...
+
+
+class Group:
+    """objects: by name, because a command may use any of them.
+
+    stored: encodes and executes the calls inside timers and idempotency keys.
+    version: the one in force (`raft.core.version_numbers`).
+    used_rules: the latest ones that were passed to `depend_on`.
+    on_rules, on_timer: tell the node that `used_rules` has risen, or that a timer was set. Any thread may call them.
+    next_number: where numbers continue since the last restore from a backup; 0: there was none.
+    restrict: refuses a write set with an addition whose version is not in force; None: there is no such version.
+    """
+
+    stored: Calls
+
+    def __init__(self, objects: Mapping[str, Any], database: Database) -> None:
+        self.objects = objects
+        self.database = database
+        self.kept = KeptRecords()
+        self.lost_changes = LostChanges()
+        self.version = self.used_rules = self.next_number = 0
+        self.restrict: Callable[[list[tuple[Draft, Encoded]], list[Change]], None] | None = None
+        self.on_rules: Callable[[], None] = lambda: None
+        self.on_timer: Callable[[], None] = lambda: None
+
+    def depend_on(self, rules: int) -> None:
+        """The current entry has an effect that it would not have before these rules. So the log must require them."""
+        if rules > self.used_rules:
+            self.used_rules = rules
+            self.on_rules()
+
+
+class Helpers(Protocol):
+    """The threads of a node's process that may work for a command or query (`classes.caller.execution`)."""
+
+    def is_here(self) -> bool: ...
+
+    def before_query(self, name: str, timeout_s: float | None) -> None: ...
+
+
+class Owner(Protocol):
+    """What a transaction knows of the object whose method was called (`classes.metadata.Metadata`)."""
+
+    group: Group | None
+    helpers: Helpers | None

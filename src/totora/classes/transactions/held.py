@@ -1,0 +1,176 @@
+"""`Held`: the decoded values that the program still refers to, found by their reference counts.
+
+Weak references cannot do this, because lists, dictionaries and classes with slots have none.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, deque
+from collections.abc import Iterator
+from gc import get_referents, is_tracked
+from itertools import chain, compress, filterfalse
+from operator import not_
+from sys import getrefcount
+from types import ModuleType
+from typing import Final
+
+from ...raft.schema.type_info import fields_of
+
+UNCHECKED_MAX: Final = 256
+"""Dropped values are freed when there are this many values more than twice those that the program had the last time."""
+
+_SEARCHED_MAX: Final = 16
+"""The search for cycles ends when it has seen this many objects for each value."""
+
+_IN_ONE_PLACE: Final = max(map(getrefcount, [object()])) + 1
+"""The count of a value that only one container and the list of the caller refer to."""
+
+_STEP_MAX: Final = 64
+"""A search takes so many values at once. No other thread runs during a step, and a value may have many parts."""
+
+_IN_ONE_STEP: Final = _IN_ONE_PLACE + 1
+"""The list of a step refers to its values too."""
+
+
+class Held:
+    """Several threads may use this at once. Their references can only make it keep a value longer.
+
+    changing: the classes of the values that can be changed in place, or may contain one that can.
+    is_flat: nothing inside a value can be changed, so the search need not look there.
+    values: records and parts of records, by their `id`.
+    """
+
+    def __init__(self, changing: frozenset[type], is_flat: bool = False) -> None:
+        self._may_change, self._is_flat = changing.__contains__, is_flat
+        self.values: Final[dict[int, object]] = {}
+        self._limit = UNCHECKED_MAX
+
+    def add(self, values: list[object]) -> None:
+        """Keep what the program refers to. The caller has each of the values in one container besides this list."""
+        if not values or (self._is_flat and max(map(getrefcount, values)) <= _IN_ONE_PLACE):
+            return
+        if len(self.values) > self._limit:
+            if len(self.current()) > self._limit // 2:
+                self._forget_cycles()
+            self._limit = 2 * len(self.values) + UNCHECKED_MAX
+        values[:] = self._changing(values)
+        self.values.update(_by_id(self._referenced(values)))
+
+    def current(self) -> list[object]:
+        """Forget the values that the program has dropped, and return the others."""
+        before = list(self.values.values())
+        self.values.update(found := _by_id(self._referenced(before)))
+        for key in map(id, before):
+            if key not in found:
+                self.values.pop(key, None)
+        return list(found.values())
+
+    def _referenced(self, values: list[object]) -> list[object]:
+        """The values, and those inside them, that have a further reference. A cycle has one, so the search ends there.
+
+        Those of equal depth keep their order, which `Scanned.noting` needs.
+        """
+        found: list[object] = []
+        waiting = deque([values])
+        while waiting:
+            for step in in_steps(waiting.popleft()):
+                counts = list(map(getrefcount, step))
+                if max(counts) > _IN_ONE_STEP:
+                    is_held = [count > _IN_ONE_STEP for count in counts]
+                    found += compress(step, is_held)
+                    step[:] = compress(step, map(not_, is_held))
+                if not self._is_flat:
+                    waiting.append(self._changing(get_referents(*step)))
+        return found
+
+    def _changing(self, values: list[object]) -> list[object]:
+        return list(compress(values, map(self._may_change, map(type, values))))
+
+    def _forget_cycles(self) -> bool:
+        """Forget the values that only refer to each other, as after a query that has linked its records.
+
+        Like Python's collector, this subtracts the references within a group of objects from their counts.
+        Returns whether it has forgotten any.
+        """
+        group = self.values.copy()
+        own, level = set(group), list(group.values())
+        while level and len(group) < _SEARCHED_MAX * len(own):
+            level = [
+                group.setdefault(id(each), each)
+                for each in filter(is_tracked, _referents(level))
+                if id(each) not in group and not issubclass(type(each), (type, ModuleType))
+            ]
+        level = list(group.values())
+        inner = Counter(own)
+        inner.update(filter(group.__contains__, map(id, _referents(level))))
+        counts = zip(group, map(getrefcount, level), strict=True)
+        reached = {key for key, count in counts if count > _IN_ONE_PLACE + inner[key]}
+        while level := list(map(group.pop, reached)):
+            reached = group.keys() & map(id, _referents(level))
+        dropped = own.intersection(group)
+        # The program may keep a part of a cycle, inside which no search has looked yet.
+        self.values.update(_by_id(self._referenced(self._other_parts(dropped, group))))
+        for key in dropped:
+            self.values.pop(key, None)
+        return bool(dropped)
+
+    def _other_parts(self, dropped: set[int], garbage: dict[int, object]) -> list[object]:
+        """The outermost parts of the dropped values that are not known to be garbage.
+
+        garbage: these values, and the objects that only they refer to.
+        """
+        seen = set(dropped)
+        waiting = [garbage[key] for key in dropped]
+        others: list[object] = []
+        while waiting:
+            for part in self._changing(_stored_parts(waiting.pop())):
+                if id(part) not in garbage:
+                    others.append(part)
+                elif id(part) not in seen:
+                    seen.add(id(part))
+                    waiting.append(part)
+        return others
+
+
+class Scanned(Held):
+    """noted: the values that long scans have decoded, as far as their query may still have them."""
+
+    def __init__(self, changing: frozenset[type], is_flat: bool) -> None:
+        super().__init__(changing, is_flat)
+        self.noted: Final[list[object]] = []
+
+    def noting(self, values: Iterator[object]) -> Iterator[object]:
+        """The values of the next span. A search for cycles is slow, so it continues only if the latest values have some."""
+        if len(noted := self.noted) > self._limit:
+            # The loop still has the last one, and the search is faster if it finds none.
+            noted[:-1] = self._referenced(noted[:-1])
+            if len(noted) > UNCHECKED_MAX and self._drop_cycles(UNCHECKED_MAX):
+                self._drop_cycles(len(noted))
+            self._limit = 4 * len(noted) + UNCHECKED_MAX
+        return filterfalse(noted.append, values)
+
+    def _drop_cycles(self, latest: int) -> bool:
+        self.values.update(_by_id(self.noted[-latest:]))
+        del self.noted[-latest:]
+        has_dropped = self._forget_cycles()
+        self.noted.extend(self.values.values())
+        self.values.clear()
+        return has_dropped
+
+
+def in_steps(values: list[object]) -> Iterator[list[object]]:
+    return (values[start : start + _STEP_MAX] for start in range(0, len(values), _STEP_MAX))
+
+
+def _referents(values: list[object]) -> Iterator[object]:
+    return chain.from_iterable(get_referents(*step) for step in in_steps(values))
+
+
+def _stored_parts(value: object) -> list[object]:
+    """Only the fields of a record count, because its other attributes may be the program's own objects."""
+    names = fields_of(type(value))
+    return [getattr(value, name, None) for name in names] if names else get_referents(value)
+
+
+def _by_id(values: list[object]) -> dict[int, object]:
+    return dict(zip(map(id, values), values, strict=True))

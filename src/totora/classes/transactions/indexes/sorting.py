@@ -1,0 +1,63 @@
+"""`Sorter`: sorts the entries of an index in pieces. One sort of a million would stop all other threads for a second."""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Iterable
+from operator import itemgetter
+from typing import Any, Final, TypeAlias
+
+from ....raft.machine.steps import Steps
+from ...store.containers.rows import Rows
+
+PIECE_ENTRIES: Final = 8_192
+"""About so many entries are sorted at once."""
+
+_SAMPLE_STEP: Final = 128
+
+_Run: TypeAlias = tuple[list[bytes], list[Any]]
+"""Entries, and the keys of their rows."""
+
+
+class Sorter:
+    """Sorts each run of added entries, and then merges the parts of all runs that lie between two samples."""
+
+    def __init__(self) -> None:
+        self._runs: Final[list[_Run]] = []
+        self._last: _Run = [], []
+
+    def add(self, entries: Iterable[bytes], keys: list[Any]) -> None:
+        self._last[0].extend(entries)
+        self._last[1].extend(keys)
+        if len(self._last[0]) >= PIECE_ENTRIES:
+            self._end_run()
+
+    def _end_run(self) -> None:
+        self._runs.append(_sorted(*self._last))
+        self._last = [], []
+
+    def result(self) -> Steps[Rows]:
+        """The key for each entry. The sorter is empty afterwards."""
+        self._end_run()
+        samples = sorted(each for entries, _ in self._runs for each in entries[_SAMPLE_STEP::_SAMPLE_STEP])
+        step = max(1, PIECE_ENTRIES // _SAMPLE_STEP)
+        result, starts = Rows(), [0] * len(self._runs)
+        for stop in (*samples[step::step], None):
+            piece: _Run = [], []
+            for at, (entries, keys) in enumerate(self._runs):
+                start = starts[at]
+                starts[at] = end = len(entries) if stop is None else bisect_left(entries, stop, start)
+                piece[0].extend(entries[start:end])
+                piece[1].extend(keys[start:end])
+            result.update(*_sorted(*piece))
+            yield len(piece[0])
+        while self._runs:  # Freeing them at once would take long too.
+            yield len(self._runs.pop()[0])
+        return result
+
+
+def _sorted(entries: list[bytes], keys: list[Any]) -> _Run:
+    if len(entries) < 2:  # `itemgetter` gives a tuple only for several positions.
+        return entries, keys
+    in_order = itemgetter(*sorted(range(len(entries)), key=entries.__getitem__))
+    return list(in_order(entries)), list(in_order(keys))

@@ -1,0 +1,265 @@
+"""Reports the changes of records that a call has made and that are not stored. No report alters the outcome of the call."""
+
+from __future__ import annotations
+
+import re
+import warnings
+from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Mapping
+from contextlib import suppress
+from itertools import chain, islice
+from typing import Any, Final, NamedTuple, Protocol, TypeAlias
+
+from ...raft.machine.lines import Line
+from ..values.unknown_attributes import contents_outside_of_fields, is_annotated
+from ..values.written.check import failure_of
+from .assignments import line_of_change
+from .draft import Codec, Draft
+from .running import running_here
+
+REPORTS_MAX: Final = 20
+NAME_CHARS_MAX: Final = 100
+
+FIRST_QUERIES: Final = 10
+QUERY_INTERVAL: Final = 251
+"""A node checks the first calls of each query, and then one in so many, because that encodes its rows again.
+
+It is a prime, so that calls which repeat in a cycle all get their turn.
+"""
+
+QUERY_ROWS_MAX: Final = 1_000
+"""Of each table, the check of a query compares only so many rows, unless it is thorough."""
+
+SEARCH_ERRORS: Final = (TypeError, AttributeError, LookupError, RuntimeError)
+"""They end a search, but must not fail the call. Earlier rules accept values of other types, and the stack may be too small."""
+
+RecordFinder: TypeAlias = Callable[[Any], list[Any]] | None
+"""See `sharing.record_finder`."""
+
+
+class LostChange(NamedTuple):
+    """cause: what is lost, and how to correct it."""
+
+    cause: str
+    line: Line
+
+    def __str__(self) -> str:
+        return f"{self.line.file}:{self.line.number}: {self.cause}"
+
+
+class LostChanges:
+    """The reports about one state machine. Each is made once.
+
+    log, warn: get each new report, in the thread of the call. The first belongs to the node, and the second to a test.
+    query_interval: see `QUERY_INTERVAL`.
+    is_thorough: whether it also makes the checks that are too slow for production.
+    """
+
+    def __init__(self) -> None:
+        self.log: Callable[[LostChange], None] = lambda _: None
+        self.warn: Callable[[LostChange], None] = lambda _: None
+        self.query_interval = QUERY_INTERVAL
+        self.is_thorough = False
+        self._found: Final[dict[Hashable, LostChange]] = {}
+
+    def check_thoroughly(self) -> None:
+        """For tests and `--dev`."""
+        self.query_interval = 1
+        self.is_thorough = True
+
+    def wants(self, key: Hashable) -> bool:
+        return key not in self._found and len(self._found) < REPORTS_MAX
+
+    def add(self, key: Hashable, change: LostChange) -> None:
+        is_first = self._found.setdefault(key, change) is change  # Queries run in several threads.
+        if is_first:
+            self.log(change)
+            self.warn(change)
+
+    def describe(self) -> tuple[str, ...]:
+        """For the status. Any thread may call it."""
+        texts = map(str, self._found.copy().values())
+        return tuple(text.encode(errors="backslashreplace").decode() for text in texts)
+
+
+class Reporting(Protocol):
+    """The state machine of a call (`group.Group`)."""
+
+    lost_changes: LostChanges
+
+
+class _Call:
+    """One call whose records are examined. method: None: it is a migration or a constructor."""
+
+    def __init__(self, method: object, group: Reporting | None) -> None:
+        self._method: Final = method
+        self._reports = LostChanges()
+        if running_here() is None:  # No node runs it, as in a unit test.
+            self._reports.warn = _warn
+            self._reports.check_thoroughly()
+        elif group is not None:
+            self._reports = group.lost_changes
+
+    @property
+    def is_thorough(self) -> bool:
+        return self._reports.is_thorough
+
+    def check_attributes(self, draft: Draft, values: Mapping[Any, Any]) -> None:
+        """Report the attributes that are no fields."""
+        store = draft.store
+        for value in values.values():
+            for kind, name in lost_attributes(value, store.codec, store.records_in, self._reports):
+                self._report(draft, (kind, name), kind, name, no_field(kind, name))
+        for kind, name, _ in store.codec.unknown_attributes.filled_in_classes():
+            if self._reports.wants((kind, name)):
+                self._report(draft, (kind, name), kind, name, no_field(kind, name))
+
+    def check_initial_attributes(self, draft: Draft) -> None:
+        """Report changes of the attributes that are no fields, but that a class or its `__post_init__` provides."""
+        store = draft.store
+        unknown = store.codec.unknown_attributes
+        changed = unknown.changed_in_classes()
+        removed = set(draft.removed)
+        for key, value in draft.values.items() if store.codec.has_hooks else ():
+            # Only the object that was decoded from a row can be compared with that row.
+            was_decoded = draft.assigned.get(key, True) and key not in removed and not draft.is_cleared
+            if was_decoded and (row := draft.rows.get(key)):
+                changed += _changed_since_decoding(value, row, store.codec, store.records_in)
+        for kind, name in changed:
+            if self._reports.wants((kind, name)):
+                self._report(draft, (kind, name), kind, name, no_field(kind, name))
+
+    def check_unchanged(self, draft: Draft, values: Mapping[Any, Any]) -> bool:
+        """Report the first row that a query has changed. Returns whether there is none."""
+        codec = draft.store.codec
+        for key, value in values.items() if codec.may_change else ():
+            row = draft.rows.get(key)
+            path = None if row is None else codec.changed_path(value, row)
+            if path is not None:
+                self._report_query(draft, type(value), path)
+                return False
+        return True
+
+    def _report_query(self, draft: Draft, kind: type, path: str) -> None:
+        path = re.sub(r"\[.*\]", "[...]", path, flags=re.DOTALL)  # Keys are data, which no log may have.
+        what = (kind.__name__ if path.startswith(".") else draft.store.label) + path
+        if self._reports.wants((self._method, what)):
+            cause = (
+                f"the query {getattr(self._method, '__qualname__', '')} changes {what}, which is not stored: "
+                "use @command, or change a copy if only the result should differ"
+            )
+            name = what.rpartition(".")[2].partition("[")[0]
+            self._report(draft, (self._method, what), kind, name, cause)
+
+    def _report(self, draft: Draft, key: Hashable, kind: type, name: str, cause: str) -> None:
+        owner = type(draft.store.replica)
+        functions = _members_of(owner) if self._method is None else [self._method]
+        line = line_of_change(name, functions, (owner, kind)) or Line(owner.__name__, 0, owner.__module__)
+        self._reports.add(key, LostChange(cause, line))
+
+
+def check_command(drafts: Collection[Draft], method: object, group: Reporting | None) -> None:
+    """Call this when the rows of a command, a migration or a constructor have been encoded."""
+    try:
+        for draft in drafts:
+            unknown = draft.store.codec.unknown_attributes
+            if unknown.is_possible and not unknown.are_absent_from(draft.values.values()):
+                _Call(method, group).check_attributes(draft, draft.values)
+        if group is None or group.lost_changes.is_thorough:
+            call = _Call(method, group)
+            for draft in drafts if call.is_thorough else ():
+                call.check_initial_attributes(draft)
+    except SEARCH_ERRORS:
+        pass
+
+
+def check_query(drafts: Iterable[Draft], method: object, group: Reporting | None) -> None:
+    """Call this when a query has ended."""
+    call = _Call(method, group)
+    with suppress(*SEARCH_ERRORS):
+        for draft in drafts:
+            values = dict(islice(draft.values.items(), None if call.is_thorough else QUERY_ROWS_MAX))
+            # A changed value may have any type, or contain itself, so no search could rely on it.
+            if call.check_unchanged(draft, values):
+                call.check_attributes(draft, values)
+                if call.is_thorough:
+                    call.check_initial_attributes(draft)
+
+
+def lost_attributes(
+    value: Any, codec: Codec, records_in: RecordFinder, reports: LostChanges
+) -> Iterator[tuple[type, str]]:
+    """The class and name of each attribute in a value that its encoding loses, and that has no report yet.
+
+    One that decoding restores, because `__post_init__` sets it, is exempt from then on. So this is decided only once.
+    """
+    for kind, name in codec.unknown_attributes.search(_records(value, records_in)):
+        if not reports.wants((kind, name)):
+            continue
+        if any(type(each) is kind and name in vars(each) for each in _read_back(value, codec, records_in)):
+            codec.unknown_attributes.exempt(kind, name)
+        else:
+            yield kind, name
+
+
+def _changed_since_decoding(
+    value: Any, row: bytes, codec: Codec, records_in: RecordFinder
+) -> list[tuple[type, str]]:
+    """The attributes from `__post_init__` whose content is neither that in the stored row, nor that of the next reader.
+
+    So a derived value may become outdated, and may be computed again.
+    """
+    now = contents_outside_of_fields(_records(value, records_in))
+    if not now:
+        return []
+    loaded = contents_outside_of_fields(_decoded(row, codec, records_in))
+    # A new record has had no content before, so an outdated value would look like a change.
+    suspects = [key for key in now if len(now[key]) == len(loaded.get(key, ())) and now[key] != loaded[key]]
+    if not suspects:
+        return []
+    loaded_again = contents_outside_of_fields(_decoded(row, codec, records_in))
+    read_back = contents_outside_of_fields(_read_back(value, codec, records_in))
+    return [
+        key
+        for key in suspects
+        if loaded[key] == loaded_again.get(key)  # Otherwise it is random, or a time.
+        and set(now[key]).difference(loaded[key], read_back.get(key, ()))
+    ]
+
+
+def _decoded(row: bytes, codec: Codec, records_in: RecordFinder) -> list[Any]:
+    """The records in a row."""
+    read: list[Any] = []
+    failure_of(lambda: read.extend(_records(codec.decode(row), records_in)))
+    return read
+
+
+def _read_back(value: Any, codec: Codec, records_in: RecordFinder) -> list[Any]:
+    """The records that a reader of this value gets."""
+    read: list[Any] = []
+    failure_of(lambda: read.extend(_records(codec.decode(codec.encode(value)), records_in)))
+    return read
+
+
+def _records(value: Any, records_in: RecordFinder) -> Iterable[Any]:
+    """A value, and the records inside it."""
+    return (value,) if records_in is None else chain((value,), records_in(value))
+
+
+def _members_of(kind: type) -> list[object]:
+    return [member for base in kind.__mro__ for member in vars(base).values()]
+
+
+def no_field(kind: type, name: str) -> str:
+    """The cause for an attribute that is no field."""
+    if is_annotated(kind, name):
+        remedy = "repeat the decorator on the subclass that declares it, and do not make it a ClassVar"
+    elif hasattr(kind, name):
+        remedy = "give it an annotation in its class"
+    else:
+        remedy = "correct the name, annotate it in its class, or begin it with `_` if it is temporary"
+    return f"{kind.__name__}.{name[:NAME_CHARS_MAX]} is no field, so its value is not stored: {remedy}"
+
+
+def _warn(change: LostChange) -> None:
+    line = change.line
+    warnings.warn_explicit(change.cause, RuntimeWarning, line.file, line.number, line.module)

@@ -1,0 +1,24 @@
+"""Applies the limit of `raft.schema.depth` within the execution of an entry, where it depends on the rules."""
+
+from __future__ import annotations
+
+from ...errors import InvalidRequest
+from ...raft.core.rules import Rule
+from ...raft.schema.depth import TOO_DEEP, is_too_deep
+from .group import Group
+from .running import running_here
+
+
+def require_depth(group: Group | None, what: str, data: bytes, depth_max: int) -> None:
+    """Raises InvalidRequest if new data is nested too deeply. group: None: this is a unit test."""
+    if is_too_deep(data, depth_max):
+        running = running_here()
+        if running is None or running.rules >= Rule.DEPTH_LIMIT:
+            raise refusal(group, what)
+
+
+def refusal(group: Group | None, what: str) -> InvalidRequest:
+    """The error for data that is nested too deeply. Earlier releases would accept it, so they must not replay this entry."""
+    if group is not None:
+        group.depend_on(Rule.DEPTH_LIMIT)
+    return InvalidRequest(f"{what} {TOO_DEEP}")

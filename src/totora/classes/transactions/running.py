@@ -1,0 +1,206 @@
+"""Describes the call that each thread executes, and tells the calls of state machines from those of users.
+
+The leader alone executes a command of a transactional class, and the log holds its effects. Its code may still run again,
+for example at the next leader. The commands of other classes run on every node, and again at each replay of the log.
+So a command must not call `self.add(...)` as users do: each execution would send another request.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Mapping
+from threading import local
+from typing import Any, Final, Protocol, TypeVar
+
+from ...errors import ConfigurationError
+from ...raft.machine.moment import Moment
+from ...raft.machine.steps import STEP_ITEMS, Steps, Unfinished, advance
+from ..store.database import Version
+from ..store.tasks import Task
+
+T = TypeVar("T")
+
+
+class CurrentCall:
+    """How a thread reaches the state, within `with CurrentCall():`. Higher modules define the types of the fields.
+
+    It belongs to the thread and not to a context of `contextvars`, because users' code can keep a context, or pass it on.
+
+    transaction: the `Transaction` that is being executed; None: there is none.
+    rows: the rows that new drafts begin with, as a version of the database; None: the stored ones.
+    positions: those of the events that a query reads (`StateVersion`); None: the current ones.
+    view: the `QueryView` of a query that runs beside commands.
+    new_command: makes the transaction of a command from the `Metadata` of its object, while the leader records effects.
+    migrating_to: the version whose migrations the leader runs on its own state; 0: it runs none.
+    may_keep: its code is not known to be short, so it may keep records (`KeptRecords`).
+    is_for_client: the answer of its query is only sent, so it may stay encoded.
+    is_expired: its outcome is not needed, so each access to the state raises CallInterrupted. Another thread sets this.
+    """
+
+    __slots__ = (
+        "_outer",
+        "is_expired",
+        "is_for_client",
+        "may_keep",
+        "migrating_to",
+        "new_command",
+        "positions",
+        "rows",
+        "transaction",
+        "view",
+    )
+
+    def __init__(self, *, may_keep: bool = False) -> None:
+        self.transaction: Any = None
+        self.rows: Version | None = None
+        self.positions: Mapping[tuple[int, str], int] | None = None
+        self.view: Any = None
+        self.new_command: Callable[[Any], Any] | None = None
+        self.migrating_to = 0
+        self.may_keep = may_keep
+        self.is_expired = False
+        self.is_for_client = False
+        self._outer: CurrentCall
+
+    def __enter__(self) -> CurrentCall:
+        self._outer = HERE.call
+        HERE.call = self
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        HERE.call = self._outer
+
+
+class _Here(local):
+    def __init__(self) -> None:
+        self.call = CurrentCall()
+
+
+HERE: Final = _Here()
+"""`HERE.call` is the call of the current thread."""
+
+
+class Running(Protocol):
+    """A state machine that is executing a command or query in one thread.
+
+    rules: the rules that it follows (`raft.core.rules.RULES`).
+    moment: None: it executes neither a command nor a migration.
+    group: its objects (`Group`); None: they are not known.
+    """
+
+    @property
+    def rules(self) -> int: ...
+
+    @property
+    def moment(self) -> Moment | None: ...
+
+    @property
+    def group(self) -> Any: ...
+
+    @property
+    def allows_helpers(self) -> bool:
+        """Whether every node executes its entry, and with rules under which other threads can read the state."""
+        ...
+
+    def is_here(self) -> bool:
+        """Whether the current thread is that thread."""
+        ...
+
+    def new_transaction(self, replica: Any, writes: bool) -> Any:
+        """The `Transaction` for a call of this object that every node executes. The leader uses `CurrentCall.new_command`."""
+        ...
+
+    def new_atomic_transaction(self, replica: Any) -> Any:
+        """The same for a migration or a hook. No member runs those as a plain class does."""
+        ...
+
+    def query_time_ns(self) -> int | None:
+        """The time of the query that it executes, since the epoch. It is the same for each call. None: it executes none."""
+        ...
+
+    def unsaved(self, attribute: str) -> None:
+        """Report that a command has changed this attribute although no snapshot contains it."""
+        ...
+
+    def large_attribute(self, attribute: str) -> None:
+        """Report that this attribute of a transactional object should be a table."""
+        ...
+
+    def many_lookups(self, index: str) -> None:
+        """Report that a command reads this index so often that its time grows quadratically."""
+        ...
+
+    def possible_copy(self, command: str, field: str) -> None:
+        """Report that this command may have copied a record without the value of a field that a release lacks."""
+        ...
+
+    def allow_page_before(self, owner: str) -> None:
+        """Raises the TypeError of earlier releases for `page(before=...)`, if every node executes an entry of their rules."""
+        ...
+
+    def may_have_older_members(self, version: int) -> bool:
+        """Whether a member may have had an earlier version of the program when the current entry was appended."""
+        ...
+
+    def omit_result(self) -> None:
+        """Report that a command does not build a result that an earlier release builds. Replicas cannot compare it."""
+        ...
+
+    def timer_failed(self, command: str, error: Exception) -> None:
+        """Report the error of a command that has no caller."""
+        ...
+
+    def timer_behind(self, command: str, lag_ns: int) -> None:
+        """Report a chain of timers that stays this far behind the clock."""
+        ...
+
+    def ignored(self, call: str) -> Awaitable[Any]:
+        """The result of a call within a command or query, with rules 0: a future that never completes. Nothing is sent."""
+        ...
+
+
+RUNNING: Final[dict[Running, None]] = {}
+"""The state machines that are executing a command or query, in all threads. When a user makes a call, there is rarely one."""
+
+
+def marked_steps(running: Running, steps: Steps[T]) -> Steps[T]:
+    """The same steps, with the state machine in `RUNNING` during each, but not between them."""
+    while True:
+        RUNNING[running] = None
+        try:
+            return advance(steps)
+        except Unfinished as unfinished:
+            last = unfinished.last
+        finally:
+            del RUNNING[running]
+        yield last if type(last) is Task else STEP_ITEMS
+
+
+def require_moment(what: str) -> Moment:
+    """The moment of the command that this thread executes. Raises ConfigurationError if there is none."""
+    running = running_here()
+    if running is None or running.moment is None:
+        raise ConfigurationError(
+            f"{what} works only within a command or a migration: only there do all replicas have the same time and state"
+        )
+    return running.moment
+
+
+def count_renewal() -> None:
+    """Report that the current command only renews leases, so that it causes no checkpoint."""
+    running = running_here()
+    if running is not None and running.moment is not None:
+        running.moment.renewals += 1
+
+
+def follows(rule: int) -> bool:
+    """Whether this rule applies to what the current thread executes. Outside of a log, all rules do."""
+    running = running_here()
+    return running is None or running.rules >= rule
+
+
+def running_here() -> Running | None:
+    """The state machine that is executing in the current thread; None: there is none, so a user makes the call."""
+    for running in tuple(RUNNING):
+        if running.is_here():
+            return running
+    return None

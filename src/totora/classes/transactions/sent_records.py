@@ -1,0 +1,80 @@
+"""Reports the attributes that are no fields in records outside of tables: arguments, jobs, events and values of objects.
+
+Only tests and `--dev` do this. Elsewhere a call pays only for the test `if WATCHERS`.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Generator, Iterator
+from contextlib import contextmanager, suppress
+from functools import lru_cache
+from typing import Any, Final
+
+from ...raft.machine.lines import Line, users_line
+from ...raft.schema.type_info import fields_of
+from ..values.layout import layout_of
+from ..values.row_codec import RowCodec
+from ..values.written.check import failure_of
+from .lost_changes import SEARCH_ERRORS, LostChange, LostChanges, RecordFinder, lost_attributes, no_field
+from .sharing import record_finder
+
+WATCHERS: Final[list[LostChanges]] = []
+"""The last one gets the reports of this process."""
+
+
+@contextmanager
+def watching(reports: LostChanges) -> Generator[None]:
+    """Within the block, `check_sent` reports here."""
+    WATCHERS.append(reports)
+    try:
+        yield
+    finally:
+        WATCHERS.remove(reports)
+
+
+def check_sent(*values: object) -> None:
+    """Report what the encoding of these values will lose, with the line that sends them. They may have any type."""
+    for reports in WATCHERS[-1:]:  # Another thread may end its block.
+        with suppress(*SEARCH_ERRORS):
+            for record in _outermost_records(values):
+                _check_record(record, reports)
+
+
+def _check_record(record: object, reports: LostChanges) -> None:
+    record_type: type = type(record)
+    search = _search_for(record_type)
+    if search is None:
+        return
+    codec, records_in = search
+    # Nothing has checked the record yet. Without an encoding, it may contain itself.
+    if records_in is not None and codec.content_of(record) is None:
+        return
+    for kind, name in lost_attributes(record, codec, records_in, reports):
+        line = users_line() or Line(kind.__name__, 0, kind.__module__)
+        reports.add((kind, name), LostChange(no_field(kind, name), line))
+
+
+@lru_cache(maxsize=256)
+def _search_for(kind: Any) -> tuple[RowCodec, RecordFinder] | None:
+    """None: such a record cannot have other attributes, or it cannot be stored at all."""
+    found: list[tuple[RowCodec, RecordFinder]] = []
+    failure_of(lambda: found.append((RowCodec(kind), record_finder(layout_of(kind)))))
+    return found[0] if found and found[0][0].unknown_attributes.is_possible else None
+
+
+def _outermost_records(values: tuple[object, ...]) -> Iterator[object]:
+    waiting: list[Any] = list(values)
+    seen: set[int] = set()
+    while waiting:
+        value = waiting.pop()
+        kind: type = type(value)
+        if id(value) in seen:
+            continue
+        seen.add(id(value))
+        if kind is dict:
+            waiting += value.values()
+        elif kind in (list, tuple, set, frozenset, deque):
+            waiting += value
+        elif fields_of(kind):
+            yield value

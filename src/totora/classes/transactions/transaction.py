@@ -1,0 +1,364 @@
+"""`Transaction`: one command, query or migration of transactional objects (docs/design/transactions.md).
+
+The leader executes commands with this class, and every node executes queries with it. Subclasses add the other cases:
+`local` has those without a log, and `every_node.transaction` those of entries that every node executes.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping
+from contextvars import ContextVar
+from functools import partial
+from itertools import chain
+from operator import itemgetter
+from types import SimpleNamespace
+from typing import Any, ClassVar, Final, Protocol, TypeVar, cast
+
+from ...errors import ConfigurationError
+from ...ports import CallInterrupted
+from ...raft.machine.steps import Steps
+from ..store.changes import Change
+from ..values.written.check import Checks
+from .draft import Draft, Encoded, Lent, RowStore
+from .group import Owner
+from .indexes.unique import require_unique
+from .kept import KeptRecords, require_unchanged, undo
+from .lost_changes import check_command
+from .running import HERE, RUNNING, running_here
+from .sharing import require_unshared
+
+R = TypeVar("R")
+T = TypeVar("T")
+
+
+class State(Protocol):
+    """What a transaction reads besides rows, and what it commits to: `effects.leader_state.LeaderState`, or `APPLIED`."""
+
+    def counters_of(self, owner: object) -> object:
+        """The object that has the counters of this one, such as the last ID of a queue."""
+        ...
+
+    def has_timer(self, id: int, applied: Mapping[int, bytes]) -> bool:
+        """Whether a timer is pending. applied: the timers of the applied state."""
+        ...
+
+    def add_transaction(
+        self, changes: list[Change], encoded: list[tuple[Draft, Encoded]], staged: dict[object, Any]
+    ) -> None:
+        """Take what a transaction has written. If this raises an error, nothing has changed."""
+        ...
+
+
+class _AppliedState:
+    """The state in the objects themselves, which a node has after the entries that it has applied."""
+
+    def counters_of(self, owner: object) -> object:
+        return owner
+
+    def has_timer(self, id: int, applied: Mapping[int, bytes]) -> bool:
+        return id in applied
+
+    def add_transaction(
+        self, changes: list[Change], encoded: list[tuple[Draft, Encoded]], staged: dict[object, Any]
+    ) -> None:
+        """Store the rows. `LocalTransaction` makes the other changes. Raises NotUnique, but only outside of a log."""
+        for draft, rows in encoded:
+            has_indexes = draft.rows.derived is not None
+            # Every node must decide alike about an entry, and other members may not have these indexes.
+            if has_indexes and running_here() is None:
+                require_unique(draft.store.table.rows, draft, rows)
+        for draft, rows in encoded:
+            draft.commit(rows)
+
+
+APPLIED: Final[State] = _AppliedState()
+
+
+class Transaction:
+    """Everything that one call has read and written so far. It changes its `state` only when it commits.
+
+    The call works on a draft of each table that it uses. Any other change waits in `changes`. So a call that fails, or that is
+    abandoned at any line, needs no clean-up: it is enough not to commit it.
+
+    owner: what totora knows of the object whose method was called; None: the object is being constructed.
+    group: the state machine whose objects the call may use. None: they have none, as in a unit test.
+    state: the leader's state for a command, and `APPLIED` for a query. `CurrentCall.rows` must have its rows.
+    is_recorded: whether the leader alone executes the call, and records its effects for the log.
+    writes: False in a query, also while a command calls one.
+    is_running: whether the call is being executed.
+    changes: the events, jobs, timers and other changes besides rows, in their order.
+    staged: the copies of counters that the function `staged` has made, by the `id` of their owner.
+    lent: what the command has given to the query that it is calling with `.direct`; None: it is calling none.
+    method: the function of the command, for reports; None: it is no command.
+    """
+
+    __slots__ = (
+        "_failure",
+        "changes",
+        "drafts",
+        "group",
+        "is_recorded",
+        "is_running",
+        "lent",
+        "method",
+        "owner",
+        "staged",
+        "state",
+        "writes",
+    )
+
+    # -- what subclasses change
+
+    is_atomic: ClassVar[bool] = True
+    """Whether a command that fails has no effect."""
+
+    checks: Checks = Checks.AS_WRITTEN
+    """The check that each written value must pass."""
+
+    keeps_all_values: bool = True
+    """Whether the same key always gives the same object, also if the value cannot be changed or comes from a scan."""
+
+    resolves_names: bool = True
+    """Whether a global name of an object means this node's object with that name (`classes.names`)."""
+
+    refuses_shared_parts: bool = True
+    """Whether two rows must not share a record inside their values. They must never share the whole value."""
+
+    is_confined: bool = True
+    """Whether only its own thread can use it, and its iterators end with it."""
+
+    new_draft: Callable[..., Draft] = Draft
+
+    def __init__(self, owner: Owner | None, state: State, writes: bool = True) -> None:
+        self.owner = owner
+        self.group = None if owner is None else owner.group
+        self.state = state
+        self.is_recorded = state is not APPLIED
+        self.writes = writes
+        self.is_running = False
+        self.drafts: dict[RowStore, Draft] = {}
+        self.changes: list[Change] = []
+        self.staged: dict[object, Any] = {}
+        self.lent: Lent | None = None
+        self.method: object = None
+        self._failure: tuple[str, BaseException] | None = None
+
+    @property
+    def protected(self) -> KeptRecords | None:
+        """The records of earlier calls that the program still has, and that a command must not change; None: there are none."""
+        return self.group.kept if HERE.call.may_keep and self.group is not None else None
+
+    @property
+    def keeps_to_version(self) -> bool:
+        """Whether it must refuse the additions of this program, because their version is not in force."""
+        return self.group is not None and self.group.restrict is not None
+
+    def run(self, function: Callable[..., R], values: tuple[Any, ...] = ()) -> R:
+        """Call the function, and commit if it is a command and has succeeded."""
+        protected = self.protected
+        watched = () if protected is None else protected.watch()
+        try:
+            result = self.execute(function, values)
+            for each in watched:
+                require_unchanged(each, self.drafts.values())
+            if self.writes:
+                self.commit(self.encoded())
+        except BaseException:
+            self.drop()
+            undo(watched)
+            raise
+        return result
+
+    def execute(self, function: Callable[..., R], values: tuple[Any, ...] = ()) -> R:
+        """Call the function as a part of this transaction."""
+        call = HERE.call
+        kept = self.group.kept if call.may_keep and self.group is not None else None
+        outer = call.transaction
+        token = _INHERITED.set(self)
+        call.transaction = self
+        self.is_running = True
+        try:
+            result = function(*values)
+            # The function may have caught the interruption, or never have used the state.
+            if call.is_expired:
+                raise CallInterrupted
+        finally:
+            call.transaction = outer
+            self.is_running = False
+            _INHERITED.reset(token)
+            if kept is not None:
+                kept.add(self.drafts.values())
+        return result
+
+    def encoded(self) -> list[tuple[Draft, Encoded]]:
+        """Encode and check the rows to be stored. Raises InvalidRequest, ConfigurationError or VersionTooNew."""
+        if self._failure is not None:
+            name, error = self._failure
+            raise ConfigurationError(
+                f"{name}.direct raised {type(error).__name__}, and its caller continued. A part of a command cannot be undone, "
+                "so all of it fails: check before the call instead of catching the error"
+            ) from error
+        checks = self.checks
+        encoded = [(draft, draft.encoded(checks)) for draft in self.drafts.values()]
+        may_have_several_rows = len(encoded) > 1 or (len(encoded) == 1 and len(encoded[0][1]) > 1)
+        if may_have_several_rows:
+            require_unshared(encoded, looks_inside=self.refuses_shared_parts)
+        check_command(self.drafts.values(), self.method, self.group)
+        return encoded
+
+    def commit(self, encoded: list[tuple[Draft, Encoded]]) -> None:
+        """Add everything that the call has written to the state, or nothing if the state refuses it."""
+        self.state.add_transaction(self.changes, encoded, self.staged)
+
+    def commit_in_steps(self) -> Steps[None]:
+        """Encode and commit a migration. The leader's state takes any number of changes in one step."""
+        self.commit(self.encoded())
+        yield from ()
+
+    def drop(self) -> None:
+        """End without a commit."""
+        for draft in self.drafts.values():
+            draft.drop()
+
+    def add(self, change: Change, effect: Callable[..., object], values: tuple[Any, ...]) -> None:
+        """See `at_commit`."""
+        self.changes.append(change)
+
+    def sends(self, value: object) -> None:
+        """The next event, job or timer that is added has this value."""
+
+    def refused(self, error: Exception) -> None:
+        """Rows refuse something that a plain class accepts. The command may catch the error."""
+
+    # -- calls with `.direct`
+
+    def call(self, name: str, replica: Any, function: Callable[[], R]) -> R:
+        """Run a command of this object within this one. If it fails, so does this one, which has the same drafts."""
+        return self._required(name, function)
+
+    def _required(self, name: str, function: Callable[[], R]) -> R:
+        try:
+            return function()
+        except BaseException as error:
+            if self._failure is None:
+                self._failure = name, error
+            raise
+
+    def ask(self, name: str, function: Callable[[], R]) -> R:
+        """Run a query within this call. If this is a command and the query changes a row in place, the command fails.
+
+        Copies would not do: a command may change a record that the query returns, and that change would be lost without an error.
+        """
+        if not self.writes:
+            return function()
+        lent = Lent()
+        self._lend(lent)
+        try:
+            return function()
+        finally:
+            self._lend(None)
+            self._required(name, partial(lent.require_unchanged, name))
+
+    def _lend(self, lent: Lent | None) -> None:
+        self.lent = lent
+        self.writes = lent is None
+        for draft in self.drafts.values():
+            draft.lent = lent
+
+
+_INHERITED: Final[ContextVar[Transaction | None]] = ContextVar("transaction", default=None)
+"""The transaction in which this context was copied, as `asyncio.to_thread` does for its thread."""
+
+
+def current() -> Transaction | None:
+    """The transaction that this thread is executing; None: there is none. Raises CallInterrupted if the call has expired."""
+    call = HERE.call
+    if call.is_expired:
+        raise CallInterrupted
+    transaction: Transaction | None = call.transaction
+    if transaction is not None:
+        return transaction
+    inherited = _INHERITED.get()
+    if inherited is None or inherited.is_confined:
+        return None
+    return inherited if inherited.is_running else None
+
+
+def refuse_helper(owner: Owner, what: str) -> None:
+    """Call this before the state is used without a transaction. Raises ConfigurationError if this thread may work for one."""
+    inherited = _INHERITED.get()
+    has_context_of_call = inherited is not None and inherited.is_running
+    may_be_helper = has_context_of_call or (owner.helpers is not None and owner.helpers.is_here())
+    if not may_be_helper:
+        return
+    if not any(each.is_here() or each.allows_helpers for each in tuple(RUNNING)):
+        raise ConfigurationError(
+            f"{what} is used outside of the thread of a command or query, so it would not be a part of that call: read "
+            "and change the state in the method itself, and pass only values to other threads and processes"
+        )
+
+
+def within_call(items: Iterator[T]) -> Iterator[T]:
+    """The same iterator over rows, which raises an error once the current call of a node has ended or expired."""
+    call = HERE.call
+    transaction = current()
+    if transaction is None or running_here() is None:
+        return items
+
+    def check() -> bool:
+        if transaction.is_confined and not transaction.is_running:
+            raise ConfigurationError(
+                "this iterator over a table belongs to a command or query that has ended: keep the last key instead, "
+                "and continue with page() or range()"
+            )
+        if call.is_expired:
+            raise CallInterrupted
+        return True
+
+    def while_running() -> Iterator[T]:
+        """This is faster than a call of `check` for each item."""
+        has_ended = call.is_expired or not transaction.is_running
+        if has_ended:
+            return
+        for item in items:
+            yield item
+            if call.is_expired or not transaction.is_running:
+                return
+
+    # A generator would raise the error once, and look empty afterwards.
+    return chain(while_running(), map(itemgetter(1), zip(iter(check, False), items, strict=False)))
+
+
+def writing(what: str) -> Transaction | None:
+    """Like `current`, before a change. Raises ConfigurationError in a query."""
+    transaction = current()
+    if transaction is not None and not transaction.writes:
+        raise ConfigurationError(f"a query cannot change the state, as {what} does: use @command")
+    return transaction
+
+
+def staged(owner: T, names: tuple[str, ...]) -> T:
+    """The current transaction's own copy of these counters of `owner`. All callers must pass the same names for it.
+
+    Assigning one changes only what the transaction sees, so `at_commit` must change `owner`. Outside of a transaction, it is
+    `owner` itself.
+    """
+    if (transaction := current()) is None:
+        return owner
+    found = transaction.staged.get(id(owner))
+    if found is None:
+        before = transaction.state.counters_of(owner)
+        found = SimpleNamespace(**{name: getattr(before, name) for name in names})
+        transaction.staged[id(owner)] = found
+    return cast(T, found)
+
+
+def at_commit(change: Change, effect: Callable[..., object], *values: Any) -> None:
+    """Make a change when the current transaction commits, or at once if there is none.
+
+    change: for the log, if the leader alone executes the command. Otherwise `effect` is called with `values`. It must not fail.
+    """
+    if (transaction := current()) is None:
+        effect(*values)
+    else:
+        transaction.add(change, effect, values)

@@ -1,0 +1,227 @@
+"""Functions for type annotations and their values: initial values, contained types, and whether msgspec can encode them."""
+
+from __future__ import annotations
+
+import enum
+import reprlib
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from copy import copy
+from itertools import repeat
+from types import NoneType, UnionType
+from typing import Annotated, Any, Final, Literal, Union, get_args, get_origin, get_type_hints
+
+import msgspec
+from msgspec import inspect as mi
+
+from ...errors import ConfigurationError
+from ...raft.schema.analyses import once_per_type
+from ...raft.schema.field_types import as_text
+from ...raft.schema.models import encode
+from ...raft.schema.type_info import (
+    SetField,
+    fields_of,
+    format_type,
+    model_problem,
+    set_field,
+    type_info,
+    types_in,
+)
+
+SHOWN_MAX: Final = 6
+"""`shortened` shows only the number of items of a larger collection. `reprlib` would sort all of them."""
+
+
+def resolved(owner: Any, name: str) -> dict[str, Any]:
+    """The annotations of a class or function as types. Raises ConfigurationError if a name in them is unknown."""
+    try:
+        return get_type_hints(owner, include_extras=True)
+    except NameError as error:
+        raise unresolved(name, error) from error
+
+
+def unresolved(name: str, error: NameError) -> ConfigurationError:
+    """The error for an annotation that contains an unknown name."""
+    return ConfigurationError(
+        f"an annotation of {name} cannot be resolved: {error}; import it at run time, and define it in the module"
+    )
+
+
+def empty(name: str, hint: Any) -> Any:
+    """The initial value for a type: None if the type allows it, otherwise an empty value. Raises ConfigurationError if there is
+    none.
+    """
+    if get_origin(hint) in (Union, UnionType) and NoneType in get_args(hint):
+        return None
+    make = get_origin(hint) or hint
+    try:
+        return make()
+    except TypeError:
+        raise ConfigurationError(f"{name} has no initial value: assign one in the class") from None
+
+
+_PLAIN: Final = (int, str, float, bool, bytes, list, dict, NoneType)
+
+
+def unsupported(hint: Any) -> list[type]:
+    """The types in an annotation whose values msgspec cannot encode. Protocols such as `Iterable` are allowed, because lists have
+    them too.
+    """
+    return [kind for kind in custom_types(hint) if not any(_is_kind_of(plain, kind) for plain in _PLAIN)]
+
+
+def custom_types(hint: Any) -> list[type]:
+    """The types in an annotation that msgspec does not know. It accepts any class as a type, and fails only when it encodes or
+    decodes a value. An invalid annotation, which msgspec refuses itself, contains none.
+    """
+    if not _has_custom_types(hint):  # The usual answer can be kept, unlike a list of classes.
+        return []
+    return list(dict.fromkeys(info.cls for info in types_in(hint) if isinstance(info, mi.CustomType)))
+
+
+@once_per_type
+def _has_custom_types(hint: Any) -> bool:
+    return any(isinstance(info, mi.CustomType) for info in types_in(hint))
+
+
+def refused(kinds: Collection[type], why: str) -> str:
+    """Describe that something may contain values of these types, why that is a problem, and what to use in their place."""
+    names = ", ".join(sorted(map(format_type, kinds)))
+    if problem := next(filter(None, map(model_problem, kinds)), None):
+        return f"may contain values of type {names}, {why}: {problem}"
+    classes = [get_origin(kind) or kind for kind in kinds]
+    if all(_is_kind_of(each, Mapping) for each in classes):
+        instead = "a dict"
+    elif all(_is_kind_of(each, Sequence) for each in classes):
+        instead = "a list"
+    else:
+        instead = "a dataclass or a msgspec.Struct"
+    return f"may contain values of type {names}, {why}: use {instead} instead"
+
+
+def _is_kind_of(plain: type, kind: type) -> bool:
+    try:
+        return issubclass(plain, kind)
+    except TypeError:  # Some protocols do not support `issubclass`.
+        return False
+
+
+def is_limited(hint: Any) -> bool:
+    """Whether the annotation limits the number of items. Then a part of the items may be invalid although the whole value is
+    valid.
+    """
+    info = type_info(hint)
+    infos = info.types if isinstance(info, mi.UnionType) else (info,)
+    return any(
+        getattr(each, name, None) is not None for each in infos for name in ("min_length", "max_length")
+    )
+
+
+def shortened(value: Any) -> str:
+    """A short text for a value. Debuggers and log messages may ask for it at any time, so it must not take long."""
+    if isinstance(value, Collection) and not isinstance(value, str | bytes) and len(value) > SHOWN_MAX:
+        return f"<{type(value).__name__} of {len(value):,}>"
+    return reprlib.repr(value)
+
+
+def may_change(hint: Any, outer: tuple[Any, ...] = ()) -> bool:
+    """Whether a result with this annotation is copied, because it is not plainly immutable.
+
+    Copying also validates the result, so the answer is part of the rules (`raft.core.rules.RULES`). It depends on
+    how the annotation is written: an alias or a `NewType` is always copied.
+
+    outer: the classes that contain this annotation.
+    """
+    kind = get_origin(hint) or hint
+    if kind is Literal:
+        return False
+    inner = get_args(hint)[:1] if kind is Annotated else get_args(hint)
+    if kind not in _FIXED and kind not in outer:
+        if not _is_frozen(kind):
+            return True
+        if fields_of(kind):
+            inner += tuple(resolved(kind, kind.__name__).values())
+    return any(may_change(each, (*outer, kind)) for each in inner)
+
+
+_FIXED: Final = frozenset(
+    (
+        int,
+        float,
+        str,
+        bytes,
+        bool,
+        None,
+        NoneType,
+        tuple,
+        frozenset,
+        Union,
+        UnionType,
+        Literal,
+        Annotated,
+        ...,
+    )
+)
+
+
+def _is_frozen(kind: Any) -> bool:
+    if not isinstance(kind, type):
+        return False
+    if issubclass(kind, msgspec.Struct):
+        return kind.__struct_config__.frozen
+    dataclass = getattr(kind, "__dataclass_params__", None)
+    return issubclass(kind, enum.Enum) or (dataclass is not None and dataclass.frozen)
+
+
+def in_order(value: Any, encoder: Callable[[Any], bytes] = encode, assign: SetField = set_field) -> Any:
+    """A copy of the value in which sets are sorted lists, so that equal values have equal encodings."""
+    if isinstance(value, set | frozenset):
+        return sorted(
+            map(in_order, value, repeat(encoder), repeat(assign)), key=lambda member: encoder(as_text(member))
+        )
+    if isinstance(value, dict):
+        return {key: in_order(inner, encoder, assign) for key, inner in value.items()}
+    if isinstance(value, list | tuple):
+        return [in_order(inner, encoder, assign) for inner in value]
+    if names := fields_of(type(value)):
+        value = copy(value)
+        for name in names:
+            if hasattr(value, name):
+                assign(value, name, in_order(getattr(value, name), encoder, assign))
+    return value
+
+
+def too_deep(label: str, value: Any) -> str:
+    """Describe why the encoding of a value does not end, with both paths if it contains itself."""
+    above: dict[int, int] = {}
+    steps: list[str] = []
+    stack: list[Iterator[tuple[str, Any]]] = [iter([(label, value)])]
+    while stack:
+        step, value = next(stack[-1], ("", None))
+        step = "[...]" if step.startswith(("[", "{")) else step  # Keys are data, which stays out of the log.
+        if not step:
+            stack.pop()
+            if above:
+                del steps[above.popitem()[1] :]
+        elif id(value) in above:
+            outer, inner = "".join(steps[: above[id(value)] + 1]), "".join([*steps, step])
+            return f"{outer} and {inner} are one object, which contains itself: refer to it by a key"
+        else:
+            above[id(value)] = len(steps)
+            steps.append(step)
+            stack.append(inner_values(value))
+    return f"{label} is nested too deeply for a snapshot: keep the items in a dictionary"
+
+
+def inner_values(value: Any) -> Iterator[tuple[str, Any]]:
+    """The values directly inside a value, each with its part of a path."""
+    items: Iterable[tuple[Any, Any]] = ()
+    if names := fields_of(type(value)):
+        yield from ((f".{name}", getattr(value, name, None)) for name in names)
+    elif isinstance(value, set | frozenset):
+        yield from (("{...}", member) for member in value)
+    elif isinstance(value, dict):
+        yield from ((".keys()", key) for key in value)
+        items = value.items()
+    elif isinstance(value, list | tuple):
+        items = enumerate(value)
+    yield from ((f"[{reprlib.repr(key)}]", inner) for key, inner in items)

@@ -1,0 +1,196 @@
+"""`RowCodec`: encodes the rows of one attribute, and refuses a value that it could not read back."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Set as AbstractSet
+from copy import copy, deepcopy
+from functools import cached_property, partial
+from typing import Any, Final
+
+from ...errors import LocalFailure
+from ...raft.schema.decoding import decoder_of, reader_of
+from ...raft.schema.exact import exact_test
+from ...raft.schema.fitting import Unfit
+from ...raft.schema.models import encode
+from ...raft.schema.schema_reader import schema_of
+from ...raft.schema.translation import FromStored, ToStored
+from ...raft.schema.type_info import HOOKS, ModelType, SetField, classes_in, fields_of, set_field
+from ..schema.reading import LEFT_OUT, Reading
+from .hints import in_order
+from .layout import Layout
+from .stored_fields import is_changed
+from .unknown_attributes import UnknownAttributes
+from .unset_fields import completed
+from .written import before_rules_7
+from .written.check import Check, Checks, Unstorable, encode_written, failure_of
+from .written.comparison import Comparison, Difference
+
+_AS_WRITTEN: Final = Checks.AS_WRITTEN
+"""Reading a member from its enum would take a tenth of the time for a small row."""
+
+_EXACT_BYTES: Final = 256
+"""A larger row is copied, because the result of msgspec keeps up to half of its size as unused memory."""
+
+
+class RowCodec:
+    """The encoding of values of one type. It is the one that a snapshot of a plain class has for them.
+
+    Whether a value is refused never depends on the bytes that it was decoded from: these differ between replicas, for example in
+    the order of sets, and so would the outcome of the command.
+
+    decode: raises anything if `__post_init__` of the user does.
+    reading: prepares a row for the decoder, as a part of `decode`; None: no row needs that.
+    from_stored: gives the renamed fields in a row their present names.
+    mutable: the classes of values that can be changed in place.
+    may_change: whether a value, or anything inside it, can be.
+    changing: the classes at any depth of which that is true.
+    is_flat: nothing inside a value can be changed in place.
+    may_be_deep: whether the type allows any depth.
+    has_hooks: whether decoding runs a `__post_init__`.
+    """
+
+    def __init__(self, hint: Any) -> None:
+        comparison = Comparison(hint)
+        self._layout: Final = comparison.layout
+        schema = schema_of(hint, allows_custom=True)
+        self._to_stored = to_stored = ToStored(schema)
+        from_stored = FromStored(schema)
+        decode = reader_of(hint)
+        self.from_stored: Final = from_stored
+        finish = (lambda row, _: to_stored(row)) if to_stored.is_needed else None
+        self._check: Final = Check(decoder_of(hint), comparison.difference, finish, is_exact=exact_test(hint))
+        read: Callable[[bytes], Any] = (
+            (lambda row: decode(from_stored(row))) if from_stored.is_needed else decode
+        )
+        self.mutable: Final = frozenset(each.kind for each in self._layout.values() if each.is_mutable)
+        self.may_change: Final = any(each.may_change for each in self._layout.values())
+        self.changing: Final = frozenset(
+            (dict, list, *(each.kind for each in self._layout.within() if each.may_change))
+        )
+        self._mutable_within: Final = {each.kind for each in self._layout.within() if each.is_mutable}
+        inner = [branch.layout for each in self._layout.values() for branch in each.branches]
+        self.is_flat: Final = not any(each.may_change for layout in inner for each in layout.values())
+        self._has_sets: Final = any(each.kind in (set, frozenset) for each in self._layout.within())
+        self.may_be_deep: Final = self._layout.is_recursive
+        self.has_hooks: Final = any(hasattr(each, name) for each in classes_in(hint) for name in HOOKS)
+        self.unknown_attributes: Final = UnknownAttributes(self._layout)
+        shared = {id(each) for default in _defaults(self._layout) for each in self._walk(default)}
+        self.decode: Callable[[bytes], Any] = partial(self._unshared, read, shared) if shared else read
+        self.reading: Reading | None = None
+
+    def with_reading(self, reading: Reading) -> RowCodec:
+        """The codec for one replica, whose rows need this step."""
+        codec = copy(self)
+        decode = self.decode
+        codec.reading, codec.decode = reading, lambda row: decode(reading(row))
+        return codec
+
+    def prepared(self, row: bytes) -> bytes:
+        """A row for a reader that has only the class of the values."""
+        return row if self.reading is None else self.reading(row)
+
+    def _unshared(self, read: Callable[[bytes], Any], shared: set[int], row: bytes) -> Any:
+        """All rows that are older than a field would get one mutable object for it, which is that of the class."""
+        value = read(row)
+        return value if shared.isdisjoint(map(id, self._walk(value))) else deepcopy(completed(value))
+
+    @cached_property
+    def _former_check(self) -> Check:
+        return before_rules_7.row_check(self._layout, self._check)
+
+    def encode(self, value: Any, checks: Checks = Checks.AS_WRITTEN) -> bytes:
+        """The row for a value. Raises Unstorable."""
+        try:
+            if checks is not _AS_WRITTEN:
+                try:
+                    return self._former_check.stored(value)
+                except Unstorable:
+                    if checks is Checks.FORMER:
+                        raise
+            row = self._check.stored(value)
+            if len(row) > _EXACT_BYTES:
+                row = bytes(memoryview(row))
+            return row if self.reading is None else self.reading.written(row)
+        except Unfit as unfit:
+            raise Unstorable(Difference(unfit.path, LEFT_OUT)) from None
+        except RecursionError as error:  # The depth is allowed, so other replicas may have enough room.
+            raise LocalFailure("the stack is too small for a row: raise sys.setrecursionlimit") from error
+
+    def is_same(self, value: Any, row: bytes) -> bool:
+        """Whether a row decodes to this value. Such a row can stay, also if the value would be refused as a new one."""
+
+        def compare() -> None:
+            # The comparison relies on it, for example for `True` in an `int`.
+            self._check.decode(encode_written(value))
+            if difference := self._check.difference(value, self.decode(row)):
+                raise Unstorable(difference)
+
+        return failure_of(compare) is None
+
+    def changes(self, row: bytes) -> bool:
+        """Whether decoding gives a field of a row another value. A row that it rejects has none."""
+        found: list[object] = []
+        failure_of(lambda: found.append(self.decode(row)))
+        return bool(found) and is_changed(self.from_stored(row), found[0], self._layout)
+
+    def changed_path(self, value: Any, row: bytes) -> str | None:
+        """Where a value was changed since it was decoded from this row, such as `.tags`; None: it was not."""
+        paths: list[str] = []
+
+        def compare() -> None:
+            stored = self.decode(row)
+            content = self.content_of(stored)
+            # A default or a `__post_init__` may give another value each time.
+            if content == self.content_of(value) or content != self.content_of(self.decode(row)):
+                return
+            paths.append("")  # The comparison may fail, because nothing has checked the types in the value.
+            if difference := self._check.difference(value, stored):
+                paths.append(difference.path)
+
+        if self.content_of(value) != row:
+            failure_of(compare)
+        return paths[-1] if paths else None
+
+    def mutable_objects(self, value: Any) -> Iterator[object]:
+        """The value and those inside it, if they can be changed in place. It must have passed `encode`."""
+        if self.is_flat:
+            return iter((value,) if type(value) in self.mutable else ())
+        return self._walk(value)
+
+    def _walk(self, value: Any) -> Iterator[object]:
+        stack = [value]
+        while stack:
+            each = stack.pop()
+            if (kind := type(each)) in (str, int, float):
+                continue
+            if kind in self._mutable_within or isinstance(each, list | dict | set):
+                yield each
+            if names := fields_of(kind):
+                stack += [getattr(each, name, None) for name in names]
+            elif isinstance(each, Mapping):
+                stack += *each, *each.values()
+            elif isinstance(each, Sequence | AbstractSet) and not isinstance(each, str | bytes | bytearray):
+                stack += each
+
+    def content_of(self, value: Any, assign: SetField = set_field) -> bytes | None:
+        """Bytes that differ after a change of the value, but not for another order of a set. None: it has no encoding."""
+        found: list[bytes] = []  # A command may hold any value until it returns.
+        failure_of(
+            lambda: found.append(encode_written(in_order(value, assign=assign) if self._has_sets else value))
+        )
+        return found[0] if found else None
+
+    def with_sorted_sets(self, row: bytes) -> bytes:
+        """An equal row that does not depend on the hash seed."""
+        return self._to_stored(encode(in_order(self.decode(row))))
+
+
+def _defaults(layout: Layout) -> list[object]:
+    """The defaults in the records of a type that can be changed in place, or may contain something that can.
+
+    Those of a model are left out, because pydantic copies them.
+    """
+    changing = {each.kind for each in layout.within() if each.may_change}
+    records = (each.info for each in layout.within() if each.info and not isinstance(each.info, ModelType))
+    return [field.default for info in records for field in info.fields if type(field.default) in changing]

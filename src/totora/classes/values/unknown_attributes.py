@@ -1,0 +1,188 @@
+"""`UnknownAttributes`: finds the data of records that is in no field, so that their encoding leaves it out."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Collection, Hashable, Iterable, Iterator
+from enum import Enum
+from inspect import getattr_static
+from types import FunctionType
+from typing import Any, Final, NamedTuple, cast
+
+from ...raft.schema.models import is_model
+from ...raft.schema.type_info import fields_of
+from .layout import Layout
+
+KNOWN_NAMES_MAX: Final = 1_024
+"""A program may make up names without end. Later ones are only examined more slowly."""
+
+_CONTENT_DEPTH_MAX: Final = 6
+"""Deeper parts of an attribute are not compared. It may be a graph with very many paths."""
+
+_COLLECTIONS: Final = (list, dict, set, deque)
+_SCALARS: Final = (str, bytes, int, type(None))
+_MODULES_OF_SCALARS: Final = ("datetime", "decimal", "uuid")
+"""By name, because state machines must import no clock and no randomness."""
+
+
+class Shared(NamedTuple):
+    """A collection that a class of records has without an annotation, as in `tags = []`.
+
+    It was empty at first, so it is no constant.
+    """
+
+    kind: type
+    name: str
+    collection: Collection[Any]
+
+
+class UnknownAttributes:
+    """The search for the records of one type.
+
+    is_possible: False if no record can have such data, as with slots.
+    """
+
+    def __init__(self, layout: Layout) -> None:
+        kinds = [each.kind for each in layout.within() if each.record is not None and each.kind is not dict]
+        self._known: Final = {kind: set(fields_of(kind)) for kind in kinds if _takes_any_attribute(kind)}
+        """By class: the names of the fields, and those that are exempt."""
+        members = [member for kind in kinds for member in _members_without_annotation(kind)]
+        self._shared: Final = [
+            Shared(kind, name, value)
+            for kind, name, value in members
+            if type(value) in _COLLECTIONS and not value
+        ]
+        # A name in capitals is a constant, which a program may complete after the class, or patch in a test.
+        self._in_classes: Final = {
+            (kind, name): (value, _content_of(value, set()))
+            for kind, name, value in members
+            if not name.isupper() and (type(value) in _COLLECTIONS or fields_of(type(value)))
+        }
+        """The collections and records in the classes, with their last known content."""
+        self.is_possible: Final = bool(self._known or self._shared)
+        is_single_record = len(layout) == 1 and len(kinds) == 1 and kinds[0] in layout
+        self._only_known: Final = self._known.get(kinds[0]) if is_single_record and not self._shared else None
+
+    def are_absent_from(self, values: Iterable[Any]) -> bool:
+        """A quick test for the usual table, which has one class and no records inside. False: `search` must decide."""
+        known = self._only_known
+        if known is None:
+            return False
+        for value in values:  # noqa: SIM110 - `all` with `map` would stop all threads until the last row.
+            if not known.issuperset(vars(value)):
+                return False
+        return True
+
+    def search(self, records: Iterable[Any]) -> Iterator[tuple[type, str]]:
+        """The class and the name of each such attribute of these records. Other values are ignored."""
+        for record in records:
+            known = self._known.get(kind := type(record))
+            if known is None or known.issuperset(vars(record)):
+                continue
+            for name in [each for each in vars(record) if each not in known]:
+                if _is_exempt(kind, name):
+                    self.exempt(kind, name)
+                else:
+                    yield kind, name
+
+    def filled_in_classes(self) -> list[Shared]:
+        """The collections in the classes that have got items."""
+        return [each for each in self._shared if each.collection]
+
+    def changed_in_classes(self) -> list[tuple[type, str]]:
+        """The attributes of the classes whose content has changed since the last call. This reads all of it."""
+        changed: list[tuple[type, str]] = []
+        for key, (value, former) in self._in_classes.items():
+            content = _content_of(value, set())
+            if content != former:
+                self._in_classes[key] = value, content
+                changed.append(key)
+        return changed
+
+    def exempt(self, kind: type, name: str) -> None:
+        """Do not find this attribute again."""
+        known = self._known[kind]
+        if len(known) < KNOWN_NAMES_MAX:
+            known.add(name)
+
+
+def contents_outside_of_fields(values: Iterable[Any]) -> dict[tuple[type, str], list[Hashable]]:
+    """By class and name: the content of each public attribute of these records that is no field.
+
+    One that refers to a stored part, as an index of the lines of an order does, is left out. It changes with that part.
+    """
+    records = [each for each in values if _takes_any_attribute(type(each)) and fields_of(type(each))]
+    fields = [getattr(record, name, None) for record in records for name in fields_of(type(record))]
+    stored = {id(each) for each in (*records, *fields)}
+    contents: dict[tuple[type, str], list[Hashable]] = {}
+    for record in records:
+        kind: type = type(record)
+        for name in vars(record).keys() - fields_of(kind):
+            if _is_exempt(kind, name):
+                continue
+            content = _content_of(vars(record)[name], set())
+            if content == _content_of(vars(record)[name], stored):
+                contents.setdefault((kind, name), []).append(content)
+    return contents
+
+
+def _content_of(value: Any, skipped: set[int], depth: int = 0) -> Hashable:
+    """The scalars in a value, in a form that can be compared. Other objects count only with their type.
+
+    skipped: the IDs of collections and records to leave out. It has those that contain this value, which ends a cycle.
+    """
+    kind: type = type(value)  # `isinstance` would evaluate a lazy object.
+    if issubclass(kind, Enum):
+        return kind, value.name
+    if issubclass(kind, _SCALARS):
+        return cast(Hashable, value)
+    if issubclass(kind, float) or kind.__module__ in _MODULES_OF_SCALARS:
+        return repr(value)  # Unlike NaN, it is equal to itself.
+    if id(value) in skipped or depth >= _CONTENT_DEPTH_MAX:
+        return kind, None
+    parts: Iterable[Any]
+    if issubclass(kind, dict):
+        parts = list(value.items())
+    elif issubclass(kind, (*_COLLECTIONS, tuple, frozenset)):
+        parts = value
+    else:
+        parts = [getattr(value, name, None) for name in fields_of(kind)]
+    skipped.add(id(value))
+    contents = [_content_of(part, skipped, depth + 1) for part in parts]
+    skipped.remove(id(value))
+    return kind, frozenset(contents) if issubclass(kind, (dict, set, frozenset)) else tuple(contents)
+
+
+def _takes_any_attribute(kind: type) -> bool:
+    """A model of pydantic has a dictionary too, but refuses other names itself."""
+    return kind.__dictoffset__ != 0 and not is_model(kind)
+
+
+def _is_exempt(kind: type, name: object) -> bool:
+    """Whether it is private, or belongs to a descriptor such as a cached property."""
+    if not isinstance(name, str) or name.startswith("_"):
+        return True
+    member = getattr_static(kind, name, None)
+    return hasattr(type(member), "__get__") and type(member) is not FunctionType
+
+
+def is_annotated(kind: type, name: str) -> bool:
+    """Whether the class or one of its bases has an annotation for this name."""
+    return any(name in getattr(base, "__annotations__", ()) for base in kind.__mro__)
+
+
+def _members_without_annotation(kind: type) -> Iterator[tuple[type, str, Any]]:
+    """The class, the name and the value of each public attribute of a class that is neither a field nor a `ClassVar`."""
+    if is_model(kind):  # pydantic refuses attributes without an annotation.
+        return
+    fields = fields_of(kind)
+    for base in kind.__mro__:
+        # Reading `__annotations__` may add it to the class.
+        for name, member in vars(base).copy().items():
+            if not name.startswith("_") and name not in fields and not _is_class_variable(base, name):
+                yield kind, name, member
+
+
+def _is_class_variable(kind: type, name: str) -> bool:
+    """A subclass without its decorator has annotations that are no fields, so any annotation would not do."""
+    return "ClassVar" in str(getattr(kind, "__annotations__", {}).get(name))

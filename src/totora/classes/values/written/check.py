@@ -1,0 +1,214 @@
+"""`Check`: encodes a value, decodes it again, and refuses it unless both are the same."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Set as AbstractSet
+from contextvars import ContextVar
+from enum import Enum, auto
+from functools import lru_cache
+from itertools import islice
+from typing import Any, Final, NamedTuple
+
+import msgspec
+
+from ....class_names import encoded_as
+from ....errors import LocalFailure
+from ....raft.schema.decoding import decoder_of
+from ....raft.schema.depth import DEPTH_MAX, is_too_deep
+from ....raft.schema.exact import Test, never
+from ....raft.schema.field_types import as_text
+from ....raft.schema.models import encoder_with, is_model, model_data
+from ....raft.schema.type_info import fields_of
+from ..hints import inner_values
+from .comparison import Difference
+
+PATH_STEPS_MAX: Final = 4
+"""An error names this many fields and items on the way to a value that cannot be encoded or decoded."""
+
+CONVERTED_ITEMS_MAX: Final = 1 << 20
+"""The limit for a collection that msgspec does not know, such as a `range`, which can be larger than the memory."""
+
+_LEVEL_FRAMES: Final = 4
+_OTHER_FRAMES: Final = 50
+"""The check needs at most so much of the stack for each level of a value, and so much besides."""
+
+_TOO_DEEP: Final = (
+    f"it has more than {DEPTH_MAX} levels, or contains itself: refer to other records by their keys"
+)
+
+_decoder_of: Final[Callable[[Any], Callable[[bytes], Any]]] = lru_cache(maxsize=1_024)(decoder_of)
+
+
+class Checks(Enum):
+    """Which check decides about a value."""
+
+    AS_WRITTEN = auto()
+    FORMER = auto()
+    """That of `before_rules_7`."""
+    EITHER = auto()
+    """For the rows with which an object begins. They are needed under all rules, so either check may accept them."""
+
+
+@encoded_as(
+    "totora.machines.values.written.check:Unstorable",
+    "totora.machines.tables.codec:Unstorable",
+    "totora.machines.written.check:Unstorable",
+)
+class Unstorable(Exception):
+    """A value would not be read back as it is."""
+
+    def __init__(self, difference: Difference) -> None:
+        self.difference: Final = difference
+
+
+IS_CONVERTING: Final = ContextVar("is_converting", default=False)
+"""Whether a collection is being read for its encoding. It may be a view of a table, which then refuses."""
+
+
+def _plain(value: Any) -> Any:
+    """What msgspec encodes in place of a class that it does not know. `Comparison` decides whether the annotation allows it."""
+    is_collection = isinstance(value, Mapping | Sequence | AbstractSet) and not isinstance(value, str | bytes)
+    if not is_collection or is_model(type(value)):
+        return model_data(value)
+    token = IS_CONVERTING.set(True)
+    try:
+        if len(value) > CONVERTED_ITEMS_MAX:
+            raise ValueError(f"a {type(value).__name__} has at most {CONVERTED_ITEMS_MAX:,} items")
+        return dict(value) if isinstance(value, Mapping) else list(islice(value, CONVERTED_ITEMS_MAX))
+    finally:
+        IS_CONVERTING.reset(token)
+
+
+encode_written: Final = encoder_with(_plain)
+
+
+class Check(NamedTuple):
+    """The check for one type. Whether a value is refused depends only on that value, so all replicas decide alike.
+
+    difference: compares the written value with the decoded one.
+    finish: makes the stored bytes from the encoded and the decoded value. None: they are the encoded value.
+    is_exact: recognizes values that can stand for their decoded copies.
+    """
+
+    decode: Callable[[bytes], Any]
+    difference: Callable[[Any, Any], Difference | None]
+    finish: Callable[[bytes, Any], bytes] | None = None
+    encode: Callable[[Any], bytes] = encode_written
+    depth_max: int = DEPTH_MAX
+    is_exact: Test = never
+
+    def stored(self, value: Any) -> bytes:
+        """The bytes to store. Raises Unstorable, and RecursionError if the caller has left too little of the stack."""
+        encoded = None
+        finish = self.finish
+        try:
+            encoded = self.encode(value)
+            if self.is_exact(value):  # The usual case, which needs no decoding.
+                return encoded if finish is None else finish(encoded, value)
+            # Each level needs a byte, so a short value needs no search.
+            if len(encoded) > self.depth_max and is_too_deep(encoded, self.depth_max):
+                found = self._without_encoding(value)
+            else:
+                read = self.decode(encoded)
+                differs = self.difference(value, read)
+                if differs is None:
+                    return encoded if finish is None else finish(encoded, read)
+                found = differs
+        except BaseException as error:  # The code of a record may raise anything, even SystemExit.
+            if is_no_refusal(error) or (isinstance(error, RecursionError) and self._lacks_stack(encoded)):
+                raise
+            found = self._without_encoding(value) if encoded is None else self._without_decoding(value, error)
+            raise Unstorable(found) from error
+        raise Unstorable(found)
+
+    def _lacks_stack(self, encoded: bytes | None) -> bool:
+        """Whether the levels of a value can explain a RecursionError. Otherwise its own code has caused it, on all replicas."""
+        frames = _free_frames(_LEVEL_FRAMES * self.depth_max + _OTHER_FRAMES) - _OTHER_FRAMES
+        if encoded is None:
+            return frames < self.depth_max
+        return frames < 0 or is_too_deep(encoded, frames // _LEVEL_FRAMES)
+
+    def _without_encoding(self, value: Any) -> Difference:
+        """The place in a value that cannot be encoded or is too deep, and the reason."""
+        path = ""
+        why = self._problem(value, 0) or _TOO_DEEP
+        for level in range(1, PATH_STEPS_MAX + 1):
+            for step, inner in _steps(value):
+                if problem := self._problem(inner, level):
+                    path += step
+                    why = problem
+                    value = inner
+                    break
+            else:
+                break
+        return Difference(path, why)
+
+    def _without_decoding(self, value: Any, error: BaseException) -> Difference:
+        """The place in a value whose decoding has raised this error, and the reason."""
+        if isinstance(error, msgspec.ValidationError):  # Its text names the place.
+            return Difference("", _described(error))
+        path = self._rejecting(value, type(error), 0)
+        return Difference(path or "", _described(error))
+
+    def _problem(self, value: Any, level: int) -> str | None:
+        error = failure_of(lambda: _require_depth(self.encode(as_text(value)), self.depth_max - level))
+        if error is None:
+            return None
+        return _TOO_DEEP if isinstance(error, RecursionError) else _described(error)
+
+    def _rejecting(self, value: Any, kind: type, level: int) -> str | None:
+        """The path of the innermost record whose decoding raises this kind of error; None: there is none."""
+        if level < PATH_STEPS_MAX:
+            for step, inner in _steps(value):
+                path = self._rejecting(inner, kind, level + 1)
+                if path is not None:
+                    return step + path
+        is_inner_record = level > 0 and bool(fields_of(type(value)))
+        if not is_inner_record:
+            return None
+        error = failure_of(lambda: _decoder_of(type(value))(self.encode(value)))
+        return "" if type(error) is kind else None
+
+
+def is_no_refusal(error: BaseException) -> bool:
+    """Whether an error says nothing about the value: it is one of the host, or it interrupts the command from outside."""
+    is_interrupt = not isinstance(error, Exception) and type(error).__module__.startswith("totora.")
+    return is_interrupt or isinstance(error, MemoryError | LocalFailure | KeyboardInterrupt)
+
+
+def failure_of(function: Callable[[], object]) -> BaseException | None:
+    """The error of a function that runs code of the user; None: it has returned."""
+    try:
+        function()
+    except BaseException as error:
+        if is_no_refusal(error):
+            raise
+        return error
+    return None
+
+
+def _described(error: BaseException) -> str:
+    texts = [type(error).__name__]
+    failure_of(lambda: texts.append(str(error).encode(errors="backslashreplace").decode()))
+    return ": ".join(texts)
+
+
+def _require_depth(encoded: bytes, depth_max: int) -> None:
+    if is_too_deep(encoded, depth_max):
+        raise RecursionError
+
+
+def _free_frames(count_max: int) -> int:
+    """The number of nested calls that are possible from here, up to this one."""
+    try:
+        return count_max and 1 + _free_frames(count_max - 1)
+    except RecursionError:
+        return 0
+
+
+def _steps(value: Any) -> list[tuple[str, Any]]:
+    """The `inner_values`, as far as they can be read."""
+    found: list[tuple[str, Any]] = []
+    failure_of(lambda: found.extend(islice(inner_values(value), CONVERTED_ITEMS_MAX)))
+    return found

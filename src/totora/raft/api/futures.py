@@ -1,0 +1,134 @@
+"""Futures for the outcomes of requests. Their errors are never reported as unhandled, because a caller may ignore a request."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from contextlib import suppress
+from copy import copy
+from functools import partial
+from typing import Any, TypeAlias, TypeVar
+
+from ...errors import ConfigurationError, RaftError
+from ..deferred import DEFERRED, require_finished, require_immediate
+from ..session.requests import Err, Ok, Result
+from ..wire.exceptions import RemoteTraceback
+from .pending import CallFuture
+
+R = TypeVar("R")
+
+Ask: TypeAlias = Callable[[Callable[[Any], None]], None]
+"""Sends a request, or raises a RaftError. Its argument gets the result or a RaftError."""
+
+
+def running_loop() -> asyncio.AbstractEventLoop:
+    """The event loop of the caller. Raises ConfigurationError in a thread without one."""
+    try:
+        return asyncio.get_running_loop()
+    except RuntimeError:
+        raise ConfigurationError(
+            "no event loop runs in this thread: call the method with `.wait(...)`, or `wait(...)` of the node or client"
+        ) from None
+
+
+def new_future() -> asyncio.Future[R]:
+    future: asyncio.Future[R] = running_loop().create_future()
+    return future
+
+
+def new_call_future() -> asyncio.Future[R]:
+    """A future that a user gets as the result of a call."""
+    return CallFuture(loop=running_loop())
+
+
+def failed(error: Exception) -> asyncio.Future[Any]:
+    """The future of a call that raises this error."""
+    future: asyncio.Future[Any] = new_call_future()
+    future.set_exception(error)
+    return future
+
+
+def own_copy(error: Exception) -> Exception:
+    """A copy of an error for one of several callers.
+
+    With a shared object, notes and tracebacks of one caller would appear in the reports of the others.
+    """
+    if not isinstance(error, RaftError):
+        return error  # It was raised for this caller alone.
+    duplicate = copy(error)
+    duplicate.__cause__ = error.__cause__
+    # In a test, an error of a command has the frames of that command.
+    is_remote = isinstance(error.__cause__, RemoteTraceback)
+    return duplicate.with_traceback(error.__traceback__) if is_remote else duplicate
+
+
+def settle(future: asyncio.Future[R], outcome: R | Exception) -> None:
+    """Set the outcome, unless the future is done or cancelled."""
+    if future.done():
+        return
+    if isinstance(outcome, Exception):
+        future.set_exception(own_copy(outcome))
+    else:
+        future.set_result(outcome)
+
+
+class _Handover:
+    """Calls a function once: when it is called, or else when it is dropped."""
+
+    _deliver: Callable[[], None] | None = None
+
+    def __init__(self, deliver: Callable[[], None]) -> None:
+        self._deliver = deliver
+
+    def __call__(self) -> None:
+        deliver = self._deliver
+        self._deliver = None
+        if deliver is not None:
+            deliver()
+
+    def __del__(self) -> None:
+        with suppress(RuntimeError):  # A closed event loop refuses the callbacks of the future.
+            self()
+
+
+def hand_over(loop: asyncio.AbstractEventLoop, deliver: Callable[[], None]) -> None:
+    """From another thread, call a function that settles a future of this event loop.
+
+    It is also called if the loop is closed, now or before its turn, as that of an asynchronous view under WSGI is. So asyncio
+    logs an error that nobody has retrieved, unless the future was cancelled.
+    """
+    with suppress(RuntimeError):  # The loop is closed, and has dropped the callback.
+        loop.call_soon_threadsafe(_Handover(deliver))
+
+
+def asked(ask: Ask, settle: Callable[[asyncio.Future[Any], Any], None] = settle) -> asyncio.Future[Any]:
+    """A future for the outcome of a request."""
+    future: asyncio.Future[Any] = new_call_future()
+    try:
+        ask(partial(settle, future))
+    except RaftError as error:
+        settle(future, error)
+    return future
+
+
+def submitted(ask: Ask, respond: Callable[[Result[Any]], object]) -> None:
+    """Pass the outcome of a request to `respond`, as `Ok` or `Err`. Raises ConfigurationError if a call would not run it."""
+    require_immediate("the callback", respond)
+
+    def deliver(outcome: object) -> None:
+        result = respond(Err(outcome) if isinstance(outcome, RaftError) else Ok(outcome))
+        if type(result) in DEFERRED:
+            _report_unfinished(result)
+
+    try:
+        ask(deliver)
+    except RaftError as error:
+        deliver(error)
+
+
+def _report_unfinished(result: object) -> None:
+    """Nobody waits for a callback, and an exception would stop the node. So the event loop reports the error."""
+    try:
+        require_finished("the callback", result)
+    except ConfigurationError as error:
+        asyncio.get_running_loop().call_exception_handler({"message": str(error), "exception": error})

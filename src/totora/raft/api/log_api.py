@@ -1,0 +1,335 @@
+"""Requests to the log that `Node` and `Client` share. They encode and decode the entries here."""
+
+from __future__ import annotations
+
+import asyncio
+from abc import abstractmethod
+from collections.abc import AsyncIterator, Callable, Sequence
+from functools import partial
+from itertools import count, repeat
+from threading import get_ident
+from typing import Any, Final, Generic, TypeAlias, TypeVar
+
+from ...config import Settings
+from ...errors import EntryTooLarge, InvalidRequest, RaftError
+from ...types import Entry, LogIndex, NodeId, Term
+from ..core.batch import HEADER_BYTES
+from ..schema.copies import with_copies
+from ..session.groups import LENGTH_BYTES, Appended, RequestGroup
+from ..session.requests import (
+    LINEARIZABLE,
+    AppendRequest,
+    ClientRequest,
+    IndexRange,
+    Leased,
+    Response,
+    Stale,
+    level_of,
+)
+from ..system.running_loop import current_loop
+from ..wire.entries import EntryCodec
+from .backend import Backend, Deliver
+from .futures import asked, failed, own_copy, submitted
+from .lifecycle import Lifecycle
+from .members import Members
+from .pending import CallFuture, must_be_awaited
+from .ranges import Readers
+from .steps import Steps
+from .watching import Pages, Watch
+
+T = TypeVar("T")
+
+Committed: TypeAlias = Callable[[Sequence[T], Appended, int, Deliver], None]
+"""Gets committed entries, their position, their deadline, and the function that takes their results."""
+
+WAKE_MAX: Final = 256
+"""Callers that wait for the same batch and continue in one iteration of the event loop."""
+
+
+def values_of(request: AppendRequest[T]) -> tuple[T, ...]:
+    """The entries to append, copied: the caller may change its list later. Raises InvalidRequest."""
+    try:
+        values = tuple(request.entries)
+    except TypeError as error:
+        raise InvalidRequest(
+            f"entries is a sequence of entries, not {type(request.entries).__name__}"
+        ) from error
+    if not values:
+        raise InvalidRequest("a request to append needs at least one entry")
+    return values
+
+
+class Callers(Generic[T]):
+    """The callers of one group of entries or commands, which were sent in one iteration of the event loop."""
+
+    __slots__ = (
+        "_committed",
+        "deadline_ns",
+        "entries",
+        "futures",
+        "group",
+        "loop",
+        "thread",
+    )
+
+    group: RequestGroup
+    deadline_ns: int
+
+    def __init__(self, loop: asyncio.AbstractEventLoop, committed: Committed[T]) -> None:
+        self._committed = committed
+        self.loop = loop
+        self.thread = get_ident()
+        self.entries: list[T] = []
+        self.futures: list[asyncio.Future[Any]] = []
+
+    def resolve(self, start: int, stop: int, outcome: Appended | RaftError) -> None:
+        """The entries from `start` up to `stop` have this outcome."""
+        deliver = partial(_wake, self.futures[start:stop])
+        if isinstance(outcome, RaftError):
+            deliver(outcome)
+        else:
+            self._committed(self.entries[start:stop], outcome, self.deadline_ns, deliver)
+
+
+def _wake(futures: list[asyncio.Future[Any]], outcomes: Sequence[object] | RaftError, start: int = 0) -> None:
+    """Give each caller from `start` on its result or error, unless it has given up.
+
+    If there are very many, the rest get theirs in the next iteration of the event loop, while the
+    requests that the first ones make next are already on their way.
+    """
+    if isinstance(outcomes, RaftError):
+        outcomes = [outcomes] * len(futures)
+    stop = start + WAKE_MAX
+    if stop < len(futures):
+        asyncio.get_running_loop().call_soon(_wake, futures, outcomes, stop)
+    for future, outcome in zip(futures[start:stop], outcomes[start:stop], strict=True):
+        try:
+            if type(outcome) is Entry or not isinstance(outcome, Exception):  # The first test is faster.
+                future.set_result(outcome)
+            else:
+                future.set_exception(own_copy(outcome))
+        except asyncio.InvalidStateError:
+            pass
+
+
+def _deliver_entries(values: Sequence[Any], appended: Appended, _deadline_ns: int, deliver: Deliver) -> None:
+    deliver(_entries_at(appended, values))
+
+
+def _entries_at(appended: Appended, values: Sequence[T]) -> list[Entry[T]]:
+    return list(map(Entry, count(appended.first_index), repeat(appended.term), values))
+
+
+class LogApi(Lifecycle, Generic[T]):
+    """Requests to a log with entries of type T.
+
+    Each request returns a future. It is sent in the order of the calls, also if you do not await the future. Errors are raised
+    when you await it, not by the call. Cancelling the future does not cancel the request.
+    """
+
+    def __init__(self, entries: EntryCodec[T], settings: Settings | None) -> None:
+        self._settings = settings or Settings()
+        self._group_bytes = min(
+            self._settings.entry_max_bytes + LENGTH_BYTES, self._settings.batch_limit_bytes - HEADER_BYTES
+        )
+        self._codec = entries
+        self._encode = self._codec.encode
+        self._waiters: Callers[T] | None = None
+        self._readers: Readers[T] | None = None
+        self._running: Backend | None = None
+        """Set by `start`."""
+        self.members = Members(self._backend)
+
+    def _backend(self) -> Backend:
+        """Raises NodeStopped if the node or client was not started, and ConfigurationError on another event loop."""
+        if current_loop() is not self._loop:
+            self._check_loop()
+        return self._running or self._find_backend()
+
+    @abstractmethod
+    def _find_backend(self) -> Backend:
+        """The backend while `start` is in progress. Raises NodeStopped."""
+
+    # -- requests
+
+    def append(
+        self,
+        entries: Sequence[T],
+        *,
+        prev_log_index: LogIndex | None = None,
+        prev_log_term: Term | None = None,
+        timeout_s: float | None = None,
+    ) -> asyncio.Future[Sequence[Entry[T]]]:
+        """Append `entries`, all or none. Returns them with their indexes once they are committed (section 5.3).
+
+        prev_log_index, prev_log_term: only if this is the last entry of a user in the log; (0, 0): there is none yet.
+        timeout_s: default: the setting `request_timeout_s`.
+        Raises InvalidRequest, EntryTooLarge, LogMismatch, Overloaded, Unavailable, OutcomeUnknown, NodeStopped.
+        """
+        return asked(
+            lambda respond: self._append(
+                AppendRequest(entries, prev_log_index, prev_log_term), timeout_s, respond
+            )
+        )
+
+    def propose(self, entry: T, *, timeout_s: float | None = None) -> asyncio.Future[Entry[T]]:
+        """Append one entry. Returns it with its index once it is committed. Raises the same errors as `append`.
+
+        A thread without an event loop can send an entry too. It needs `wait` to get the outcome.
+        """
+        try:
+            payload = self._encode(entry)
+            need_bytes = len(payload) + LENGTH_BYTES
+            waiters = self._waiters
+            if (
+                waiters is None
+                or waiters.thread != get_ident()
+                or need_bytes > waiters.group.room_bytes
+                or timeout_s is not None
+            ):
+                if current_loop() is None and self._portal is not None and self._portal.is_running:
+                    # An override in a subclass has run already.
+                    propose = partial(LogApi[Any].propose, self, timeout_s=timeout_s)
+                    return self._portal.send(with_copies(propose, (entry,), {}))
+                waiters = self._waiters = self._next_group(waiters, payload, timeout_s, _deliver_entries)
+        except RaftError as error:
+            return failed(error)
+        group = waiters.group
+        group.room_bytes -= need_bytes
+        group.taken.append(payload)
+        future: asyncio.Future[Entry[T]] = CallFuture(loop=waiters.loop)
+        waiters.entries.append(entry)
+        waiters.futures.append(future)
+        return future
+
+    def _next_group(
+        self, former: Callers[T] | None, payload: bytes, timeout_s: float | None, committed: Committed[T]
+    ) -> Callers[T]:
+        """Begin another group: for the first entry of an iteration, if the last group is full, or for an entry with its own
+        timeout.
+        """
+        need_bytes = len(payload) + LENGTH_BYTES
+        if need_bytes > self._group_bytes:
+            self._check_size((payload,))
+        backend = self._backend()
+        assert self._loop is not None, "a backend belongs to an event loop"
+        waiters = Callers(self._loop, committed)
+        limit_bytes = self._group_bytes if timeout_s is None else need_bytes
+        waiters.group = backend.open_group(need_bytes, limit_bytes, timeout_s, waiters.resolve)
+        waiters.deadline_ns = waiters.group.deadline_ns
+        if former is not None:
+            # The two refer to each other. Without this, only the garbage collector could free them.
+            del former.group
+        return waiters
+
+    def index_range(
+        self,
+        start_index: LogIndex,
+        end_index: LogIndex,
+        *,
+        read: Stale | Leased | None = None,
+        timeout_s: float | None = None,
+    ) -> asyncio.Future[Sequence[Entry[T]]]:
+        """The entries from `start_index` to `end_index`, both included. The read is linearizable.
+
+        read: `Stale(max_age_s)`: the result may be this old. `Leased()`: a leader with a lease answers without a round trip.
+        Raises OutOfRange, RangeTooLarge (over 8 MiB), Compacted, DecodeFailed, Unavailable, NodeStopped.
+        """
+        return asked(lambda respond: self._read(IndexRange(start_index, end_index), read, timeout_s, respond))
+
+    def entries(
+        self, start_index: LogIndex | None = None, *, timeout_s: float | None = None
+    ) -> AsyncIterator[Entry[T]]:
+        """Iterate over the entries from `start_index` to the last one that is committed when the iteration starts.
+
+        start_index: None: the first entry that the log still has. Entries are loaded in pages. Raises the same errors as
+            `index_range`. A step that raised or was cancelled can be repeated.
+        """
+        return Steps(Pages(self._backend, self._codec, start_index, timeout_s).read)
+
+    def watch(self, from_index: LogIndex | None = None) -> AsyncIterator[Entry[T]]:
+        """Iterate over the entries from `from_index` on, without end. Each entry comes once, in order, as soon as it is
+        committed.
+
+        from_index: to continue after an interruption, pass the index of the last entry that you have seen + 1. None: entries that
+            are committed after the first step; use `await read_index()` + 1 to begin at an earlier moment.
+
+        At most one page is read ahead. During elections and partitions, the iteration waits. A step that was cancelled, for
+        example by a timeout, loses nothing. There is nothing to close.
+
+        The iteration ends with Compacted (the log no longer has the next entry, because the reader is too slow or was away),
+        DecodeFailed, Overloaded (there are 4,096 watchers), ConfigurationError, StorageError or NodeStopped.
+        """
+        return Steps(Watch(self._backend(), self._codec, from_index).read)
+
+    @must_be_awaited()
+    async def read_index(self, *, timeout_s: float | None = None) -> LogIndex:
+        """A commit index that includes everything acknowledged before this call (ReadIndex, thesis 6.4)."""
+        return await self._backend().read_index(timeout_s)
+
+    # -- leadership
+
+    def transfer(
+        self, target: NodeId | None = None, *, timeout_s: float | None = None
+    ) -> asyncio.Future[NodeId]:
+        """Transfer leadership to `target`; None: to the voter with the most entries. Returns the ID of the new leader.
+
+        Requests wait meanwhile, for a few round trips (thesis 3.10). Raises TransferFailed, Unavailable, Overloaded, NodeStopped.
+        """
+        try:
+            return self._backend().transfer(target, timeout_s)
+        except RaftError as error:
+            return failed(error)
+
+    # -- the same with callbacks
+
+    def submit(
+        self,
+        request: ClientRequest[T],
+        respond: Callable[[Response[T]], None],
+        timeout_s: float | None = None,
+    ) -> None:
+        """Send a request. `respond` gets the response once, on the event loop, possibly before this returns."""
+        match request:
+            case AppendRequest():
+                submitted(partial(self._append, request, timeout_s), respond)
+            case IndexRange():
+                submitted(partial(self._read, request, None, timeout_s), respond)
+
+    def _append(self, request: AppendRequest[T], timeout_s: float | None, respond: Deliver) -> None:
+        backend = self._backend()
+        values = values_of(request)
+        payloads = self._codec.encode_all(values)
+        self._check_size(payloads)
+
+        def resolve(outcome: Appended | RaftError) -> None:
+            respond(outcome if isinstance(outcome, RaftError) else _entries_at(outcome, values))
+
+        backend.submit(payloads, request.condition, timeout_s, resolve)
+
+    def _read(
+        self, request: IndexRange, read: Stale | Leased | None, timeout_s: float | None, answer: Deliver
+    ) -> None:
+        level = LINEARIZABLE if read is None else level_of(read)
+        start, end = request.start_index, request.end_index
+        readers = self._readers
+        alone = timeout_s is not None or level.max_age_ns > 0
+        if alone or readers is None or not readers.group.room or readers.group.level != level:
+            readers = Readers(self._codec)
+            backend = self._backend()
+            group = readers.group = backend.open_reads(timeout_s, readers.resolve, level)
+            readers.bounds = group.bounds
+            former, self._readers = self._readers, readers
+            if former is not None:
+                del former.group
+        readers.group.add(start, end, alone=alone)
+        readers.answers.append(answer)
+
+    def _check_size(self, payloads: Sequence[bytes]) -> None:
+        settings = self._settings
+        sizes = list(map(len, payloads))
+        if (largest := max(sizes)) > settings.entry_max_bytes:
+            raise EntryTooLarge(largest, settings.entry_max_bytes)
+        total = HEADER_BYTES + LENGTH_BYTES * len(payloads) + sum(sizes)
+        if total > settings.batch_limit_bytes:
+            raise EntryTooLarge(total, settings.batch_limit_bytes, "a request")

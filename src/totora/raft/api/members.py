@@ -1,0 +1,270 @@
+"""`node.members` and `client.members`: list and change the members of the cluster."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping
+from typing import Any
+
+from ...config import SECONDS_MAX, check_member, refuse_octal_host
+from ...errors import AlreadyInEffect, ChangeFailed, ConfigurationError, InvalidRequest
+from ...types import NUMBER_MAX, Address, MemberRole, Membership, MemberStatus, NodeId
+from ..core.configuration import Change, Configuration, Wanted
+from .backend import Backend
+from .pending import must_be_awaited
+
+
+class Members:
+    """Lists and changes the members of the cluster.
+
+        await node.members.add(4, ("10.0.0.4", 7000))       # node 4 was started with join=True
+        await node.members.replace(2, 5, ("10.0.0.5", 7000))
+
+    Each change is an entry of the log (thesis, chapter 4) and returns the new list of members. There is one change at a time. A
+    new node first receives the log, and votes once it has caught up, which may take long. If the request times out, it raises
+    OutcomeUnknown, and the change continues. Raises ChangeFailed with the reason, InvalidRequest, Unavailable, Overloaded,
+    NodeStopped.
+
+    A change that is in effect already raises AlreadyInEffect, a subclass of ChangeFailed. With `if_needed=True` it succeeds.
+    """
+
+    def __init__(self, backend: Callable[[], Backend]) -> None:
+        self._backend = backend
+
+    @must_be_awaited()
+    async def list(self, *, timeout_s: float | None = None) -> Membership:
+        """The current members, and whether a change is in progress. The read is linearizable."""
+        return await self._backend().members(timeout_s)
+
+    @must_be_awaited()
+    async def add(
+        self,
+        id: NodeId,
+        address: Address,
+        *,
+        voter: bool | None = None,
+        if_needed: bool = False,
+        timeout_s: float | None = None,
+    ) -> Membership:
+        """Add a member, or change the address of one.
+
+        voter: False: add a learner, which receives the log but does not vote. This never demotes a voter. By default the node
+            becomes a voter, also if it is a learner at this address. Only a member that gets a new address keeps its role.
+            So use `move` if you may repeat the change of an address.
+        """
+        wanted = Wanted(id, *_pair(address), voter)
+        return await self.change([wanted], if_needed=if_needed, timeout_s=timeout_s)
+
+    @must_be_awaited()
+    async def promote(
+        self, id: NodeId, *, if_needed: bool = False, timeout_s: float | None = None
+    ) -> Membership:
+        """Turn a learner into a voter, once it has caught up."""
+        return await self.change([Wanted(id)], if_needed=if_needed, timeout_s=timeout_s)
+
+    @must_be_awaited()
+    async def demote(
+        self, id: NodeId, *, if_needed: bool = False, timeout_s: float | None = None
+    ) -> Membership:
+        """Turn a voter into a learner, which keeps its data and receives the log. A leader then transfers leadership."""
+        return await self.change([Wanted(id, voter=False)], if_needed=if_needed, timeout_s=timeout_s)
+
+    @must_be_awaited()
+    async def remove(
+        self, id: NodeId, *, if_needed: bool = False, timeout_s: float | None = None
+    ) -> Membership:
+        """Remove a member. A leader first transfers leadership."""
+        return await self.change(remove=[id], if_needed=if_needed, timeout_s=timeout_s)
+
+    @must_be_awaited()
+    async def replace(
+        self,
+        old: NodeId,
+        new: NodeId,
+        address: Address,
+        *,
+        if_needed: bool = False,
+        timeout_s: float | None = None,
+    ) -> Membership:
+        """Replace a member in one step, once the new one has caught up. The old one may have failed."""
+        wanted = Wanted(new, *_pair(address), voter=True)
+        return await self.change([wanted], [old], if_needed=if_needed, timeout_s=timeout_s)
+
+    @must_be_awaited()
+    async def move(
+        self, addresses: Mapping[NodeId, Address], *, if_needed: bool = False, timeout_s: float | None = None
+    ) -> Membership:
+        """Store the addresses of these members in one step, so they may have exchanged them. All keep their roles.
+
+        addresses: by ID. It may include members that have not moved.
+        """
+        requested = _at_addresses(addresses)
+        known = await self.list(timeout_s=timeout_s)
+        _refuse_new_octal_hosts(requested, known)
+        return await self._send(Change(_moves(requested, known), basis=known.version), if_needed, timeout_s)
+
+    @must_be_awaited()
+    async def lease(
+        self, seconds: float | None, *, if_needed: bool = False, timeout_s: float | None = None
+    ) -> Membership:
+        """Set the duration of the leader lease, so that `Leased` reads need no round trip; None: turn leases off.
+
+        After a failure of the leader, the next election starts that much later. The lease must be shorter than `election_min_s`,
+        and is useful from two heartbeats on. Clocks may run up to 10 % too fast or too slow.
+        """
+        lease_ns = _lease_ns(seconds)
+        known = await self.list(timeout_s=timeout_s)
+        return await self._send(Change(basis=known.version, lease_ns=lease_ns), if_needed, timeout_s)
+
+    @must_be_awaited()
+    async def change(
+        self,
+        add: Iterable[Wanted] = (),
+        remove: Iterable[NodeId] = (),
+        *,
+        version: int | None = None,
+        if_needed: bool = False,
+        timeout_s: float | None = None,
+    ) -> Membership:
+        """Make several changes in one step: members to add, move, promote or demote (`Wanted`), and members to remove.
+
+        A change that demotes a voter cannot add one.
+
+        version: raise ChangeFailed if the members have changed since they had this `Membership.version`.
+        """
+        added, removed = tuple(add), tuple(map(_checked, remove))
+        if version is not None and (type(version) is not int or not 0 <= version <= NUMBER_MAX):
+            raise InvalidRequest(f"version is a `Membership.version`, not {version!r}")
+        for wanted in added:
+            _check_wanted(wanted)
+        known = await self.list(timeout_s=timeout_s)
+        _refuse_new_octal_hosts(added, known)
+        added = tuple(_with_role(wanted, known) for wanted in added)
+        basis = known.version if version is None else version
+        return await self._send(Change(added, removed, basis), if_needed, timeout_s)
+
+    async def _send(self, change: Change, if_needed: bool, timeout_s: float | None) -> Membership:
+        try:
+            return await self._backend().change(change, timeout_s)
+        except AlreadyInEffect:
+            if not if_needed:
+                raise
+        return await self.list(timeout_s=timeout_s)
+
+
+def _at_addresses(addresses: Any) -> list[Wanted]:
+    """Raises InvalidRequest unless these are valid addresses by ID."""
+    if not hasattr(addresses, "items"):
+        raise InvalidRequest(f"move takes addresses by id, as in {{2: (host, port)}}, not {addresses!r}")
+    requested = [Wanted(id, *_pair(address)) for id, address in addresses.items()]
+    for wanted in requested:
+        _check_wanted(wanted)
+    return requested
+
+
+def _moves(requested: list[Wanted], known: Membership) -> tuple[Wanted, ...]:
+    """The members that get another address, with their present roles. Raises ChangeFailed for a node that is no member."""
+    members = {member.id: member for member in known.members}
+    moved: list[Wanted] = []
+    unmoved: list[Wanted] = []
+    for wanted in requested:
+        member = members.get(wanted.id)
+        if member is None:
+            raise ChangeFailed(f"node {wanted.id} is not a member")
+        has_address = (member.host, member.port) == (wanted.host, wanted.port)
+        with_role = Wanted(wanted.id, wanted.host, wanted.port, voter=member.role != "learner")
+        (unmoved if has_address else moved).append(with_role)
+    # If none has moved, the cluster must still confirm that their addresses are committed.
+    return tuple(moved or unmoved)
+
+
+def _with_role(wanted: Wanted, known: Membership) -> Wanted:
+    """Decide whether a node votes, if the caller has not said so. A new address never changes a role."""
+    if wanted.voter is not None:
+        return wanted
+    learners = {each.id: (each.host, each.port) for each in known.members if each.role == "learner"}
+    address = wanted.host, wanted.port
+    moves_learner = wanted.id in learners and address not in ((None, None), learners[wanted.id])
+    return Wanted(wanted.id, *address, voter=not moves_learner)
+
+
+def _pair(address: Any) -> Address:
+    try:
+        host, port = address
+    except (TypeError, ValueError):
+        raise InvalidRequest(f"an address is (host, port), not {address!r}") from None
+    return host, port
+
+
+def _check_wanted(wanted: Any) -> None:
+    """Raise InvalidRequest for what the leader would reject, or what cannot be sent to it."""
+    if not isinstance(wanted, Wanted):
+        raise InvalidRequest(f"add takes Wanted objects, not {wanted!r}")
+    _checked(wanted.id)
+    if (wanted.host, wanted.port) != (None, None):
+        try:
+            check_member(wanted.id, wanted.host, wanted.port)
+        except ConfigurationError as error:
+            raise InvalidRequest(str(error)) from error
+
+
+def _refuse_new_octal_hosts(requested: Iterable[Wanted], known: Membership) -> None:
+    """Raises InvalidRequest. A member may keep the host that an earlier release has stored."""
+    stored = {member.id: member.host for member in known.members}
+    for wanted in requested:
+        if wanted.host is not None and wanted.host != stored.get(wanted.id):
+            try:
+                refuse_octal_host(wanted.host)
+            except ConfigurationError as error:
+                raise InvalidRequest(str(error)) from error
+
+
+def _lease_ns(seconds: float | None) -> int:
+    if seconds is None:
+        return 0
+    given: object = seconds
+    is_time = isinstance(given, int | float) and not isinstance(given, bool)
+    if not is_time or not 0 < seconds <= SECONDS_MAX:
+        raise InvalidRequest(f"a lease is a positive number of seconds, or None, not {given!r}")
+    return max(1, round(seconds * 1e9))
+
+
+def _checked(id: Any) -> NodeId:
+    if not isinstance(id, int) or isinstance(id, bool) or id < 1:
+        raise InvalidRequest(f"a node's id is a positive whole number, not {id!r}")
+    return id
+
+
+def role_of(configuration: Configuration, id: NodeId) -> MemberRole | None:
+    """The role of a node in a configuration; None: it is not a member."""
+    if id in configuration.leaving:
+        return "leaving"
+    if id in configuration.joining:
+        return "joining"
+    if configuration.is_voter(id):
+        return "voter"
+    return None if configuration.member(id) is None else "learner"
+
+
+def lease_s_of(configuration: Configuration) -> float | None:
+    """The duration of the leader lease; None: it is off."""
+    return configuration.lease_ns / 1e9 if configuration.lease_ns else None
+
+
+def membership_of(configuration: Configuration) -> Membership:
+    """The members in a configuration of the log, for users."""
+    members = [
+        MemberStatus(
+            id=member.id,
+            host=member.host,
+            port=member.port,
+            role=role_of(configuration, member.id) or "learner",
+            store_id=None if member.store_id is None else member.store_id.hex(),
+        )
+        for member in sorted(configuration.members, key=lambda member: member.id)
+    ]
+    return Membership(
+        version=configuration.version,
+        members=tuple(members),
+        is_changing=configuration.is_changing,
+        lease_s=lease_s_of(configuration),
+    )

@@ -1,0 +1,228 @@
+"""What a call returns until it is awaited. It reveals a forgotten `await` or `.wait`, which Python would accept."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import sys
+import warnings
+from collections.abc import Callable, Coroutine, Generator
+from contextlib import contextmanager
+from enum import Enum
+from numbers import Number
+from types import CoroutineType, FrameType, FunctionType, MethodType
+from typing import Any, Final, TypeVar, cast
+
+from ...errors import ConfigurationError
+from ..machine.bytecode import is_comparison
+from ..machine.discarded_calls import discards_call
+from ..machine.lines import Line, users_line
+from ..system.log_messages import log_event, message_of
+from ..system.running_loop import current_loop
+
+F = TypeVar("F", bound=Callable[..., Any])
+R = TypeVar("R")
+
+_PLAIN_VALUES: Final = (str, bytes, Number, Enum, list, tuple, dict, set, frozenset)
+
+
+class _UnusedCalls:
+    """The coroutines from a block of `Service.testing` that nothing has used yet, with their names and lines, by `id`."""
+
+    def __init__(self, warn: Callable[[str, Line], None]) -> None:
+        self._warn: Final = warn
+        self.calls: Final[dict[int, tuple[str, Line]]] = {}
+
+    def report(self, key: int) -> None:
+        if (call := self.calls.pop(key, None)) is not None:
+            name, line = call
+            self._warn(message_of("call_dropped", {"call": name}), line)
+
+
+_TESTS: Final[list[_UnusedCalls]] = []
+
+
+@contextmanager
+def warning_of_dropped_calls(warn: Callable[[str, Line], None]) -> Generator[None]:
+    """Call `warn` with a sentence and a line for each coroutine from the block that is never used."""
+    unused = _UnusedCalls(warn)
+    _TESTS.append(unused)
+    try:
+        yield
+    finally:
+        _TESTS.remove(unused)
+    for key in unused.calls.copy():  # A variable of the test keeps these beyond the block.
+        unused.report(key)
+
+
+def _refuse_condition(_: object) -> bool:
+    """Raises ConfigurationError."""
+    asker = str(sys._getframe(1).f_globals.get("__name__"))
+    if asker.startswith("asyncio."):  # From Python 3.12 on, the `repr` of a task tests its coroutine.
+        return True
+    raise ConfigurationError(
+        "the result of this call is pending, so it is neither true nor false: `await` the call, or use "
+        "`.wait(...)` in synchronous code; to test for a future, write `is not None`"
+    )
+
+
+def _warn_of_comparison(pending: object, other: object) -> Any:
+    """Warn of `==` or `!=` with a plain value. `in` and `list.remove` may meet any value, and get no warning.
+
+    It is no error, because a correct program may compare each item of a queue with a sentinel such as "STOP".
+    """
+    if isinstance(other, _PLAIN_VALUES):
+        asker = sys._getframe(1)
+        if is_comparison(asker.f_code, asker.f_lasti):
+            warnings.warn(
+                "the result of this call is pending, but is compared with a value: `await` the call, or "
+                "use `.wait(...)` in synchronous code",
+                RuntimeWarning,
+                stacklevel=2,
+            )
+    return True if pending is other else NotImplemented
+
+
+def warn_of_iterator_as_condition(_: object) -> bool:
+    """It is no error, because a correct program may test whether a variable has an iterator."""
+    warnings.warn(
+        "an iterator is always true, even if it has no items: iterate over it; to test for an "
+        "iterator, write `is not None`",
+        RuntimeWarning,
+        stacklevel=2,
+    )
+    return True
+
+
+class CallFuture(asyncio.Future[R]):
+    """The future of a request. asyncio logs its error if nobody awaits it."""
+
+    __slots__ = ()
+
+    __bool__ = _refuse_condition
+    __eq__ = _warn_of_comparison
+    __hash__ = object.__hash__
+
+
+class CallCoroutine:
+    """A proxy for the coroutine of a call, which logs an event if it is dropped without any use.
+
+    Python's own warning appears only once for each line, and never for a coroutine that has started at the call.
+    """
+
+    __slots__ = ("__weakref__", "_is_used", "_name", "_test", "coroutine")
+
+    # For frameworks that await a result only if `inspect.iscoroutine` accepts it.
+    __class__: Any = CoroutineType
+
+    __bool__ = _refuse_condition
+    __eq__ = _warn_of_comparison
+    __hash__ = object.__hash__
+
+    def __init__(self, coroutine: Coroutine[Any, Any, Any], name: str) -> None:
+        self.coroutine = coroutine
+        self._name = name
+        self._test: _UnusedCalls | None = None
+        for test in _TESTS[-1:]:  # Another thread may end its block.
+            test.calls[id(self)] = name, users_line() or Line(name, 0, "")
+            self._test = test
+        self._is_used = False
+
+    def _mark_used(self) -> None:
+        self._is_used = True
+        if self._test is not None:
+            self._test.calls.pop(id(self), None)
+
+    def __await__(self) -> Generator[Any, None, Any]:
+        self._mark_used()
+        return self.coroutine.__await__()
+
+    __iter__ = __await__
+
+    def send(self, value: None = None) -> Any:
+        self._mark_used()
+        return self.coroutine.send(value)
+
+    def throw(self, *error: Any) -> Any:
+        self._mark_used()
+        return self.coroutine.throw(*error)
+
+    def close(self) -> None:
+        self._mark_used()
+        self.coroutine.close()
+
+    def __getattr__(self, name: str) -> Any:
+        # A plain read would call this method again if an interrupt has ended the constructor.
+        return getattr(object.__getattribute__(self, "coroutine"), name)
+
+    def __repr__(self) -> str:
+        return f"<call of {self._name}, which needs `await` or `.wait(...)`>"
+
+    def __del__(self) -> None:
+        if not getattr(self, "_is_used", True):
+            log_event(logging.ERROR, "call_dropped", {"call": self._name})
+            if self._test is not None and self._test in _TESTS:
+                self._test.report(id(self))
+
+
+def checked_coroutine(
+    coroutine: Coroutine[Any, Any, R], name: str, instead: str = "`.wait(...)`"
+) -> Coroutine[Any, Any, R]:
+    """The result of a call for its caller. Raises ConfigurationError if synchronous code discards it.
+
+    Other synchronous code may pass it to an event loop, as in `asyncio.run(mails.put("a"))`.
+
+    instead: how synchronous code makes this call.
+    """
+    if current_loop() is None and _is_discarded(sys._getframe(1), name):
+        coroutine.close()
+        raise ConfigurationError(
+            f"no event loop runs in this thread, so {name} would do nothing: call it with {instead}"
+        )
+    return cast("Coroutine[Any, Any, R]", CallCoroutine(coroutine, name))
+
+
+class _CheckedMethod:
+    """A proxy for a coroutine function in a class, whose results reveal a forgotten `await`."""
+
+    # So that `inspect` and `unittest.mock` treat it as the coroutine function.
+    __class__: Any = FunctionType
+
+    def __init__(self, function: Callable[..., Any], instead: str) -> None:
+        self._function: Final = function
+        self._instead: Final = instead
+        self.__annotations__ = function.__annotations__
+        self.__doc__ = function.__doc__
+        self.__module__ = function.__module__
+        self.__wrapped__ = function
+
+    def __get__(self, owner: object, kind: type | None = None) -> Callable[..., Any]:
+        return self._function if owner is None else MethodType(self, owner)
+
+    def __call__(self, owner: object, /, *args: Any, **kwargs: Any) -> Coroutine[Any, Any, Any]:
+        function = self._function
+        name = f"{type(owner).__name__}.{function.__name__}"
+        return checked_coroutine(function(owner, *args, **kwargs), name, self._instead)
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._function, name)
+
+
+def must_be_awaited(instead: str = "`.wait(method, ...)` of the node or client") -> Callable[[F], F]:
+    """Mark a public coroutine method that is no `Wrapper`. instead: how synchronous code does the same."""
+
+    def mark(function: F) -> F:
+        return cast(F, _CheckedMethod(function, instead))
+
+    return mark
+
+
+def _is_discarded(frame: FrameType | None, name: str) -> bool:
+    """Whether the call that has reached this frame of totora is a statement of its own."""
+    while frame is not None and _is_call_of_wrapper(frame):
+        frame = frame.f_back
+    return frame is not None and discards_call(frame, name.rpartition(".")[2])
+
+
+def _is_call_of_wrapper(frame: FrameType) -> bool:
+    return frame.f_code.co_name == "__call__" and str(frame.f_globals.get("__name__")).startswith("totora.")

@@ -1,0 +1,139 @@
+"""Iterators over the log: the present entries, or new ones as they are committed.
+
+await_commit -> load_page -> entries, one for each step -> await_commit ...
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from typing import Final, Generic, TypeVar
+
+from ...errors import Compacted, DecodeFailed, InvalidRequest, Overloaded, Unavailable
+from ...types import Entry, LogIndex
+from ..core.batch import Batch, Kind
+from ..core.skipping import FAR, require_reached, unknown_position
+from ..session.requests import check_numbers
+from ..wire.entries import EntryCodec
+from .backend import Backend
+
+T = TypeVar("T")
+
+REQUEST_TIMEOUT_S: Final = 5.0
+"""The timeout of each request of a watch, which is then sent again. A watch itself has no deadline, but an abandoned one leaves
+no request behind for longer than this."""
+
+PAUSE_S: Final = 0.1
+"""The pause after a request that could not be sent."""
+
+
+class LogCursor(Generic[T]):
+    """A position in the log. Its pages have up to 8 MiB, which is too much to decode at once.
+
+    on_batch: gets each batch of any kind, before the entries in it.
+    """
+
+    def __init__(self, codec: EntryCodec[T], next_index: LogIndex) -> None:
+        self._codec, self._next_index = codec, next_index
+        self.on_batch: Callable[[Batch], None] | None = None
+
+    def _entries(self, batches: Sequence[Batch], start: LogIndex, end: LogIndex) -> Iterator[Entry[T]]:
+        """The entries of users in these batches, decoded one by one. Raises DecodeFailed."""
+        for batch in batches:
+            if self.on_batch is not None:
+                self.on_batch(batch)
+            if batch.kind != Kind.ENTRIES:
+                continue
+            for index, payload in enumerate(batch.each_payload(), batch.first_index):
+                if index < start:
+                    continue
+                if index > end:
+                    return
+                try:
+                    value = self._codec.decode(payload)
+                except ValueError as error:
+                    self._next_index = index  # The next step raises the error again.
+                    raise DecodeFailed(index, str(error)) from error
+                yield Entry(index, batch.term, value)
+
+
+class Pages(LogCursor[T]):
+    """The entries from `start_index` to the commit index of the first step, for `LogApi.entries`; None: the first kept."""
+
+    def __init__(
+        self,
+        log: Callable[[], Backend],
+        codec: EntryCodec[T],
+        start_index: LogIndex | None,
+        timeout_s: float | None,
+    ) -> None:
+        super().__init__(codec, 1 if start_index is None else start_index)
+        self._log, self._timeout_s = log, timeout_s
+        self._start_index = start_index
+        self._last_index: LogIndex | None = None
+        self._has_started = False
+
+    async def read(self) -> Iterable[Entry[T]] | None:
+        """The entries of the next page; None: there are no more. Raises the errors of `LogApi.index_range`."""
+        log, start = self._log(), self._next_index
+        check_numbers(start_index=start)
+        if start == 0:
+            raise InvalidRequest("the first index of the log is 1")
+        if self._last_index is None:
+            self._last_index = await log.read_index(self._timeout_s)
+        if start > self._last_index:
+            return None
+        try:
+            batches, next_index = await log.load_page(start, self._last_index, self._timeout_s)
+        except Compacted as error:
+            if self._start_index is not None or self._has_started:
+                raise
+            self._next_index = error.first_index
+            return ()
+        if not self._has_started and self._start_index is not None:
+            require_reached(batches, start)
+        self._has_started, self._next_index = True, next_index
+        # The last batch may reach beyond the page: what lies there comes with the next one.
+        return self._entries(batches, start, min(self._last_index, next_index - 1))
+
+
+class Watch(LogCursor[T]):
+    """The entries from `from_index` on, without end, for `LogApi.watch`; None: those after the first step."""
+
+    def __init__(self, log: Backend, codec: EntryCodec[T], from_index: LogIndex | None) -> None:
+        if from_index is not None:
+            check_numbers(from_index=from_index)
+            if from_index == 0:
+                raise InvalidRequest("the first index of the log is 1")
+        super().__init__(codec, from_index or 0)  # 0: not known yet.
+        self._log = log
+        self._is_given = from_index is not None
+        """Whether the next index comes from the caller, and is not yet known to exist in this cluster."""
+        self._commit_index: LogIndex = 0
+
+    async def read(self) -> Iterable[Entry[T]]:
+        """The entries of the next page, possibly none yet."""
+        log = self._log
+        try:
+            if not self._next_index:
+                self._next_index = await log.read_index(REQUEST_TIMEOUT_S) + 1
+            start = self._next_index
+            if start > self._commit_index:
+                if self._is_given and start > FAR:
+                    await self._require_near(start)
+                self._commit_index = await log.await_commit(start - 1)
+            batches, next_index = await log.load_page(start, self._commit_index, REQUEST_TIMEOUT_S)
+            if self._is_given:
+                require_reached(batches, start)
+                self._is_given = False
+        except (Unavailable, Overloaded):
+            # No node can be reached, or there are too many requests. If there are too many watches, this raises the error again.
+            self._commit_index = await log.await_commit(self._commit_index, PAUSE_S)
+            return ()
+        self._next_index = next_index
+        return self._entries(batches, start, min(self._commit_index, next_index - 1))
+
+    async def _require_near(self, start: LogIndex) -> None:
+        """Raises Compacted for an index far beyond the log, which belongs to the cluster before a restore."""
+        end = await self._log.read_index(REQUEST_TIMEOUT_S)
+        if start > end + FAR:
+            raise unknown_position(start, end + 1)

@@ -1,0 +1,472 @@
+"""`RaftNode.start`: starts a node in its own thread, with one channel for requests and one for responses.
+
+    Requests -> _Pair (a Channel with a lock) -> the event loop of the node -> _Pair -> Responses
+
+The thread has a reference to the pair, but not to `Requests` and `Responses`. When the caller drops `Requests`, a finalizer
+therefore stops the thread.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import atexit
+import contextlib
+import os
+import queue
+import ssl
+import threading
+import time
+import weakref
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping
+from concurrent.futures import Future
+from typing import Any, Final, Generic, TypeVar
+
+import msgspec
+
+from ...config import Settings
+from ...errors import NodeStopped, Overloaded
+from ...types import Address, NodeId, NodeStatus
+from ..api.discovery_names import Discovery
+from ..api.leadership import LeaderFeed, Leaders, Leading
+from ..api.log_api import values_of
+from ..node.node import Node
+from ..session.channel import REQUESTS_MAX, Channel, Ticket
+from ..session.requests import AppendRequest, ClientRequest, Err, IndexRange, Response
+from ..system.loops import new_event_loop
+
+T = TypeVar("T")
+R = TypeVar("R")
+
+STOP_AT_EXIT_S: Final = 5.0
+"""The maximum time to wait for responses when the process exits, and again for the logs to be closed."""
+
+
+def _is_read(request: ClientRequest[T]) -> bool:
+    return isinstance(request, IndexRange)
+
+
+class _Pair(Generic[T]):
+    """The state that `Requests`, `Responses` and the thread of the node share.
+
+    watchers: callbacks of coroutines that wait on other event loops. Each is called once. A coroutine removes its own callback
+        without the lock.
+    """
+
+    leader_feed: LeaderFeed
+    """Is set when the node has started, before there are channels."""
+
+    def __init__(self, node: Node[T]) -> None:
+        self.channel: Channel[ClientRequest[T], Response[T]] = Channel(_is_read)
+        self.lock = threading.Lock()
+        self.may_send = threading.Condition(self.lock)
+        self.may_receive = threading.Condition(self.lock)
+        self.pid = os.getpid()
+        self.stopped: NodeStopped | None = None
+        self.thread: threading.Thread | None = None
+        self.watchers: set[Callable[[], None]] = set()
+        self._node: Node[T] | None = node
+        self._loop: asyncio.AbstractEventLoop | None = None
+        self._done: asyncio.Future[None] | None = None
+        self._pump_scheduled = False
+        self._questions: list[Future[NodeStatus]] = []
+
+    # -- called by Requests and Responses, in any thread
+
+    @property
+    def forked(self) -> bool:
+        """Whether this process is a forked child. The thread does not exist here, and the lock may never be released."""
+        return os.getpid() != self.pid
+
+    def check_alive(self) -> None:
+        if self.forked:
+            raise NodeStopped(
+                RuntimeError("this process was forked from the node's: start a node after the fork")
+            )
+
+    def ended(self) -> NodeStopped:
+        """Create the error for a stopped node. It is new each time, because each raise extends the traceback of an error."""
+        return NodeStopped(None if self.stopped is None else self.stopped.cause)
+
+    def wake_node(self) -> None:
+        """Make the node process the channel. The caller must hold the lock."""
+        if not self._pump_scheduled and self._loop is not None and self.stopped is None:
+            self._pump_scheduled = True
+            self._loop.call_soon_threadsafe(self._pump)
+
+    def close_sender(self) -> None:
+        if self.forked:
+            return
+        with self.lock:
+            if not self.channel.closed:
+                self.channel.close()
+                self.wake_node()
+                self._notify_all()
+
+    def discard_responses(self) -> None:
+        with self.lock:
+            self.channel.discard()
+
+    def call_soon(self, callback: Callable[[], None]) -> None:
+        """Run a callback in the thread of the node. For finalizers, which may run in any thread, even while it holds the lock."""
+        if self._loop is not None and not self.forked:
+            with contextlib.suppress(RuntimeError):  # The loop is closed: the node has stopped.
+                self._loop.call_soon_threadsafe(callback)
+
+    def stop_now(self) -> None:
+        """Stop without waiting for responses. Pending requests get an error."""
+        self.call_soon(self._finish)
+
+    def status(self) -> NodeStatus:
+        """Read the status in the thread of the node, because it may change there at any time."""
+        question: Future[NodeStatus] = Future()
+        with self.lock:
+            if self.stopped is not None or self._loop is None:
+                raise self.ended()
+            self._questions.append(question)
+            self._loop.call_soon_threadsafe(self._report)
+        return question.result()
+
+    def _notify_all(self) -> None:
+        self.may_send.notify_all()
+        self.may_receive.notify_all()
+        watchers = list(self.watchers)
+        self.watchers.clear()
+        for watcher in watchers:
+            watcher()
+
+    # -- called in the thread of the node
+
+    def _pump(self) -> None:
+        """Pass the requests that can be executed now to the node."""
+        taken: list[tuple[Ticket[Response[T]], ClientRequest[T]]] = []
+        with self.lock:
+            self._pump_scheduled = False
+            while (next_one := self.channel.take()) is not None:
+                taken.append(next_one)
+            if taken:
+                self._notify_all()
+            if self.channel.drained:
+                self._finish()
+        for ticket, request in taken:
+            assert self._node is not None, "requests are taken only while the node runs"
+            self._node.submit(request, lambda response, ticket=ticket: self._answer(ticket, response))  # type: ignore[misc]
+
+    def _answer(self, ticket: Ticket[Response[T]], response: Response[T]) -> None:
+        with self.lock:
+            if self.channel.answer(ticket, response):
+                self._notify_all()
+            if self.channel.wants_node:
+                self.wake_node()
+
+    def _report(self) -> None:
+        with self.lock:
+            questions, self._questions = self._questions, []
+        for question in questions:
+            try:
+                assert self._node is not None, "accepted requests are answered while the node runs"
+                question.set_result(self._node.status())
+            except Exception as error:  # The caller of `status` waits for an outcome.
+                question.set_exception(error)
+
+    def _finish(self) -> None:
+        if self._done is not None and not self._done.done():
+            self._done.set_result(None)
+
+    async def run(self, started: Callable[[BaseException | None], None]) -> None:
+        """Run the node until the sender is closed and all requests are answered, or the node stops."""
+        node = self._node
+        assert node is not None, "a pair runs once"
+        self._loop = asyncio.get_running_loop()
+        self._done = self._loop.create_future()
+        starting = asyncio.ensure_future(node.start())
+        # If `RaftNode.start` was interrupted, it has closed the channel. Cancel the start, because discovery may never end.
+        self._done.add_done_callback(lambda _: starting.cancel())
+        self._pump()
+        cause: BaseException | None = None
+        try:
+            await starting
+        except BaseException as error:
+            given_up = self._done.done() and starting.cancelled()
+            cause = NodeStopped(None) if given_up else error
+            self.over(cause)
+            started(cause)
+            return
+        started(None)
+        self._pump()
+        stopped = asyncio.ensure_future(node.stopped())
+        try:
+            ends: list[asyncio.Future[Any]] = [self._done, stopped]
+            await asyncio.wait(ends, return_when=asyncio.FIRST_COMPLETED)
+            cause = stopped.result() if stopped.done() else None
+            await node.stop()
+        except BaseException as error:
+            cause = error
+            raise
+        finally:
+            stopped.cancel()
+            self.over(cause)
+
+    def over(self, cause: BaseException | None) -> None:
+        """The node has stopped. All pending and later requests get an error."""
+        with self.lock:
+            self.stopped = NodeStopped(cause)
+            self.channel.abandon(Err(self.stopped))
+            questions, self._questions = self._questions, []
+            # Release the memory of the log, which the remaining responses do not need.
+            self._node = None
+            self._notify_all()
+        for question in questions:
+            question.set_exception(self.ended())
+
+
+class Requests(Generic[T]):
+    """The channel for requests. If you close or drop it, the node stops after the last response."""
+
+    def __init__(self, pair: _Pair[T]) -> None:
+        self._pair = pair
+        weakref.finalize(self, pair.call_soon, pair.close_sender).atexit = False
+
+    def send(self, request: ClientRequest[T], timeout: float | None = None) -> None:
+        """Send a request. Waits while the queue of requests is full.
+
+        timeout: the maximum time to wait, in seconds. Default: no limit.
+        Raises Overloaded after the timeout, or at once if the queue of unread responses is full. Also raises InvalidRequest and
+        NodeStopped.
+        """
+        request = _snapshot(request)
+        pair = self._pair
+        pair.check_alive()
+        with pair.lock:
+            if not pair.may_send.wait_for(lambda: self._offer(request), timeout):
+                raise Overloaded(REQUESTS_MAX)
+
+    async def send_async(self, request: ClientRequest[T], timeout: float | None = None) -> None:
+        """Like `send`, for coroutines on any event loop."""
+        request = _snapshot(request)
+        self._pair.check_alive()
+        try:
+            async with asyncio.timeout(timeout):
+                await _until(self._pair, lambda: self._offer(request) or None)
+        except TimeoutError:
+            raise Overloaded(REQUESTS_MAX) from None
+
+    def _offer(self, request: ClientRequest[T]) -> bool:
+        pair = self._pair
+        if pair.stopped is not None:
+            raise pair.ended()
+        if pair.channel.closed:
+            raise NodeStopped(RuntimeError("the sender was closed"))
+        if pair.channel.offer(request):
+            pair.wake_node()
+            return True
+        return False
+
+    def status(self) -> NodeStatus:
+        """Return the status of the node (see `Node.status`). Raises NodeStopped."""
+        self._pair.check_alive()
+        return self._pair.status()
+
+    def leading(self) -> Leading:
+        """Return a block that runs while the node leads (see `Node.leading`). It works in any thread and on any event loop."""
+        return Leading(self._pair.leader_feed)
+
+    def leaders(self) -> Leaders:
+        """Return an iterator over the leader and the members (see `Node.leaders`)."""
+        return Leaders(self._pair.leader_feed)
+
+    def close(self) -> None:
+        """Close the channel, so that the node stops after the last response. This method does not wait for that. To wait, iterate
+        over the responses.
+        """
+        self._pair.close_sender()
+
+    def __enter__(self) -> Requests[T]:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+
+class Responses(Generic[T]):
+    """The channel for responses: one for each request, in the order of the requests. If you drop it, responses are discarded."""
+
+    def __init__(self, pair: _Pair[T]) -> None:
+        self._pair = pair
+        weakref.finalize(self, pair.call_soon, pair.discard_responses).atexit = False
+
+    def recv(self, timeout: float | None = None) -> Response[T]:
+        """Wait for the next response. Raises NodeStopped if the node has stopped and there are no more responses.
+
+        timeout: the maximum time to wait, in seconds, before TimeoutError is raised. Default: no limit.
+        """
+        pair = self._pair
+        pair.check_alive()
+        with pair.lock:
+            response = pair.may_receive.wait_for(self._poll, timeout)
+        if response is None:
+            raise TimeoutError(f"no response within {timeout} s")
+        return response
+
+    async def recv_async(self, timeout: float | None = None) -> Response[T]:
+        """Like `recv`, for coroutines on any event loop."""
+        self._pair.check_alive()
+        try:
+            async with asyncio.timeout(timeout):
+                return await _until(self._pair, self._poll)
+        except TimeoutError:
+            raise TimeoutError(f"no response within {timeout} s") from None
+
+    def _poll(self) -> Response[T] | None:
+        response = self._pair.channel.poll()
+        if response is None and self._pair.stopped is not None:
+            raise self._pair.ended()
+        return response
+
+    def __iter__(self) -> Iterator[Response[T]]:
+        """Iterate over the responses until the node has stopped. Raises NodeStopped only if an error stopped the node."""
+        while True:
+            try:
+                yield self.recv()
+            except NodeStopped as stopped:
+                if stopped.cause is not None:
+                    raise
+                return
+
+    async def __aiter__(self) -> AsyncIterator[Response[T]]:
+        while True:
+            try:
+                yield await self.recv_async()
+            except NodeStopped as stopped:
+                if stopped.cause is not None:
+                    raise
+                return
+
+
+_pairs: weakref.WeakSet[_Pair[Any]] = weakref.WeakSet()
+
+
+@atexit.register
+def _stop_all() -> None:
+    """Stop all nodes when the process exits. Waits for responses and for the logs to be closed, each at most STOP_AT_EXIT_S."""
+    pairs = [pair for pair in list(_pairs) if not pair.forked]
+    for pair in pairs:
+        pair.close_sender()
+    _join(pairs)
+    # Without a quorum, requests may wait longer than that. Stop the nodes anyway, so that their logs are closed properly.
+    for pair in pairs:
+        pair.stop_now()
+    _join(pairs)
+
+
+def _join(pairs: Iterable[_Pair[Any]]) -> None:
+    until = time.monotonic() + STOP_AT_EXIT_S
+    for pair in pairs:
+        if pair.thread is not None:
+            pair.thread.join(max(0.0, until - time.monotonic()))
+
+
+class RaftNode:
+    """Starts a node that is used through channels. `totora.Node` is the same node with methods, for asyncio and for threads."""
+
+    @staticmethod
+    def start(
+        id: NodeId,
+        nodes: Mapping[NodeId, Address] | Iterable[tuple[NodeId, Address]] | Discovery,
+        *,
+        entry_type: type[T],
+        data_dir: str | os.PathLike[str] | None = None,
+        join: bool = False,
+        bind: Address | None = None,
+        tls: tuple[ssl.SSLContext, ssl.SSLContext] | None = None,
+        insecure_plaintext: bool = False,
+        settings: Settings | None = None,
+        use_uvloop: bool = True,
+    ) -> tuple[Requests[T], Responses[T]]:
+        """Start a node in its own thread, and return the channels for requests and responses.
+
+        The parameters are those of `Node`. The method returns when the node has bound its address and opened its log. It does not
+        wait for a leader. With a `Discovery`, a new node first waits until it has found the others.
+        Both channels work in any thread and on any event loop. Close or drop `Requests` to stop the node.
+        Raises ConfigurationError, StorageError, and NodeStopped if the process exits during the start.
+        """
+        node = Node(
+            id,
+            nodes,
+            entry_type=entry_type,
+            data_dir=data_dir,
+            join=join,
+            bind=bind,
+            tls=tls,
+            insecure_plaintext=insecure_plaintext,
+            settings=settings,
+        )
+        pair = _Pair(node)
+        outcome: queue.SimpleQueue[BaseException | None] = queue.SimpleQueue()
+        thread = threading.Thread(
+            target=_run, args=(pair, outcome.put, use_uvloop), name=f"totora-{id}", daemon=True
+        )
+        pair.thread = thread
+        _pairs.add(pair)
+        thread.start()
+        try:
+            error = _wait_for_outcome(outcome)
+        except BaseException:  # For example Ctrl-C. The caller gets no channels, so the node must stop.
+            pair.close_sender()
+            raise
+        if error is not None:
+            thread.join()
+            raise error
+        pair.leader_feed = node._feed()
+        return Requests(pair), Responses(pair)
+
+
+def _wait_for_outcome(outcome: queue.SimpleQueue[BaseException | None]) -> BaseException | None:
+    while True:  # Wait in short steps, because a signal just before a wait is handled only after it.
+        with contextlib.suppress(queue.Empty):
+            return outcome.get(timeout=1.0)
+
+
+def _run(pair: _Pair[T], started: Callable[[BaseException | None], None], use_uvloop: bool) -> None:
+    try:
+        with asyncio.Runner(loop_factory=lambda: new_event_loop(use_uvloop=use_uvloop)) as runner:
+            runner.get_loop()
+            runner.run(pair.run(started))
+    except BaseException as error:
+        if pair.stopped is not None:
+            raise
+        # The event loop could not be created. `RaftNode.start` waits for the outcome.
+        pair.over(error)
+        started(error)
+
+
+def _snapshot(request: ClientRequest[T]) -> ClientRequest[T]:
+    """Copy the entries of a request, because the caller may change its list while the node reads it in another thread. Raises
+    InvalidRequest.
+    """
+    if isinstance(request, IndexRange):
+        return request
+    if isinstance(request, AppendRequest):
+        return msgspec.structs.replace(request, entries=values_of(request))
+    raise TypeError(f"send takes an IndexRange or an AppendRequest, not {type(request).__name__}")
+
+
+async def _until(pair: _Pair[T], attempt: Callable[[], R | None]) -> R:
+    """Call `attempt` now and after each change until it returns a result. It is called with the lock."""
+    loop = asyncio.get_running_loop()
+    while True:
+        changed: asyncio.Future[None] = loop.create_future()
+
+        def wake(changed: asyncio.Future[None] = changed) -> None:
+            with contextlib.suppress(RuntimeError):  # The loop is closed, so the coroutine has ended.
+                loop.call_soon_threadsafe(lambda: None if changed.done() else changed.set_result(None))
+
+        with pair.lock:
+            result = attempt()
+            if result is not None:
+                return result
+            pair.watchers.add(wake)
+        try:
+            await changed
+        finally:
+            # Without the lock, because the garbage collector may end this coroutine in a thread that holds the lock.
+            pair.watchers.discard(wake)

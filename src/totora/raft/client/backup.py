@@ -1,0 +1,221 @@
+"""Copies everything that a cluster has committed from any one node to a `BackupWriter`, while the cluster runs.
+
+BeginBackup -> a linearizable index and a snapshot -> its file in pieces -> the log after it in pages -> verified
+
+One piece or page is requested at a time, which limits the memory here and there. If the node removes the snapshot or the log
+after it meanwhile, the copy begins again with newer ones; if the node fails, with another node.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
+from functools import partial
+from typing import Final, TypeVar
+
+from ...config import SECONDS_MAX
+from ...errors import (
+    Compacted,
+    ConfigurationError,
+    ProtocolError,
+    RaftError,
+    RangeTooLarge,
+    SnapshotFailed,
+    StorageError,
+    Unavailable,
+)
+from ...ports import Ports
+from ...types import Address, LogIndex, format_address
+from ..core.batch import Batch
+from ..core.summary import Snapshot
+from ..storage.backup import BackupWriter
+from ..storage.backup_format import BackupContents, Details
+from ..system.worker import on_worker
+from ..wire.client import (
+    BackupStarted,
+    BeginBackup,
+    ClientMessage,
+    PieceRead,
+    RangesRead,
+    ReadPiece,
+    ReadRanges,
+)
+from .client_stream import ClientIdentity, NodeConnection
+
+AnswerT = TypeVar("AnswerT")
+
+PIECE_BYTES: Final = 256 << 10
+PAGE_ENTRIES: Final = 4_096
+"""The first page of the log; pages grow while they fit into an answer."""
+
+RESTARTS_MAX: Final = 8
+"""At one node: a cluster that replaces snapshots faster than they are copied is not to be followed for ever."""
+
+_AGE_NS: Final = int(SECONDS_MAX * 1e9)
+"""Committed entries stay committed, so the reads of a backup need no new confirmation by the leader."""
+
+
+async def back_up(
+    addresses: Sequence[Address],
+    ports: Ports,
+    begin: Callable[[Details], BackupWriter],
+    timeout_s: float,
+    *,
+    salvage: bool = False,
+    history: bool = False,
+    on_progress: Callable[[Address], None] = lambda address: None,
+) -> BackupContents:
+    """Copy from the first node that allows it. Returns a description of the backup, which was read back and checked.
+
+    ports: Network, Clock, Random and the writer, which runs `begin` and all writes, and is closed at the end. timeout_s: of each
+        response or report of progress. salvage, history: see `BeginBackup`.
+    on_progress: called about twice a second while the node at this address saves its state.
+
+    Raises ConfigurationError, StorageError, and the error of the last node.
+    """
+    request = partial(BeginBackup, salvage=salvage, wants_progress=True, history=history)
+    why: RaftError = Unavailable("there is no node to ask")
+    try:
+        for address in addresses:
+            try:
+                return await _Copy(
+                    ports, address, begin, round(timeout_s * 1e9), request, on_progress
+                ).carry_out()
+            except RaftError as error:
+                if _is_ours(error):
+                    raise
+                why = (
+                    Unavailable(f"{format_address(address)} {error.why}")
+                    if isinstance(error, Unavailable)
+                    else error
+                )
+    finally:
+        ports.writer.close()
+    raise why
+
+
+async def _run_shielded(cleanup: Awaitable[None]) -> None:
+    """Finish this even if the caller is cancelled, so that no file remains."""
+    task = asyncio.ensure_future(cleanup)
+    while not task.done():
+        with suppress(asyncio.CancelledError):
+            await asyncio.shield(task)
+    task.result()
+
+
+def _is_ours(error: RaftError) -> bool:
+    """Whether the file cannot be written here, so that no other node helps."""
+    return isinstance(error, ConfigurationError) or (
+        isinstance(error, StorageError) and isinstance(error.__cause__, OSError)
+    )
+
+
+class _Copy:
+    """The copy from one node."""
+
+    def __init__(
+        self,
+        ports: Ports,
+        address: Address,
+        begin: Callable[[Details], BackupWriter],
+        timeout_ns: int,
+        request: Callable[[int, int], BeginBackup],
+        on_progress: Callable[[Address], None],
+    ) -> None:
+        self._ports = ports
+        self._address = address
+        self._begin = begin
+        self._request = request
+        self._timeout_ns = timeout_ns
+        self._connection = NodeConnection(ports, address, ClientIdentity(b""), partial(on_progress, address))
+        self._page_entries = PAGE_ENTRIES
+        self._request_id = ports.random.getrandbits(48)
+
+    async def carry_out(self) -> BackupContents:
+        try:
+            await self._connection.open(self._timeout_ns)
+            why = ""
+            for _ in range(RESTARTS_MAX):
+                try:
+                    return await self._attempt()
+                except (Compacted, SnapshotFailed) as error:
+                    why = str(error)  # The snapshot was replaced by a newer one.
+            raise Unavailable(f"replaces its snapshots faster than they are copied: {why}")
+        finally:
+            await self._connection.close()
+
+    async def _attempt(self) -> BackupContents:
+        writer_of = self._ports.writer
+        started = await self._ask(BackupStarted, self._request(self._next(), self._node_timeout_ns))
+        details = Details(
+            started.node_id,
+            started.cluster_id,
+            started.fingerprint,
+            started.index,
+            started.term,
+            started.snapshot,
+            self._ports.clock.wall_ns(),
+            started.schemas,
+            checkpoint=started.checkpoint,
+        )
+        writer = await on_worker(writer_of, lambda: self._begin(details))
+        try:
+            for file in filter(None, (started.snapshot, started.checkpoint)):
+                await self._copy_snapshot(file, writer)
+            await self._copy_log(details.first_index, started.index, writer)
+            return await on_worker(writer_of, writer.finish)
+        except BaseException:
+            await _run_shielded(on_worker(writer_of, writer.abandon))
+            raise
+
+    async def _copy_snapshot(self, snapshot: Snapshot, writer: BackupWriter) -> None:
+        for offset in range(0, snapshot.size_bytes, PIECE_BYTES):
+            size_bytes = min(PIECE_BYTES, snapshot.size_bytes - offset)
+            piece = await self._ask(PieceRead, ReadPiece(self._next(), snapshot, offset, size_bytes))
+            if len(piece.data) != size_bytes:
+                raise ProtocolError(
+                    format_address(self._address), f"sent {len(piece.data):,} bytes for {size_bytes:,}"
+                )
+            await on_worker(self._ports.writer, partial(writer.write_piece, piece.data))
+
+    async def _copy_log(self, start: LogIndex, end: LogIndex, writer: BackupWriter) -> None:
+        while start <= end:
+            last = min(end, start + self._page_entries - 1)
+            question = ReadRanges(self._next(), self._node_timeout_ns, (start, last), _AGE_NS)
+            try:
+                answer = await self._ask(RangesRead, question)
+            except RangeTooLarge as error:
+                if not start < error.next_index <= last:
+                    raise ProtocolError(format_address(self._address), "named an invalid range") from error
+                self._page_entries = error.next_index - start
+                continue
+            batches = answer.batches
+            if not batches or batches[-1].last_index < last:
+                raise ProtocolError(
+                    format_address(self._address), f"sent less than the entries {start:,} to {last:,}"
+                )
+            if last == start + self._page_entries - 1:
+                self._page_entries *= 2
+
+            def write(batches: tuple[Batch, ...] = batches) -> None:
+                for batch in batches:
+                    writer.write_batch(batch)
+
+            await on_worker(self._ports.writer, write)
+            start = batches[-1].last_index + 1
+
+    async def _ask(self, kind: type[AnswerT], question: ClientMessage) -> AnswerT:
+        answer = await self._connection.ask(question, self._timeout_ns)
+        if not isinstance(answer, kind):
+            raise ProtocolError(format_address(self._address), f"answers with {type(answer).__name__}")
+        return answer
+
+    @property
+    def _node_timeout_ns(self) -> int:
+        """The timeout for the node. It must give up first, because it knows why."""
+        return self._timeout_ns - self._timeout_ns // 20
+
+    def _next(self) -> int:
+        self._request_id += 1
+        return self._request_id

@@ -1,0 +1,276 @@
+"""`Client`: for processes that use a cluster and are not members, for asyncio and for threads."""
+
+from __future__ import annotations
+
+import asyncio
+import ssl
+import warnings
+from collections.abc import Callable, Iterable, Mapping
+from contextlib import AbstractContextManager
+from types import UnionType
+from typing import TYPE_CHECKING, Any, NoReturn, TypeVar
+
+from ...config import Settings, checked_nodes, require_safety
+from ...errors import ConfigurationError, NodeStopped, RaftError
+from ...ports import Ports, StateMachine
+from ...stored import StoredMachine
+from ...types import Address, NodeId, NodeStatus, RepairStatus, SnapshotStatus, UpgradeStatus
+from ..api.leadership import no_member
+from ..api.machine_api import MachineApi, together
+from ..api.pending import must_be_awaited
+from ..api.plugin import caller_side
+from ..api.portal import Portal
+from ..machine.signature import signature_of
+from ..system.native_threads import is_own_thread
+from ..system.network import AsyncioNetwork
+from ..system.real import real_ports
+from ..wire.entries import EntryCodec
+from .client_link import ClientLink
+from .client_stream import STATUS_TIMEOUT_S, status_of
+from .leader_requests import compare, finalize
+from .one_node import acknowledge, repair, take_snapshot
+
+if TYPE_CHECKING:
+    from ...classes.declaring.listing import Handle
+    from ...classes.declaring.replicated import Replicated
+    from ...classes.objects import Objects
+    from ..api.machine_api import AnswerT_co, QueryT_contra, ResultT_co, T
+else:
+    from ...ports import AnswerT_co, QueryT_contra, ResultT_co
+
+    T = TypeVar("T")
+
+
+class Client(MachineApi[T, ResultT_co, QueryT_contra, AnswerT_co]):
+    """Uses a cluster from another process. Use it with `async with`, with `with` in threads, or call `start` and `stop`.
+
+        async with Client(nodes, entry_type=str) as client:
+            receipt = await client.propose("hello")
+            entries = await client.index_range(1, receipt.index)
+
+        async with Client(nodes, machine=Bank) as client:
+            balance = await client.apply(Deposit("ann", 5))
+            balance = await client.query(Balance("ann"))
+
+    A client connects to any node, and uses another one if that fails. Each request takes effect once, even if it is sent
+    again (section 8). It moves to the leader if it can, until its first stale read or read of the log.
+
+    nodes: the addresses of all members, by ID, or as text: `1=host:port,2=...`.
+    entry_type: the same as on the members. Not needed if the state machine annotates it, and for administration.
+    machine: the class of the state machine of the members. It does not run here; it defines the types of commands and results.
+    objects: all or some of the replicated objects of the members, to call their methods. The state is on
+        the members: reading it here gives a RuntimeWarning.
+    tls: a client context, see `totora.tls_contexts`. The certificates of the members are for `node-<id>`.
+    insecure_plaintext: allow unencrypted traffic to other hosts.
+    settings: only `request_timeout_s` and the sizes of entries matter for a client.
+    ports: clock, network and random numbers, for simulations. Default: the real ones.
+
+    Raises ConfigurationError, also from requests if every node has rejected this client.
+    """
+
+    def __init__(
+        self,
+        nodes: str | Mapping[NodeId, Address] | Iterable[tuple[NodeId, Address]],
+        *,
+        entry_type: type[T] | UnionType | None = None,
+        machine: type[
+            StateMachine[T, ResultT_co, QueryT_contra, AnswerT_co]
+            | StoredMachine[T, ResultT_co, QueryT_contra, AnswerT_co]
+        ]
+        | None = None,
+        objects: Iterable[Replicated | Handle] | Objects | None = None,
+        tls: ssl.SSLContext | None = None,
+        insecure_plaintext: bool = False,
+        settings: Settings | None = None,
+        ports: Callable[[], Ports] | None = None,
+    ) -> None:
+        whole = together(objects, machine)
+        described: Any = machine if whole is None else whole
+        signature = None if described is None else signature_of(described)
+        super().__init__(entry_type, signature, settings, whole, any_entries=True)
+        if signature is not None:
+            self._queries = EntryCodec(
+                signature.query, are_calls=signature.has_objects, name="the machine's query type"
+            )
+        self._nodes = checked_nodes(nodes)
+        if ports is None:
+            require_safety(
+                self._nodes.values(), self._settings, encrypted=tls is not None, allowed=insecure_plaintext
+            )
+        self._open_ports: Ports
+        self._ports = ports or (lambda: _client_ports(tls, self._nodes))
+        self._link: ClientLink | None = None
+        self._own_io: Any = None
+
+    @must_be_awaited(instead="a `with` block")
+    async def start(self) -> None:
+        """Make the client ready. It connects with the first request."""
+        if self._link is not None:
+            raise ConfigurationError("a client starts once: make a new Client")
+        self._begin()
+        ports = self._open_ports = self._ports()
+        self._link = ClientLink(
+            self._nodes,
+            self._codec,
+            self._open_ports,
+            self._settings,
+            None if self._signature is None else self._signature.packages,
+        )
+        self._link.start()
+        self._running = self._link
+        if self._objects is not None and is_own_thread() and isinstance(ports.network, AsyncioNetwork):
+            ports.network.shares_sockets = True
+            self._own_io = caller_side().own_io(
+                self._link,
+                self,
+                self._started_portal,
+                self._settings.request_timeout_ns,
+                is_idle=lambda: not self._delayed.queue,
+            )
+
+    def _started_portal(self) -> Portal:
+        assert self._portal is not None, "it was started"
+        return self._portal
+
+    @must_be_awaited(instead="a `with` block")
+    async def stop(self) -> None:
+        """Give every request an outcome and disconnect. May be called twice. Does nothing in a forked child."""
+        if self._link is not None and not self._is_forked:
+            if self._objects is not None and self._link.is_open:
+                self._release_objects(self._objects)
+            if self._own_io is not None:
+                self._own_io.drop_reader()
+            await self._link.close()
+
+    def _bind_objects(self, objects: Objects, *, is_starting: bool) -> None:
+        super()._bind_objects(objects, is_starting=is_starting)
+        if is_starting:
+            caller_side().guard_state(objects, _warn)
+
+    def _release_objects(self, objects: Objects) -> None:
+        caller_side().guard_state(objects, None)
+
+    def _has_ended(self) -> bool:
+        return self._link is None or not self._link.is_open
+
+    @must_be_awaited()
+    async def statuses(self, *, timeout_s: float = STATUS_TIMEOUT_S) -> dict[NodeId, NodeStatus | RaftError]:
+        """The state of each node, or the error if it does not answer. All nodes are asked at the same time."""
+        self._find_backend().check_open()
+        asked = {id: status_of(self._open_ports, address, timeout_s) for id, address in self._nodes.items()}
+        return dict(zip(asked, await asyncio.gather(*asked.values()), strict=True))
+
+    @must_be_awaited()
+    async def snapshot(self, id: NodeId, *, timeout_s: float | None = None) -> SnapshotStatus:
+        """Take a snapshot on node `id` now, and compact its log. Returns the newest snapshot.
+
+        Raises SnapshotFailed, Unavailable, ConfigurationError, NodeStopped.
+        """
+        link, address = self._find_backend(), self._address_of(id)
+        link.check_open()
+        return await take_snapshot(self._open_ports, address, link.deadline_ns(timeout_s))
+
+    @must_be_awaited()
+    async def repair(
+        self, id: NodeId, source: NodeId | None = None, *, timeout_s: float | None = None
+    ) -> RepairStatus:
+        """Replace the state of node `id`, see `Node.repair`. After the timeout, the repair continues::
+
+            await client.repair(3, source=1)
+
+        Raises RepairFailed, Unavailable, ConfigurationError, NodeStopped.
+        """
+        link, address = self._find_backend(), self._address_of(id)
+        link.check_open()
+        return await repair(self._open_ports, address, source, link.deadline_ns(timeout_s))
+
+    @must_be_awaited()
+    async def acknowledge(self, id: NodeId, *, timeout_s: float | None = None) -> tuple[str, ...]:
+        """Make node `id` forget the differences that it has found, and return them. See `NodeStatus.unacknowledged`::
+
+            for difference in await client.acknowledge(3):
+                print(difference)
+
+        Raises Unavailable, ConfigurationError, NodeStopped.
+        """
+        link, address = self._find_backend(), self._address_of(id)
+        link.check_open()
+        return await acknowledge(self._open_ports, address, link.deadline_ns(timeout_s))
+
+    @must_be_awaited()
+    async def finalize(self, *, force: bool = False, timeout_s: float | None = None) -> UpgradeStatus:
+        """Put the release that all members run in force, after `Settings.hold` or a failed migration. It can be repeated.
+        All members compare their states first, so a large state needs a longer timeout.
+
+        force: run the migrations even if the members have different source code.
+
+        Raises ConfigurationError if the members run different releases, one reports a difference between the replicas,
+        or a migration fails; then nothing has changed.
+        Raises Unavailable at the timeout; then a migration that has begun continues. Raises NodeStopped.
+
+        Example::
+
+            await client.finalize(timeout_s=600)
+        """
+        link = self._find_backend()
+        if not link.is_open:
+            raise NodeStopped(None)
+        return await finalize(self._open_ports, self._nodes, link.deadline_ns(timeout_s), force=force)
+
+    @must_be_awaited()
+    async def compare(self, *, timeout_s: float | None = None) -> str | None:
+        """Have all members compare their states after the same entry. Each reads its whole state, while commands continue.
+
+        Returns a sentence about a difference, also about an earlier one that is not acknowledged. None: they agree.
+
+        Raises ConfigurationError if a member is down, or the state machine cannot be compared (`stored.Comparable`).
+        Raises Unavailable, NodeStopped.
+
+        Example::
+
+            if (difference := await client.compare(timeout_s=600)) is not None:
+                print(difference)
+        """
+        link = self._find_backend()
+        link.check_open()
+        return await compare(self._open_ports, self._nodes, link.deadline_ns(timeout_s))
+
+    def leading(self) -> NoReturn:
+        """Raises ConfigurationError, because only a `Node` can lead. Use `Locks.election`."""
+        raise no_member("Client")
+
+    def leaders(self) -> NoReturn:
+        """Raises ConfigurationError, because only a `Node` is told of each leader. Use `statuses`."""
+        raise no_member("Client")
+
+    def _address_of(self, id: NodeId) -> Address:
+        if id not in self._nodes:
+            raise ConfigurationError(f"node {id} is not in nodes: add its address there")
+        return self._nodes[id]
+
+    def _find_backend(self) -> ClientLink:
+        self._check_loop()
+        if self._link is None:
+            raise NodeStopped(
+                ConfigurationError("the client was never started: use `async with`, or await start()")
+            )
+        return self._link
+
+
+def _warn(message: str) -> None:
+    warnings.warn(message, RuntimeWarning, stacklevel=3)
+
+
+def _client_ports(tls: ssl.SSLContext | None, nodes: Mapping[NodeId, Address]) -> Ports:
+    # A client listens nowhere, so the server's half of the pair is never used.
+    return real_ports(None, None if tls is None else (tls, tls), nodes)
+
+
+def stay_at_node(client: Client[Any]) -> None:
+    """Send all further requests to the client's own node, for queries that leave a state on the node."""
+    client._find_backend().stay_at_node()
+
+
+def only_this_node(client: Client[Any]) -> AbstractContextManager[None]:
+    """After `stay_at_node`: within the block, requests wait for that node if it fails, because no other has their state."""
+    return client._find_backend().only_this_node()

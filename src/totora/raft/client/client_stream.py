@@ -1,0 +1,371 @@
+"""One connection of a client process to a node: Hello, Welcome, then requests and responses. It does not retry."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from typing import Any, Final
+
+import msgspec
+
+from ...errors import ProtocolError, RaftError, Unavailable
+from ...ports import Ports, Stream, Timer
+from ...types import Address, NodeStatus, format_address
+from ..api.futures import new_future, settle
+from ..links.streams import StreamEnd, read_answer
+from ..schema.entry_types import CommandDigests
+from ..session.requests import timeout_ns_of
+from ..system.tls import TlsFailed
+from ..wire import codec
+from ..wire.client import BackupProgress, ClientMessage, RequestFailed, RequestStatus, StatusReport, error_of
+from ..wire.handshake import (
+    MAGIC,
+    VERSION_MAX,
+    VERSION_MIN,
+    Hello,
+    Refusal,
+    Welcome,
+    another_cluster,
+    certificate_refusal,
+    encode_handshake,
+)
+from .progress import Progress
+
+ONLY_ID: Final = 1
+"""The ID of a request that has a connection of its own."""
+
+STATUS_TIMEOUT_S: Final = 2.0
+"""Timeout for the status of a node."""
+
+LATE: Final = "did not answer in time"
+"""Why an attempt ended that took too long."""
+
+
+class ClientIdentity(msgspec.Struct, frozen=True):
+    """What a client tells a node about itself.
+
+    fingerprint: of its entry type, for nodes of the first release; b"": any type. commands: the same for later releases, or None.
+    rules: those of this release, if the client wants reports of progress (`Rule.PROGRESS_REPORTS`).
+    interface, object_bits: see `Hello`.
+    """
+
+    fingerprint: bytes
+    cluster_id: bytes | None = None
+    commands: CommandDigests | None = None
+    rules: int = 0
+    interface: int = 0
+    object_bits: int = 0
+
+    def hello(self) -> Hello:
+        return Hello(
+            MAGIC,
+            VERSION_MIN,
+            VERSION_MAX,
+            "client",
+            self.cluster_id,
+            b"",
+            0,
+            b"",
+            0,
+            self.fingerprint,
+            "",
+            0,
+            None,
+            rules=self.rules,
+            commands=self.commands,
+            interface=self.interface,
+            object_bits=self.object_bits,
+        )
+
+    def check_welcome(self, welcome: Welcome, certified: frozenset[str] | None) -> Refusal | None:
+        """Why the client does not accept this node; None: it does."""
+        known = self.cluster_id
+        if known is not None and welcome.cluster_id is None:
+            # It may be new in the right cluster, or the first of another one.
+            return Refusal("member", f"node {welcome.node_id} does not know yet which cluster it belongs to")
+        if known is not None and welcome.cluster_id is not None and known != welcome.cluster_id:
+            return another_cluster(welcome.cluster_id)
+        refusal = certificate_refusal(welcome.node_id, certified)
+        if refusal is None or any(name.startswith("node-") for name in certified or ()):
+            return refusal
+        return Refusal(refusal.code, f"{refusal.text}, or give --tls-hosts if it runs totora etcd")
+
+
+class _NullOwner:
+    """The owner of a stream that needs none."""
+
+    def flush_soon(self, end: StreamEnd) -> None:
+        pass
+
+    def failed(self, end: StreamEnd, error: ProtocolError) -> None:
+        assert isinstance(end, ClientEnd), "it owns no other"
+        end.give_up(f"sent what no node sends: {error}")
+
+    def lost(self, end: StreamEnd) -> None:
+        pass
+
+
+class ClientEnd(StreamEnd):
+    """One attempt to talk to one node.
+
+    node_name: the address as text, for error messages.
+    ended: called once, at the latest when the stream is lost, with the reason.
+    gone: called when the network has released the stream.
+    progress: learns when data arrives; None: nobody judges the node.
+    handshake_ns: how long it took to connect and to be welcomed.
+    """
+
+    def __init__(
+        self,
+        ports: Ports,
+        timeout_ns: int,
+        address: Address,
+        identity: ClientIdentity,
+        *,
+        welcomed: Callable[[ClientEnd, Welcome], None],
+        delivered: Callable[[ClientEnd, codec.WireMessage], None],
+        ended: Callable[[ClientEnd, str | Refusal], None],
+    ) -> None:
+        super().__init__(_NullOwner(), ports.clock, timeout_ns)
+        self._clock = ports.clock
+        self.address = address
+        self.node_name: Final = format_address(address)
+        self.welcome: Welcome | None = None
+        self.progress: Progress | None = None
+        self._dialled_ns = ports.clock.now_ns()
+        self.handshake_ns = 0
+        self.gone: Callable[[], None] | None = None
+        self._identity = identity
+        self._welcomed = welcomed
+        self._delivered = delivered
+        self._ended: Callable[[ClientEnd, str | Refusal], None] | None = ended
+        self._why: str | Refusal | None = None
+        self._silent = True
+
+    # -- ports.StreamHandler
+
+    def connected(self, stream: Stream) -> None:
+        super().connected(stream)
+        if not self.closed:
+            stream.write(encode_handshake(self._identity.hello()))
+
+    def received(self, data: bytes | memoryview) -> None:
+        progress, now = self.progress, self._clock.now_ns()
+        self._silent = False
+        if progress is not None:
+            progress.heard_ns = now
+        super().received(data)
+        if progress is not None and self._reader.buffered_bytes and self._is_transferring(now):
+            progress.transferring(now)
+
+    def lost(self, error: Exception | None) -> None:
+        unanswered = self.stream is not None and self._silent
+        super().lost(error)
+        if unanswered and (error is None or isinstance(error, ConnectionResetError)):
+            self._end("closed the connection without an answer: does it use tls?")
+        else:
+            self._end("closed the connection" if error is None else _reason(error))
+        if self.gone is not None:
+            self.gone()
+
+    def frame(self, header: memoryview, blob: memoryview) -> None:
+        if self.welcome is not None:
+            self._delivered(self, self._decode(header, blob))
+            return
+        answer = read_answer(header)
+        refusal = (
+            answer if isinstance(answer, Refusal) else self._identity.check_welcome(answer, self.peer_names)
+        )
+        if isinstance(answer, Welcome) and refusal is None:
+            self.welcome, self.handshake_ns = answer, self._clock.now_ns() - self._dialled_ns
+            self.identified()
+            self._welcomed(self, answer)
+        elif refusal is not None:
+            self.give_up(refusal)
+
+    def flush(self) -> None:
+        """What waits here is limited by the pending requests, so a slow node needs no more memory."""
+        parts, self._out = self._out, []
+        if self.stream is not None and parts:
+            self.stream.write(parts)
+
+    @property
+    def is_between_frames(self) -> bool:
+        """Whether nothing is partly read or waits to be written."""
+        return not self._out and not self._reader.buffered_bytes
+
+    # -- the end
+
+    @property
+    def was_given_up(self) -> bool:
+        return self._why is not None
+
+    @property
+    def process(self) -> tuple[int, bytes, int, int] | None:
+        """Identifies this start of the node."""
+        known = self.welcome
+        return None if known is None else (known.node_id, known.store_id, known.incarnation, known.start_id)
+
+    def give_up(self, why: str | Refusal) -> None:
+        self._why = why
+        self.abort()
+
+    def abort(self) -> None:
+        """Close the stream. Without another reason, the handshake has timed out."""
+        super().abort()
+        self._handshake_over()
+        self._end(LATE)
+
+    def forget(self) -> None:
+        """Close the stream, and call only `gone`."""
+        self._ended = None
+        self.abort()
+
+    def _end(self, why: str) -> None:
+        ended, self._ended = self._ended, None
+        if ended is not None:
+            ended(self, self._why or why)
+
+
+def _reason(error: Exception) -> str:
+    match error:
+        case ConnectionRefusedError():
+            return "connection refused"
+        case TimeoutError():
+            return LATE
+        case TlsFailed():
+            return str(error)
+        case ConnectionError():
+            return "connection reset"
+        case OSError():
+            return (error.strerror or str(error)).lower()
+        case _:
+            return str(error) or type(error).__name__
+
+
+async def probe(
+    ports: Ports,
+    timeout_ns: int,
+    address: Address,
+    identity: ClientIdentity,
+    question: ClientMessage,
+    welcome_ns: int | None = None,
+) -> codec.WireMessage | RaftError:
+    """Ask one node one question, over a stream of its own. Errors are returned, because other nodes may answer.
+
+    welcome_ns: timeout of the handshake; None: that of the answer.
+    """
+    connection = NodeConnection(ports, address, identity)
+    deadline_ns = ports.clock.now_ns() + timeout_ns
+    try:
+        await connection.open(min(timeout_ns, welcome_ns or timeout_ns))
+        return await connection.ask(question, deadline_ns - ports.clock.now_ns())
+    except RaftError as error:
+        return error
+    finally:
+        await connection.close()
+
+
+async def status_of(ports: Ports, address: Address, timeout_s: float) -> NodeStatus | RaftError:
+    """Ask the node at `address` for its status. Returns the error if it does not answer."""
+    answer = await probe(
+        ports, timeout_ns_of(timeout_s), address, ClientIdentity(b""), RequestStatus(ONLY_ID)
+    )
+    return answer.status if isinstance(answer, StatusReport) else no_answer(answer)
+
+
+def no_answer(answer: object) -> RaftError:
+    """The error in an answer, or an error if it is not the expected kind of answer."""
+    return answer if isinstance(answer, RaftError) else Unavailable(f"answers with {type(answer).__name__}")
+
+
+class NodeConnection:
+    """Several questions to one node over one stream. Call `open` first and `close` last.
+
+    on_progress: called when the node reports progress on a question. Its timeout then begins again.
+    """
+
+    def __init__(
+        self,
+        ports: Ports,
+        address: Address,
+        identity: ClientIdentity,
+        on_progress: Callable[[], None] = lambda: None,
+    ) -> None:
+        self._on_progress = on_progress
+        self._timer: Timer | None = None
+        self._timeout_ns = 0
+        self._ports = ports
+        self._address = address
+        self._identity = identity
+        self._end: ClientEnd | None = None
+        self._outcome: asyncio.Future[Any] = new_future()
+        self._gone: asyncio.Future[None] = new_future()
+        self._why: Unavailable | None = None
+
+    async def open(self, timeout_ns: int) -> None:
+        """Raises Unavailable if the node does not accept this client."""
+        self._end = ClientEnd(
+            self._ports,
+            timeout_ns,
+            self._address,
+            self._identity,
+            welcomed=lambda end, welcome: settle(self._outcome, welcome),
+            delivered=self._delivered,
+            ended=lambda end, why: self._ended(why.text if isinstance(why, Refusal) else why),
+        )
+        self._end.gone = lambda: settle(self._gone, None)
+        self._ports.network.connect(self._address, self._end)
+        await self._wait(self._end, timeout_ns)
+        if self._why is not None:
+            raise self._why
+
+    async def ask(self, question: ClientMessage, timeout_ns: int) -> codec.WireMessage:
+        """The answer of the node. Raises the error that it returns, and Unavailable if it does not answer."""
+        end = self._end
+        if self._why is not None or end is None:
+            raise self._why or Unavailable("the stream is not open")
+        self._outcome = new_future()
+        end.write(codec.encode(question))
+        end.flush()
+        answer: codec.WireMessage = await self._wait(end, timeout_ns)
+        if isinstance(answer, RequestFailed):
+            raise error_of(answer)
+        return answer
+
+    async def close(self) -> None:
+        end = self._end
+        if end is not None:
+            open_still = end.stream is not None
+            end.forget()
+            if open_still:
+                await self._gone
+
+    async def _wait(self, end: ClientEnd, timeout_ns: int) -> Any:
+        self._timeout_ns = timeout_ns
+        self._start_timer(end)
+        try:
+            return await self._outcome
+        finally:
+            self._stop_timer()
+
+    def _start_timer(self, end: ClientEnd) -> None:
+        clock = self._ports.clock
+        self._stop_timer()
+        self._timer = clock.call_at(clock.now_ns() + self._timeout_ns, lambda: end.give_up(LATE))
+
+    def _stop_timer(self) -> None:
+        timer, self._timer = self._timer, None
+        if timer is not None:
+            timer.cancel()
+
+    def _delivered(self, end: ClientEnd, message: codec.WireMessage) -> None:
+        if not isinstance(message, BackupProgress):
+            settle(self._outcome, message)
+        elif self._timer is not None:
+            self._start_timer(end)
+            self._on_progress()
+
+    def _ended(self, why: str) -> None:
+        self._why = Unavailable(why)
+        settle(self._outcome, self._why)

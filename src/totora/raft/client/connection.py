@@ -1,0 +1,563 @@
+"""`ClusterConnection`: keeps a client process connected to one node, and to another one if that fails.
+
+`stages` has the stages and their order. `client_link` decides what is sent, and `progress` whether a node is too slow.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Mapping
+from functools import partial
+from typing import Any, Final, Literal
+
+from ...config import Settings
+from ...errors import ConfigurationError
+from ...ports import Ports
+from ...types import FAR_NS, Address, LogIndex, NodeId, NodeStatus, Term, format_address
+from ..api.futures import new_future, settle
+from ..core.rules import RULES, Rule
+from ..wire import codec
+from ..wire.client import RangesRead, ReadRanges, Receiving, RequestFailed, RequestStatus, StatusReport
+from ..wire.entries import EntryCodec
+from ..wire.handshake import Refusal, Welcome
+from .client_stream import LATE, ClientEnd, ClientIdentity
+from .earlier_releases import EntrySample
+from .leader_checks import LeaderChecks, is_cut_off
+from .pending import Loss
+from .progress import ATTEMPT_NS, Limits, Progress
+from .stages import (
+    Accepted,
+    AskingWhoLeads,
+    CatchingUp,
+    Closed,
+    Dialling,
+    DiallingLeader,
+    Draining,
+    Failed,
+    Idle,
+    Returning,
+    Sampling,
+    Serving,
+    Stage,
+    Waiting,
+    WithStream,
+)
+
+OUTCOMES_NS: Final = 500_000_000
+"""A client that returns to its own node waits this long for the outcomes that the leader owes. Then it repeats the commands."""
+
+BACKOFF_MIN_NS: Final = 20_000_000
+BACKOFF_MAX_NS: Final = 1_000_000_000
+
+REFUSED_PAUSE_NS: Final = 50_000_000
+"""The wait after all nodes have accepted the client and refused a request. It stays short, because other requests wait too."""
+
+FINAL: Final = frozenset(("version", "cluster", "entry_type", "value_type", "certificate"))
+"""Refusals that trying again does not change."""
+
+_SILENT: Final = "does not answer any more"
+
+
+class ClusterConnection:
+    """Keeps one stream to one of `nodes`, from the first `dial` until `close`.
+
+    Its own node is the one that it would use if it never moved: only a failure of that node makes another one its own. Until
+    `stay` it prefers the leader, which saves forwarding. The working stream is kept until the leader has accepted another
+    one, so a leader that this client cannot reach delays no request. Whenever it leaves the leader, it dials its own node.
+
+    stage: only this class changes it.
+    keeps_node: True: the own node is dialled again if it fails, instead of the next one.
+    progress: what the node owes over the current stream. Report each message that is sent, and each answer.
+
+    changed: called when `can_move` or `deadline` may have changed without a call of the other functions.
+    welcomed: called with the commit index when a node has accepted this client. Requests over the former stream will not be
+        answered.
+    delivered: gets the messages of the node, and its name. May raise ProtocolError.
+    lost: called when the stream in use has failed. It returns whether to dial the same node first.
+    refused: called when all nodes reject this client permanently, with their reasons.
+    """
+
+    def __init__(
+        self,
+        nodes: Mapping[NodeId, Address],
+        entries: EntryCodec[Any],
+        ports: Ports,
+        settings: Settings,
+        next_request_id: Callable[[], int],
+        *,
+        welcomed: Callable[[LogIndex], None],
+        delivered: Callable[[str, codec.WireMessage], None],
+        lost: Callable[[Loss], bool],
+        refused: Callable[[str], None],
+        changed: Callable[[], None],
+    ) -> None:
+        self._nodes = nodes
+        self._addresses = addresses = tuple(nodes.values())
+        self.stage: Stage = Idle()
+        self.checks: Final = LeaderChecks()
+        self._has_moved = False
+        """Whether it may have seen more than its own node has."""
+        self._catch_up_id: int | None = None
+        """The ID of the read of `CatchingUp`. It outlives that stage, because the answer may come too late."""
+        self.keeps_node = False
+        self._changed = changed
+        self._entries = entries
+        self._to_sample: set[Address] = set()
+        """Where a node refused the fingerprint, which may be all that differs: an `EntrySample` shows it."""
+        self._ports = ports
+        self._clock = ports.clock
+        self._settings = settings
+        self._next_request_id = next_request_id
+        self._welcomed = welcomed
+        self._delivered = delivered
+        self._lost = lost
+        self._refused = refused
+        self._cluster_id: bytes | None = None
+        # Clients that start together do not all choose the same node.
+        self._address_index = int(ports.random.random() * len(addresses))
+        self._limits = Limits(addresses)
+        self.progress = Progress(self._limits, addresses[self._address_index])
+        self._failures: dict[Address, str | Refusal] = {}
+        self._failed_in_a_row = 0
+        self._refusals = 0
+        """The nodes that have refused a request since the last answer or pause."""
+        self._backoff_ns = BACKOFF_MIN_NS
+        self._used_since_ns = FAR_NS
+        """When the latest stream became usable; FAR_NS: an attempt has failed since."""
+        self._reported_reason: str | None = None
+        self._knows_leader = True
+
+    async def close(self) -> None:
+        """Disconnect. Returns when the network has released the streams."""
+        if isinstance(self.stage, Waiting):
+            self.stage.timer.cancel()
+        streams = self._streams()
+        self.stage = Closed()
+        for gone in [_release(end) for end in streams]:
+            await gone
+
+    # -- one stream after the other
+
+    @property
+    def end(self) -> ClientEnd | None:
+        """The stream to a node that has accepted this client and its entry type; None: there is none now."""
+        stage = self.stage
+        return stage.end if isinstance(stage, (Serving, Returning)) else None
+
+    @property
+    def _own_address(self) -> Address:
+        return self._addresses[self._address_index]
+
+    @property
+    def _to_leader(self) -> ClientEnd | None:
+        """The second stream of `DiallingLeader`."""
+        stage = self.stage
+        if isinstance(stage, Serving) and isinstance(stage.move, DiallingLeader):
+            return stage.move.end
+        return None
+
+    def _streams(self) -> list[ClientEnd]:
+        if not isinstance(self.stage, WithStream):
+            return []
+        to_leader = self._to_leader
+        return [self.stage.end] if to_leader is None else [self.stage.end, to_leader]
+
+    def dial(self) -> None:
+        """Connect to a node for the first request. From then on, each failure plans the next attempt."""
+        if isinstance(self.stage, Idle):
+            self._dial(self._own_address)
+
+    def reconnect(self) -> None:
+        """Replace the stream at once with one to the own node. No node is at fault."""
+        for end in self._streams():
+            end.forget()
+        self.progress = Progress(self._limits, self._own_address)
+        self._dial(self._own_address)
+
+    def _dial(self, address: Address) -> None:
+        if not isinstance(self.stage, Closed):
+            self.stage = Dialling(self._open(address, self._on_welcome))
+
+    def _dial_after(self, delay_ns: int, address: Address) -> None:
+        # A caller that has learned its outcome may have closed the client.
+        if not isinstance(self.stage, Closed):
+            when_ns = self._clock.now_ns() + delay_ns
+            self.stage = Waiting(self._clock.call_at(when_ns, partial(self._dial, address)))
+
+    def _open(self, address: Address, welcomed: Callable[[ClientEnd, Welcome], None]) -> ClientEnd:
+        types = self._entries.types
+        fingerprint = b"" if address in self._to_sample else types.fingerprint
+        end = ClientEnd(
+            self._ports,
+            min(self._limits.limit_ns(address), self._settings.handshake_timeout_ns),
+            address,
+            ClientIdentity(
+                fingerprint, self._cluster_id, types.summary, RULES, types.interface_digest, types.object_bits
+            ),
+            welcomed=welcomed,
+            delivered=self._on_message,
+            ended=self._ended,
+        )
+        self._ports.network.connect(end.address, end)
+        return end
+
+    def _on_welcome(self, end: ClientEnd, welcome: Welcome, *, is_leader: bool = False) -> None:
+        if self.stays and end.address != self._own_address:  # `stay` was called while this node was dialled.
+            self.reconnect()
+            return
+        self.progress = end.progress = Progress(self._limits, end.address)
+        self._knows_leader = True
+        if end.address in self._to_sample:
+            request_id = self._next_request_id()
+            sample = EntrySample(self._entries, request_id, welcome.commit_index, self.progress.limit_ns)
+            self._continue_sample(Sampling(end, welcome, sample))
+        else:
+            self._use_node(end, welcome, is_leader=is_leader)
+
+    def _continue_sample(self, stage: Sampling) -> None:
+        question = stage.sample.question
+        if question is None:
+            self._use_node(stage.end, stage.welcome)
+            return
+        self.stage = stage
+        self.progress.sent("read", question.request_id, self._clock.now_ns(), question.remaining_ns)
+        _send(stage.end, question)
+        self._changed()
+
+    def _sample_answered(self, stage: Sampling, message: codec.WireMessage) -> None:
+        self.progress.answered(getattr(message, "request_id", 0), self._clock.now_ns())
+        problem = stage.sample.answered(message)
+        if problem is None:
+            self._continue_sample(stage)
+        else:
+            stage.end.give_up(problem if isinstance(problem, Refusal) else problem.why)
+
+    def _use_node(self, end: ClientEnd, welcome: Welcome, *, is_leader: bool = False) -> None:
+        """Send requests to this node, unless it must first catch up with what this client has seen."""
+        if self._has_moved and self.stays:
+            self._catch_up(end, welcome)
+            return
+        self.stage = Serving(end, welcome, is_leader)
+        self._failures.clear()
+        self._failed_in_a_row = 0
+        self._used_since_ns = self._clock.now_ns()
+        self._cluster_id = welcome.cluster_id or self._cluster_id
+        self._reported_reason = None
+        self._welcomed(welcome.commit_index)
+
+    def _on_message(self, end: ClientEnd, message: codec.WireMessage) -> None:
+        stage = self.stage
+        if not isinstance(stage, Accepted) or end is not stage.end:
+            return
+        if isinstance(message, Receiving):
+            self.progress.transferring(self._clock.now_ns(), message.request_id)
+        elif isinstance(message, StatusReport):
+            if isinstance(stage, Serving) and stage.move == AskingWhoLeads(message.request_id):
+                self._leader_reported(stage, message.status)
+            else:
+                self._judge(end, message.status)
+        elif isinstance(stage, Sampling):
+            self._sample_answered(stage, message)
+        elif isinstance(message, (RangesRead, RequestFailed)) and message.request_id == self._catch_up_id:
+            if isinstance(stage, CatchingUp):
+                self._end_return(stage)
+        else:
+            self._delivered(end.node_name, message)
+
+    def _ended(self, end: ClientEnd, why: str | Refusal) -> None:
+        """A stream can no longer be used."""
+        self._limits.failed(end.address)
+        if why == LATE:
+            self._limits.late(end.address, self._clock.now_ns())
+        stage = self.stage
+        if isinstance(stage, Serving) and end is self._to_leader:
+            stage.move = None
+            self._changed()  # Requests may have waited for the move.
+        elif isinstance(stage, WithStream) and end is stage.end:
+            self._fail(end, why)
+
+    def _fail(self, end: ClientEnd, why: str | Refusal) -> None:
+        """The stream in use has ended. Tell the requests, and plan the next attempt."""
+        if (to_leader := self._to_leader) is not None:
+            to_leader.forget()
+        self.stage = Failed(end)
+        self.progress = Progress(self._limits, self._own_address)
+        if end.welcome is not None and isinstance(why, str):
+            needs_same_node = self._lost(_loss_of(end, end.welcome, why))
+            if needs_same_node:
+                self._dial_after(BACKOFF_MIN_NS, end.address)
+                return
+        self._plan_dial(end, why)
+
+    def _plan_dial(self, end: ClientEnd, why: str | Refusal) -> None:
+        # The client had moved to a leader, so its own node has not failed.
+        if end.address != self._own_address:
+            self._failures[end.address] = why
+            self._dial_after(0, self._own_address)
+            return
+        if self._needs_sample(end, why):
+            self._to_sample.add(end.address)
+            self._dial_after(0, self._own_address)
+            return
+        self._failures[end.address] = why
+        if not self.keeps_node:
+            self._address_index = self._limits.next_index(self._address_index)
+        self._failed_in_a_row += 1
+        if self.refusal is not None:
+            self._refused(self._describe_failures())
+        self._dial_after(self._take_delay_ns(), self._own_address)
+
+    def _take_delay_ns(self) -> int:
+        """The wait after a failure. It doubles with each round of all nodes, until a stream outlasts the longest wait."""
+        if self._clock.now_ns() - self._used_since_ns >= BACKOFF_MAX_NS:
+            self._backoff_ns = BACKOFF_MIN_NS
+        self._used_since_ns = FAR_NS
+        if self._failed_in_a_row < len(self._addresses):
+            rounds, self._refusals = divmod(self._refusals, len(self._addresses))
+            return REFUSED_PAUSE_NS if rounds else 0
+        delay_ns = round(self._backoff_ns * (0.5 + self._ports.random.random() / 2))
+        if self._failed_in_a_row % len(self._addresses) == 0:
+            self._backoff_ns = min(2 * self._backoff_ns, BACKOFF_MAX_NS)
+        return delay_ns
+
+    def _needs_sample(self, end: ClientEnd, why: str | Refusal) -> bool:
+        """A node of the first release may reject a fingerprint that another version of Python has computed."""
+        is_refused = isinstance(why, Refusal) and why.code == "entry_type"
+        return is_refused and end.address not in self._to_sample and not self._entries.types.is_plain
+
+    # -- moving to the leader, and back
+
+    @property
+    def stays(self) -> bool:
+        return not self.checks.is_enabled
+
+    def stay(self) -> None:
+        """Use only the own node from now on. After a move, send nothing until `welcomed` is called."""
+        if self.stays:
+            return
+        self.checks.is_enabled = False
+        stage = self.stage
+        if not isinstance(stage, Serving):
+            return
+        if isinstance(stage.move, DiallingLeader):
+            stage.move.end.forget()
+        stage.move = None
+        if self._has_moved:
+            self.stage = Draining(stage.end, stage.welcome, self._clock.now_ns() + OUTCOMES_NS)
+
+    def hurry(self, deadline_ns: int) -> None:
+        """A read ends at this time. Each wait of a return takes at most a third of the rest, so that it is still answered."""
+        assert isinstance(self.stage, Returning), "only a return waits"
+        now = self._clock.now_ns()
+        self.stage.until_ns = min(self.stage.until_ns, now + (deadline_ns - now) // 3)
+
+    def _catch_up(self, end: ClientEnd, welcome: Welcome) -> None:
+        self._catch_up_id = self._next_request_id()
+        self.stage = CatchingUp(end, welcome, self._clock.now_ns() + ATTEMPT_NS)
+        _send(end, ReadRanges(self._catch_up_id, ATTEMPT_NS, ()))
+        self._changed()
+
+    def _end_return(self, stage: CatchingUp) -> None:
+        """Use the own node, even if it has not caught up: a node that is cut off may still answer stale reads."""
+        self._has_moved = False
+        self._use_node(stage.end, stage.welcome)
+
+    def served(self, term: Term = 0) -> None:
+        """The node has answered a request. Ask it who leads, if that is due. term: that of the entries; 0: it was a read."""
+        self._refusals = 0
+        stage = self.stage
+        if not isinstance(stage, Serving) or stage.move is not None:
+            return
+        if term > self.checks.term:
+            self.checks.term_began(term)
+        now = self._clock.now_ns()
+        if self.checks.is_due(now):
+            self.checks.asked(now)
+            stage.move = AskingWhoLeads(self._next_request_id())
+            _send(stage.end, RequestStatus(stage.move.request_id))
+
+    @property
+    def is_settled(self) -> bool:
+        """Whether requests are sent, and no move is being prepared."""
+        return isinstance(self.stage, Serving) and self.stage.move is None
+
+    def _leader_reported(self, stage: Serving, status: NodeStatus) -> None:
+        leader = status.leader
+        stage.move = None
+        stage.is_leader = leader == status.id
+        self.checks.found(is_at_leader=stage.is_leader)
+        if leader is not None and not stage.is_leader and leader in self._nodes:
+            stage.move = DiallingLeader(self._open(self._nodes[leader], partial(self._at_leader, leader)))
+
+    def _at_leader(self, leader: NodeId, end: ClientEnd, welcome: Welcome) -> None:
+        if welcome.invites and welcome.node_id == leader and end.address not in self._to_sample:
+            self._changed()
+        else:
+            end.give_up("takes no further clients")
+
+    @property
+    def can_move(self) -> bool:
+        """Whether the leader has accepted a second stream, or the client must return."""
+        stage = self.stage
+        if isinstance(stage, Serving):
+            return isinstance(stage.move, DiallingLeader) and stage.move.end.welcome is not None
+        return isinstance(stage, Returning)
+
+    def move(self) -> None:
+        """Continue with another stream, or end the return. Requests over a former stream will not be answered."""
+        match self.stage:
+            case CatchingUp() as stage:
+                self._end_return(stage)
+            case Draining():
+                self.reconnect()
+            case Serving(end=former, move=DiallingLeader(end=end)) if end.welcome is not None:
+                former.forget()
+                self._has_moved = True
+                self._on_welcome(end, end.welcome, is_leader=True)
+            case _:
+                raise AssertionError("a connection moves only if it `can_move`")
+
+    # -- what is wrong
+
+    @property
+    def refusal(self) -> ConfigurationError | None:
+        """The error if all nodes reject this client permanently."""
+        if not self._failures:
+            return None
+        refusals = [self._failures.get(address) for address in self._addresses]
+        if not all(isinstance(refusal, Refusal) and refusal.code in FINAL for refusal in refusals):
+            return None
+        return ConfigurationError(f"this client is refused: {self._describe_failures()}")
+
+    def _describe_failures(self) -> str:
+        reasons = []
+        for address, why in self._failures.items():
+            reasons.append(
+                f"{format_address(address)}{f': {why.text}' if isinstance(why, Refusal) else f' {why}'}"
+            )
+        return "; ".join(reasons)
+
+    def why_waiting(self) -> str:
+        """Why there is no answer yet, for users."""
+        stage = self.stage
+        if isinstance(stage, Accepted):
+            node = f"node {stage.welcome.node_id} at {stage.end.node_name}"
+            if self._reported_reason:
+                return f"{node} says: {self._reported_reason}"
+            return f"{node} did not answer in time"
+        return f"no node can answer: {self._describe_failures() or 'none has answered yet'}"
+
+    # -- a node that cannot help
+
+    @property
+    def reports_progress(self) -> bool:
+        """Whether the node sends `Receiving` and `QueryState`."""
+        return isinstance(self.stage, Accepted) and self.stage.welcome.rules >= Rule.PROGRESS_REPORTS
+
+    def give_up(self, why: str, *, is_late: bool = False) -> None:
+        """This node cannot answer a request. Another one may. is_late: it has used up its time."""
+        self._reported_reason = why
+        stage = self.stage
+        if not isinstance(stage, WithStream):
+            return
+        self._refusals = 0 if is_late else self._refusals + 1
+        # More time would not help a node without a leader, and would keep the client there after an outage.
+        if is_late and self._knows_leader:
+            self._limits.late(stage.end.address, self._clock.now_ns())
+        stage.end.give_up(why)
+
+    def deadline(self) -> int:
+        """When to call `check_progress` next, or when a wait of a return ends."""
+        when_ns = self.progress.deadline(self._leader_ns())
+        if isinstance(self.stage, Returning):
+            return min(when_ns, self.stage.until_ns)
+        return when_ns
+
+    def check_progress(self) -> None:
+        """Ask a node that makes no progress for its status, and leave it at its limit."""
+        stage = self.stage
+        if not isinstance(stage, WithStream):
+            return
+        match self.progress.check(self._clock.now_ns(), self._leader_ns()):
+            case "ask":
+                _send(stage.end, RequestStatus(self._next_request_id()))
+            case "silent":
+                self.give_up(_SILENT, is_late=True)
+            case "stuck":
+                self.give_up(self._reported_reason or "makes no progress with the requests", is_late=True)
+            case None:
+                pass
+
+    def _judge(self, end: ClientEnd, status: NodeStatus) -> None:
+        """Leave a node before its limit if its status shows that waiting does not help."""
+        self._reported_reason = status.why
+        self._knows_leader = status.leader is not None
+        if (why := self._why_useless(status)) is not None:
+            end.give_up(why)
+            return
+        if status.role == "leader" and not self.progress.owes_only_accepted:
+            self.progress.leads(self._clock.now_ns(), status.last_index, status.commit_index)
+        self._changed()
+
+    def _why_useless(self, status: NodeStatus) -> str | None:
+        """Why a node with this status cannot answer what it owes; None: it may."""
+        if self.progress.owes_only_accepted:  # These queries need no leader any more.
+            return None
+        if status.member is None and status.leader is None:
+            return status.why or "is no member"
+        election_ns = self._election_ns()
+        if election_ns and is_cut_off(status, election_ns):
+            return status.why or "does not hear from a majority"
+        if not self.progress.commands_stall(self._clock.now_ns()):
+            return None
+        if status.leader is None:
+            return f"knows no leader: {status.why}" if status.why else "knows no leader"
+        if status.quarantined or status.unusable:
+            return status.why or "is quarantined"
+        return None
+
+    def _election_ns(self) -> int:
+        """The shortest election timeout, if the client uses its stream because that node leads; otherwise 0."""
+        stage = self.stage
+        if not isinstance(stage, Serving) or not stage.is_leader:
+            return 0
+        has_choice = self.checks.is_enabled and len(self._addresses) > 1
+        return stage.welcome.election_min_ns if has_choice else 0
+
+    def _leader_ns(self) -> int:
+        """The time for the status of a leader that the client has chosen; 0: it uses another node.
+
+        The wait for the question and for its answer take as long as the followers wait, so the client is at one of them when
+        the election begins. The handshake has taken at least two round trips, which leaves a distant leader enough time.
+        """
+        stage = self.stage
+        if not isinstance(stage, Serving) or not (election_ns := self._election_ns()):
+            return 0
+        return max(election_ns // 2, stage.end.handshake_ns)
+
+
+def _send(end: ClientEnd, question: ReadRanges | RequestStatus) -> None:
+    end.write(codec.encode(question))
+    end.flush()
+
+
+def _loss_of(end: ClientEnd, welcome: Welcome, why: str) -> Loss:
+    cause: Literal["broken", "silent", "useless"]
+    if why == _SILENT:
+        cause = "silent"
+    elif end.was_given_up:
+        cause = "useless"
+    else:
+        cause = "broken"
+    text = f"the connection to node {welcome.node_id} at {end.node_name} ended ({why})"
+    return Loss(end.process, text, welcome.rules >= Rule.PROGRESS_REPORTS, cause)
+
+
+def _release(end: ClientEnd) -> asyncio.Future[None]:
+    """Close a stream. The future is done when the network has released it."""
+    gone: asyncio.Future[None] = new_future()
+    end.gone = partial(settle, gone, None)
+    if end.stream is None:
+        end.gone()
+    end.forget()
+    return gone

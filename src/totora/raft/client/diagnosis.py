@@ -1,0 +1,371 @@
+"""Sentences about the state of a cluster, for the command line and the live page."""
+
+from __future__ import annotations
+
+import math
+import re
+import time
+from collections.abc import Iterator, Mapping
+from typing import Final, TypeAlias
+
+from ...errors import RaftError, Unavailable
+from ...types import BEHIND, SOURCE_CODE, Address, NodeId, NodeStatus, PeerStatus, format_address
+from ..session.differences import CHOOSE_A_STATE, NO_MAJORITY, describe_unacknowledged
+
+Statuses: TypeAlias = Mapping[NodeId, NodeStatus | RaftError]
+"""The status of each node that was asked, or the reason why there is none."""
+
+USAGE_SHOWN_S: Final = 0.5
+"""A leader that has executed commands for less time is nearly idle, so the status leaves out who has sent them."""
+
+_PREFIX: Final = re.compile(r"^(node \d+):")
+
+_FINISHED_CALL: Final = re.compile(r"node \d+ took ")
+"""All releases report a slow call that has ended with these words in `NodeStatus.slow`."""
+
+ASK_S: Final = 1.0
+"""Timeout for the status of a node."""
+
+
+def format_nodes(ids: list[NodeId]) -> str:
+    """`node 1`, `nodes 1, 2`."""
+    return f"{'node' if len(ids) == 1 else 'nodes'} {', '.join(map(str, ids))}"
+
+
+def format_point(index: int, time_s: float) -> str:
+    """`entry 1,200 of 2027-01-31T14:05:09Z`. The time is rounded up, so that it includes the entry as a value of --at."""
+    return f"entry {index:,}" + (
+        time.strftime(" of %Y-%m-%dT%H:%M:%SZ", time.gmtime(math.ceil(time_s))) if time_s else ""
+    )
+
+
+def why_unreachable(error: RaftError) -> str:
+    """Why a node has no status."""
+    return error.why if isinstance(error, Unavailable) else str(error)
+
+
+def _unreachable(found: Statuses) -> list[str]:
+    """Why nodes did not answer. Nodes with the same reason share a sentence."""
+    reasons: dict[str, list[NodeId]] = {}
+    for id, status in found.items():
+        if isinstance(status, RaftError):
+            reasons.setdefault(why_unreachable(status), []).append(id)
+    return [_about(ids, words) for words, ids in reasons.items()]
+
+
+def _about(ids: list[NodeId], words: str) -> str:
+    """Put the nodes before a sentence that does not begin with them."""
+    named = format_nodes(ids)
+    return words if words.startswith(f"{named} ") else f"{named}: {words}"
+
+
+def _answered(found: Statuses) -> list[NodeStatus]:
+    return [status for status in found.values() if isinstance(status, NodeStatus)]
+
+
+def leader_of(found: Statuses) -> NodeStatus | None:
+    """The leader with the highest term. None: no leader has answered."""
+    leaders = (status for status in _answered(found) if status.role == "leader")
+    return max(leaders, key=lambda status: status.term, default=None)
+
+
+def why_unavailable(found: Statuses) -> str | None:
+    """Why the cluster cannot answer requests; None: no reason is known."""
+    answered = _answered(found)
+    if not answered:
+        return f"no node answers ({'; '.join(_unreachable(found))})"
+    leaders = [status for status in answered if status.role == "leader"]
+    why = next((status.why for status in [*leaders, *answered] if status.why is not None), None)
+    if not leaders:
+        if why is None and any(status.leader is not None for status in answered):
+            return None
+        return f"there is no leader: {why}" if why and "no leader" not in why else why or "there is no leader"
+    return why
+
+
+def diagnose(found: Statuses, nodes: Mapping[NodeId, Address] | None = None) -> list[str]:
+    """Sentences about all problems, without repetitions. `totora status --check` fails if there is one.
+
+    nodes: the value of --nodes, which is checked too. None: a member has asked the other members.
+    """
+    answered, leader = _answered(found), leader_of(found)
+    lines = [_absent_leader(answered, nodes)] if answered and leader is None else []
+    lines += _unreachable(found)
+    for status in answered:
+        lines += _problems_of(status)
+    lines += _missing_links(answered)
+    if leader is not None:
+        lines += leader.paused_timers
+        lines += _stopped_voters(found, leader)
+        lines += _unfinished_replacement(leader, nodes or {})
+    lines += _failed_migration(answered)
+    if answered and (timers := max(answered, key=lambda each: each.applied_index).failed_timers):
+        lines.append(timers)
+    lines += (
+        f"{each.timers_set_aside:,} timers and {each.jobs_set_aside:,} jobs are set aside: deploy the release that wrote them"
+        for each in answered
+        if each.role == "leader" and (each.timers_set_aside or each.jobs_set_aside)
+    )
+    lines += _disputed_versions(found)
+    if leader is not None and leader.upgrade is not None and leader.upgrade.obstacle is not None:
+        lines.append(
+            f"version {leader.upgrade.version_in_force} stays in force, because {leader.upgrade.obstacle}"
+        )
+    if any(NO_MAJORITY in (status.diverged or "") for status in answered):
+        lines.append(CHOOSE_A_STATE)
+    if nodes is not None:
+        lines += _list_errors(found, nodes)
+    # `node 3: ended ...` and `node 3 ended ...` say the same: this host or another node got the answer.
+    return list({_PREFIX.sub(r"\1", line): line for line in reversed(lines)}.values())[::-1]
+
+
+def describe_additions(found: Statuses) -> Iterator[str]:
+    """The release of each node, if they differ or lack something. That is no problem, because every deploy has it."""
+    answered = [each for each in _answered(found) if each.release is not None]
+    groups = dict.fromkeys((each.release, each.lacks) for each in answered)
+    for release, lacks in groups:
+        if lacks or len(groups) > 1:
+            ids = [each.id for each in answered if (each.release, each.lacks) == (release, lacks)]
+            yield _about(
+                ids, f"release {release}" + f", which lacks and keeps {', '.join(lacks)}" * bool(lacks)
+            )
+    for status in answered:
+        yield from (f"node {status.id}: {each}" for each in status.possible_copies)
+
+
+def _problems_of(status: NodeStatus) -> Iterator[str]:
+    if status.why is not None:
+        yield _about([status.id], status.why)
+    for difference in status.unacknowledged:
+        if difference not in (status.diverged or ""):
+            yield describe_unacknowledged(status.id, difference)
+    yield from status.stuck
+    yield from status.faults
+    if status.program_problem is not None:
+        yield _about([status.id], status.program_problem)
+    if (unapplied := status.commit_index - status.applied_index) > BEHIND:
+        yield f"node {status.id} has {unapplied:,} committed entries left to execute"
+    yield from (line for line in status.slow if not _FINISHED_CALL.match(line))
+    for peer in status.peers:
+        if peer.refused:
+            is_named = peer.refused.startswith(f"node {peer.id} ")
+            yield peer.refused if is_named else f"node {status.id}, of node {peer.id}: {peer.refused}"
+        behind = 0 if peer.match_index is None else status.last_index - peer.match_index
+        if behind > BEHIND and peer.member != "leaving":  # A removed node needs no more entries.
+            yield f"node {peer.id} is {behind:,} entries behind"
+    if status.volatile:
+        yield f"node {status.id} keeps its log in memory only"
+
+
+def _missing_links(answered: list[NodeStatus]) -> Iterator[str]:
+    """Members that work but cannot reach each other. Two followers notice that only when the leader stops."""
+    working = {status.id: status for status in answered if status.why is None}
+    pairs = {
+        (min(status.id, peer.id), max(status.id, peer.id))
+        for status in working.values()
+        for peer in status.peers
+        if peer.id in working and not peer.linked and not peer.refused and peer.member != "leaving"
+    }
+    for one, other in sorted(pairs):
+        yield f"nodes {one} and {other} are not connected: check the network between them"
+
+
+def describe_calls(found: Statuses) -> Iterator[str]:
+    """The oldest taken job, the waiting calls, and the slow ones that have ended. None is a problem by itself."""
+    age_s = max((status.oldest_taken_job_s for status in _answered(found)), default=0.0)
+    if age_s >= 1:
+        yield f"the oldest job that is not done was taken {age_s:,.0f} s ago"
+    for status in _answered(found):
+        if count := status.waiting_calls:
+            yield f"node {status.id} has {count:,} running or waiting {'call' if count == 1 else 'calls'}"
+        yield from filter(_FINISHED_CALL.match, status.slow)
+        # A program that has always done this must not begin to fail `totora status --check`.
+        yield from (f"node {status.id} has lost a change at {each}" for each in status.lost_changes)
+
+
+def describe_usage(found: Statuses) -> Iterator[str]:
+    """Who has used the leader lately. That is no problem by itself."""
+    leader = leader_of(found)
+    if leader is None:
+        return
+    for kind, busiest in ("clients", leader.busiest_clients), ("commands", leader.busiest_commands):
+        if sum(each.duration_s for each in busiest) >= USAGE_SHOWN_S:
+            listed = ", ".join(f"{each.name} ({each.duration_s:,.1f} s)" for each in busiest)
+            yield f"the busiest {kind} of the last minute: {listed}"
+
+
+def _failed_migration(answered: list[NodeStatus]) -> Iterator[str]:
+    """The failure that the most recent state has, among the nodes whose program has a later version."""
+    waiting = [
+        (status.applied_index, upgrade)
+        for status in answered
+        if (upgrade := status.upgrade) is not None and upgrade.version > upgrade.version_in_force
+    ]
+    if waiting and (upgrade := max(waiting, key=lambda each: each[0])[1]).failed_migration is not None:
+        yield (
+            f"version {upgrade.version_in_force} stays in force, because {upgrade.failed_migration}: correct it, start "
+            "that release on all members, and run `totora finalize`"
+        )
+
+
+def describe_release(found: Statuses) -> list[str]:
+    """What is in force, and whether nodes can go back. Problems belong to `diagnose`.
+
+    Empty: there is no hold, and the program has only one version.
+    """
+    known = [(status.last_index, status.upgrade) for status in _answered(found) if status.upgrade is not None]
+    upgrades = [upgrade for _, upgrade in sorted(known, key=lambda each: each[0])]
+    is_held = any(each.held for each in upgrades)
+    if not (is_held or any(each.version > 1 for each in upgrades)):
+        return []
+    version, rules = upgrades[-1].version_in_force, upgrades[-1].rules_in_force
+    in_force = f"{f'version {version} and ' if version else ''}rules {rules} are in force"
+    targets = [f"version {version}"] if any(each.version > version for each in upgrades) else []
+    targets += ["the previous totora"] if any(each.rules > rules for each in upgrades) else []
+    for each in upgrades:
+        if each.why_not_back is not None and each.version_in_force == version:
+            return [f"{in_force}: going back to version {version} is not possible: {each.why_not_back}"]
+    if targets:
+        is_final = is_held or upgrades[-1].failed_migration
+        until = "`totora finalize`" if is_final else "all members are upgraded"
+        if not is_final and any(_disputed_versions(found)):
+            until = "all members run the same release"
+        elif not is_final and any(each.obstacle for each in upgrades):
+            until = "the members agree"
+        conditions = (each.back_unless for each in upgrades if each.version_in_force == version)
+        if unless := next(filter(None, conditions), None):
+            until += f", unless {unless}"
+        return [f"{in_force}: going back to {' and '.join(targets)} is possible until {until}"]
+    final = f": going back to version {version - 1} is not possible" if version > 1 else ""
+    return [f"{in_force}{final}{'; the next release will be held' if is_held else ''}"]
+
+
+def _disputed_versions(found: Statuses) -> Iterator[str]:
+    """Name the members that run another release with the same version, as seen from one node."""
+    for status in _answered(found):
+        if peers := [peer for peer in status.peers if peer.disputed_version]:
+            parts = " and ".join(sorted({peer.disputed_part or "commands" for peer in peers}))
+            force = "; if their migrations are the same, run `totora finalize --force`" * (
+                parts == SOURCE_CODE
+            )
+            yield (
+                f"version {min(peer.disputed_version for peer in peers)} has other {parts} on "
+                f"{format_nodes([peer.id for peer in peers])} than on node {status.id}: "
+                f"it cannot come into force until all members run the same release{force}"
+            )
+            return
+
+
+def by_history(found: Statuses) -> dict[NodeId, NodeStatus]:
+    """The nodes that can show past states, beginning with the one that reaches back farthest."""
+    known = {id: each for id, each in found.items() if isinstance(each, NodeStatus) and each.history_index}
+    return dict(sorted(known.items(), key=lambda item: (item[1].quarantined, item[1].history_index)))
+
+
+def describe_margins(found: Statuses) -> list[str]:
+    """How many failures the cluster survives, and how far back a mistake can be undone. Problems belong to `diagnose`."""
+    if not _answered(found):
+        return []
+    if (spare := spare_voters(found)) is None:
+        lines = ["no majority is known to work, so the cluster may survive no more failures"]
+    else:
+        lines = [f"the cluster survives {spare} more {'failure' if spare == 1 else 'failures'}"]
+    for each in list(by_history(found).values())[:1]:
+        lines.append(f"the history reaches back to {format_point(each.history_index, each.history_time_s)}")
+    return lines
+
+
+def spare_voters(found: Statuses) -> int | None:
+    """How many more voters may fail, as the leader or else a voter sees it. None: it reaches no majority."""
+    voters = (each for each in _answered(found) if each.member == "voter")
+    if (status := leader_of(found) or max(voters, key=lambda each: each.commit_index, default=None)) is None:
+        return None
+    others = _other_voters(status)
+    spare = sum(peer.linked for peer in others) - (1 + len(others)) // 2
+    return spare if spare >= 0 else None
+
+
+def _other_voters(status: NodeStatus) -> list[PeerStatus]:
+    """A member that is being replaced votes until its successor does."""
+    is_replacing = any(peer.member == "joining" for peer in status.peers)
+    return [
+        peer
+        for peer in status.peers
+        if peer.member == "voter"
+        or (peer.member == "leaving" and is_replacing and peer.id not in status.removed)
+    ]
+
+
+def _unfinished_replacement(leader: NodeStatus, nodes: Mapping[NodeId, Address]) -> Iterator[str]:
+    """Two voters are intended unless a third member waits for its vote, or --nodes still lists a removed one."""
+    waiting = next((peer for peer in leader.peers if peer.member in ("learner", "joining")), None)
+    removed = [id for id in leader.removed if id in nodes]
+    if len(_other_voters(leader)) != 1 or not (waiting or removed):
+        return
+    if waiting is None:
+        remedy = f"unless that is intended, start node {removed[0]} with --join, and run `totora members add`"
+    else:
+        start = "" if waiting.linked else f"start node {waiting.id} with --join, and "
+        is_learner = waiting.member == "learner"
+        remedy = start + (
+            f"run `totora members promote {waiting.id}`"
+            if is_learner
+            else f"wait until node {waiting.id} votes"
+        )
+    yield f"the cluster has only 2 voters, and stops if one fails: {remedy}"
+
+
+def _stopped_voters(found: Statuses, leader: NodeStatus) -> Iterator[str]:
+    """Name the voters that neither the leader nor this host can reach, or that have lost their data, and what that means."""
+    voters, spare = [peer for peer in leader.peers if peer.member == "voter"], spare_voters(found)
+    stopped = [
+        f"node {peer.id} at {peer.address}"
+        for peer in voters
+        if not peer.linked and not peer.refused and isinstance(found.get(peer.id), RaftError)
+    ]
+    empty = {status.id for status in _answered(found) if status.member is None and not status.last_index}
+    emptied = [peer.id for peer in voters if not peer.linked and peer.id in empty]
+    remedies = [f"start {' and '.join(stopped)}"] if stopped else []
+    remedies += [f"remove node {id} with `totora members remove {id}`, and add it again" for id in emptied]
+    if remedies and spare is not None:  # Otherwise the leader reports that it has no quorum.
+        margin = f"can lose only {spare} more of its voters" if spare else "cannot lose another voter"
+        yield f"the cluster {margin}: {'; '.join(remedies)}"
+
+
+def _absent_leader(answered: list[NodeStatus], nodes: Mapping[NodeId, Address] | None) -> str:
+    """Who leads if none of the nodes that answered does."""
+    newest = max(answered, key=lambda status: status.term)
+    if newest.leader is None:
+        return "there is no leader"
+    if nodes is not None and newest.leader not in nodes:
+        return f"node {newest.leader} leads, and is not in --nodes"
+    return f"node {newest.leader} leads, according to node {newest.id}"
+
+
+def _list_errors(found: Statuses, nodes: Mapping[NodeId, Address]) -> Iterator[str]:
+    """Compare --nodes with the nodes that answer, and with the members that the leader knows."""
+    for id, status in found.items():
+        if isinstance(status, NodeStatus) and status.id != id:
+            yield f"node {status.id}, not node {id}, answers at {format_address(nodes[id])}: --nodes is wrong"
+    clusters = {status.cluster_id for status in _answered(found) if status.cluster_id is not None}
+    if len(clusters) > 1:
+        yield (
+            f"these nodes belong to {len(clusters)} clusters: --nodes is wrong, or they were first started with "
+            "different lists of nodes; to move a node to another cluster, start it with --join and an empty directory, and add it"
+        )
+    elif (leader := leader_of(found)) is not None:
+        members = {peer.id: peer.address for peer in leader.peers if peer.member != "leaving"}
+        if missing := [f"{id}={address}" for id, address in sorted(members.items()) if id not in nodes]:
+            yield f"--nodes lacks {','.join(missing)}"
+        gone = [id for id, status in found.items() if isinstance(status, RaftError) and id not in members]
+        yield from (f"node {id} is not a member: remove it from --nodes" for id in gone)
+
+
+def summarize(leader: NodeStatus) -> str:
+    """A sentence about a cluster that has a leader."""
+    voters = [peer for peer in leader.peers if peer.member == "voter"]
+    linked = 1 + sum(peer.linked for peer in voters)
+    waiting = leader.last_index - leader.commit_index
+    entries = "entry waits" if waiting == 1 else "entries wait"
+    rest = f"{waiting:,} {entries} for a majority" if waiting else "all is committed"
+    return f"node {leader.id} leads in term {leader.term}, linked with {linked} of {1 + len(voters)} voters; {rest}"

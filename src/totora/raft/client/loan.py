@@ -1,0 +1,270 @@
+"""`Loan`: the connection and the next numbers of an idle client, with which callers send one request at a time themselves.
+
+    free -> claimed -> sent -> readable -> answered, and free again
+      '--------'--------'---------'-----> ended: the `ClientLink` continues from there
+
+If a node first reports that it begins the query, the caller releases the socket (`reported`), and reads a second time.
+A caller only makes the first attempt, and only accepts the usual answer. Everything else ends the loan.
+
+Invariant: only the event loop of the client changes its `ClientLink`, and it never waits for a caller. A caller changes
+nothing but `routine` and the steps of its turn. Each step is one `dict.setdefault`, which the event loop also uses to end the
+loan, so exactly one of them takes it, and no step is ever half done. Wherever a caller is interrupted or stops, the steps say
+which request may have been sent with which numbers, and who has the socket: the caller between `claimed` and `sent` and
+from `readable` until its next step, and otherwise whoever takes the next step.
+
+This module uses no thread, socket or clock of its own, so that the simulator can run it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, Final, Protocol, TypeAlias, runtime_checkable
+
+import msgspec
+
+from ...types import LogIndex, Term
+from ..core.messages import Propose
+from ..session.proposals import Position
+from ..session.requests import Level
+from ..wire.client import AskMachine, CommandsDone, MachineAnswered, QueryState
+from ..wire.frames import PREFIX_BYTES, frame, only_header
+from ..wire.results import only_value
+from .pending import time_for_node
+from .routine import RoutineQueries
+
+_CLAIMED, _SENT, _READABLE, _READ, _READABLE_AGAIN, _READ_AGAIN = range(6)
+
+REPORTED: Final = object()
+"""See `Loan.receive`."""
+
+_ENCODE: Final = msgspec.msgpack.Encoder().encode
+_DECODE_DONE: Final = msgspec.msgpack.Decoder(CommandsDone).decode
+_DECODE_ANSWERED: Final = msgspec.msgpack.Decoder(MachineAnswered).decode
+_REPORT: Final = _ENCODE(QueryState(0, True))[:2]
+"""The length and the tag, with which each report begins."""
+
+
+@runtime_checkable
+class Lendable(Protocol):
+    """A connection that can be lent, see `SharedSocket`."""
+
+    def lend(self) -> bool: ...
+
+    def wake(self) -> None: ...
+
+    def take_back(self, unsent: bytes = b"", unread: bytes = b"") -> None: ...
+
+    def send(self, data: bytes) -> bytes: ...
+
+    def wait(self, timeout_ms: float) -> bool: ...
+
+    def receive(self) -> bytes: ...
+
+
+class Turn(msgspec.Struct, frozen=True):
+    """The numbers for one request, and the steps that it has taken. A step with the value None ends the loan.
+
+    The first step has the request as its value until that is answered, and the last one has the next turn. `_READ` is
+    the last one, unless it has a report.
+
+    position: None: the client must open a session before its next command.
+    last_outcome: that of the request of the turn before.
+    """
+
+    request_id: int
+    position: Position | None
+    commit_index: LogIndex
+    steps: dict[int, Any]
+    last_outcome: object = None
+
+
+class OwnRequest(msgspec.Struct, frozen=True):
+    """A command or query that its caller sends.
+
+    level: None: it is a command.
+    respond: gets the outcome, on the event loop of the client, if the loan ends before the caller has it.
+    """
+
+    turn: Turn
+    payload: bytes
+    level: Level | None
+    sent_ns: int
+    timeout_ns: int
+    respond: Callable[[object], None]
+
+
+def _begun(request: OwnRequest, data: bytes) -> bytes:
+    """The report at the start of the data, which precedes the answer to a query that is not provably short; b"": none."""
+    for blocks_node in False, True:
+        (report,) = frame(_ENCODE(QueryState(request.turn.request_id, True, blocks_node=blocks_node)))
+        if data.startswith(report):
+            return report
+    return b""
+
+
+GiveBack: TypeAlias = Callable[["Loan", OwnRequest, tuple[bytes, bytes] | None], None]
+
+
+class Loan:
+    """term: an answer from a later one ends the loan, because another node may lead.
+
+    until_ns: no request begins after this time. attempt_ns: see `progress.Limits`.
+    give_back: calls `Lender.given_back` on the event loop, with this loan and the same arguments.
+    allows_stale: whether it may be used for stale reads, because the client stays at its own node.
+    """
+
+    def __init__(
+        self,
+        socket: Lendable,
+        turn: Turn,
+        term: Term,
+        until_ns: int,
+        attempt_ns: int,
+        give_back: GiveBack,
+        *,
+        allows_stale: bool,
+    ) -> None:
+        self.allows_stale: Final = allows_stale
+        self.socket: Final = socket
+        self.until_ns: Final = until_ns
+        self.turn = turn
+        """The latest turn, or the one before it if its caller was interrupted."""
+        self.routine: Final = RoutineQueries()
+        """The reported queries that callers have got an answer to. A slow one ends the loan before that."""
+        self._term: Final = term
+        self._attempt_ns: Final = attempt_ns
+        self._give_back: Final = give_back
+        self._borrower: OwnRequest | None = None
+        self.unread = b""
+        """After `end`: the report that the last caller has read before it released the socket."""
+
+    # -- for callers
+
+    def claim(self, request: OwnRequest) -> bool:
+        """False: another caller was faster, or the loan has ended. Then the request has no effect."""
+        return request.turn.steps.setdefault(_CLAIMED, request) is request
+
+    def send(self, request: OwnRequest) -> bool:
+        """Send a request after `claim`. False: `request.respond` gets the outcome."""
+        turn = request.turn
+        message: AskMachine | Propose
+        if request.level is not None:
+            time_ns = min(time_for_node(request.timeout_ns), self._attempt_ns)
+            message = AskMachine(
+                turn.request_id, time_ns, request.payload, *request.level, request.timeout_ns
+            )
+        else:
+            assert turn.position is not None, "a command claims only a turn in an open session"
+            message = turn.position.call(turn.request_id, request.payload, request.timeout_ns)
+        (data,) = frame(_ENCODE(message))
+        try:
+            unsent = self.socket.send(data)
+        except OSError as error:
+            self._broken(request, error)
+            return False
+        if not unsent and turn.steps.setdefault(_SENT, True):
+            return True
+        self._give_back(self, request, (unsent, b""))
+        return False
+
+    def receive(self, request: OwnRequest) -> object:
+        """The encoded result of a request that was sent. None: `request.respond` gets the outcome.
+
+        REPORTED: the node has only reported that it begins the query. Call this once more when the socket is readable.
+        """
+        steps = request.turn.steps
+        report: bytes = steps.get(_READ) or b""
+        readable = _READABLE_AGAIN if report else _READABLE
+        read = _READ_AGAIN if report else _READ
+        if not steps.setdefault(readable, True):
+            return None  # The loan has ended, so the event loop has the socket.
+        data = self._read_after(report, request)
+        if data is None:
+            return None
+        is_query = request.level is not None
+        if is_query and not report and data.startswith(_REPORT, PREFIX_BYTES):
+            report = _begun(request, data)
+            if data == report and steps.setdefault(read, report):
+                return REPORTED
+        try:
+            turn = self._after(request, data.removeprefix(report))
+        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+            turn = None  # It is another message, or only a part of one. The event loop reads it again.
+        if report and turn is not None:
+            self.routine.add(request.payload)
+        if turn is None or steps.setdefault(read, turn) is not turn:
+            self._give_back(self, request, (b"", data))
+            return None
+        self.turn = turn
+        # The request refers to its turn, so only the garbage collector could free them.
+        steps[_CLAIMED] = True
+        return turn.last_outcome
+
+    def _read_after(self, report: bytes, request: OwnRequest) -> bytes | None:
+        """The report and the data that follows it; None: the connection has failed, and the request was abandoned."""
+        try:
+            return report + self.socket.receive()
+        except OSError as error:
+            if report and error.errno is not None:
+                return report  # The event loop must get it, and then notices the failure itself.
+            self._broken(request, error)
+            return None
+
+    def _broken(self, request: OwnRequest, error: OSError) -> None:
+        if error.errno is None:  # It is not from the system: signal handlers often raise TimeoutError.
+            raise error
+        self.abandon(request)
+
+    def _after(self, request: OwnRequest, data: bytes) -> Turn | None:
+        """The next turn; None: the data is not exactly a result of this request. Raises the errors of decoding.
+
+        An error of a method is not created here, because that ignores all exceptions, also those of signal handlers.
+        """
+        turn = request.turn
+        header = only_header(data)
+        if request.level is not None:
+            answered = _DECODE_ANSWERED(header)
+            if answered.request_id == turn.request_id and (value := only_value(answered.answer)) is not None:
+                return Turn(turn.request_id + 1, turn.position, turn.commit_index, {}, value)
+        elif turn.position is not None:
+            done = _DECODE_DONE(header)
+            is_expected = done.request_id == turn.request_id and done.entry_term <= self._term
+            if is_expected and (value := only_value(done.results)) is not None:
+                position = turn.position.after(request.sent_ns)
+                return Turn(turn.request_id + 1, position, done.first_index, {}, value)
+        return None
+
+    def abandon(self, request: OwnRequest) -> object:
+        """The caller was interrupted, at any point, and will not use the socket again. Returns the same as `receive`."""
+        self._give_back(self, request, None)
+        turn = request.turn.steps.get(_READ_AGAIN) or request.turn.steps.get(_READ)
+        return turn.last_outcome if isinstance(turn, Turn) else None
+
+    # -- for the event loop
+
+    @property
+    def request(self) -> OwnRequest | None:
+        """The request that is in progress."""
+        request = self.turn.steps.get(_CLAIMED)
+        return request if isinstance(request, OwnRequest) else None
+
+    def end(self) -> tuple[Turn, OwnRequest | None, bool]:
+        """Take the next step. Returns the last turn, its request, and whether its caller still has the socket."""
+        turn = self.turn
+        while (request := turn.steps.setdefault(_CLAIMED, None)) is not None:
+            step = _SENT
+            while not isinstance(value := turn.steps.setdefault(step, None), Turn):
+                if value is None:
+                    self._borrower = None if step in (_READABLE, _READABLE_AGAIN) else request
+                    self.unread = turn.steps.get(_READ) or b""
+                    return turn, request, self._borrower is not None
+                step += 1
+            turn = value
+        return turn, None, False
+
+    def release(self, request: OwnRequest) -> bool:
+        """The caller of this request no longer uses the socket. Returns whether it had kept it after the end of the loan."""
+        if request is not self._borrower:
+            return False
+        self._borrower = None
+        return True

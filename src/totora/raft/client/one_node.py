@@ -1,0 +1,51 @@
+"""Requests that only one node can serve. Each has a connection of its own, and is not sent again."""
+
+from __future__ import annotations
+
+from ...errors import RaftError
+from ...ports import Ports
+from ...types import Address, NodeId, RepairStatus, SnapshotStatus
+from ..wire.client import (
+    Acknowledge,
+    Acknowledged,
+    RepairReport,
+    RepairState,
+    SnapshotReport,
+    TakeSnapshot,
+)
+from .client_stream import ONLY_ID, ClientIdentity, no_answer, probe, status_of
+from .progress import ATTEMPT_NS
+
+
+async def take_snapshot(ports: Ports, address: Address, deadline_ns: int) -> SnapshotStatus:
+    """Take a snapshot on the node at `address`. Raises the error of the node, or Unavailable."""
+    left_ns = deadline_ns - ports.clock.now_ns()
+    question = TakeSnapshot(ONLY_ID, left_ns - left_ns // 20)
+    answer = await probe(ports, left_ns, address, ClientIdentity(b""), question, ATTEMPT_NS)
+    if isinstance(answer, SnapshotReport):
+        return answer.status
+    raise no_answer(answer)
+
+
+async def repair(ports: Ports, address: Address, source: NodeId | None, deadline_ns: int) -> RepairStatus:
+    """Repair the node at `address`. Raises the error of the node, or Unavailable."""
+    left_ns = deadline_ns - ports.clock.now_ns()
+    question = RepairState(ONLY_ID, source)
+    answer = await probe(ports, left_ns, address, ClientIdentity(b""), question, ATTEMPT_NS)
+    if isinstance(answer, RepairReport):
+        return answer.status
+    raise no_answer(answer)
+
+
+async def acknowledge(ports: Ports, address: Address, deadline_ns: int) -> tuple[str, ...]:
+    """Acknowledge the differences of the node at `address`, and return them. Raises the error of the node, or Unavailable."""
+    status = await status_of(ports, address, (deadline_ns - ports.clock.now_ns()) / 1e9)
+    if isinstance(status, RaftError):
+        raise status
+    if not status.unacknowledged:  # An earlier release would not understand the request.
+        return ()
+    left_ns = max(1, deadline_ns - ports.clock.now_ns())
+    answer = await probe(ports, left_ns, address, ClientIdentity(b""), Acknowledge(ONLY_ID), ATTEMPT_NS)
+    if isinstance(answer, Acknowledged):
+        return answer.differences
+    raise no_answer(answer)

@@ -1,0 +1,282 @@
+"""Requests of a client other than proposals. Each is sent to one node after the other until it has an outcome."""
+
+from __future__ import annotations
+
+from collections import OrderedDict
+from collections.abc import Callable, Hashable, Iterator
+from typing import Any, Final, Literal
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from ...errors import NotYet, OutcomeUnknown, ProtocolError, RaftError, Unavailable
+from ...types import FAR_NS
+from ..api.ranges import RangeGroup
+from ..machine.deadlines import Deadlines
+from ..wire.client import AskMachine, ClientMessage, QueryState
+from .progress import Kind
+from .routine import QUICK_NS, RoutineQueries
+
+PARKED_NS: Final = 10_000_000_000
+"""The maximum time for which a node keeps a query that had no answer before."""
+
+LOSSES_MAX: Final = 2
+"""A query is sent to no further node when it was lost with this many that may have executed it."""
+
+
+def time_for_node(left_ns: int) -> int:
+    """The part of the remaining time that a node gets. It must give up first, because it knows why there is no answer."""
+    return left_ns - left_ns // 8
+
+
+class Loss(Struct, frozen=True):
+    """The end of a stream to a node.
+
+    process: identifies that start of the node. why: a sentence about it.
+    reports: whether the node says when it begins a query that is repeated.
+    cause: broken: the stream was closed. silent: the client has left a node that sent nothing. useless: one that still answered.
+    """
+
+    process: Hashable
+    why: str
+    reports: bool
+    cause: Literal["broken", "silent", "useless"]
+
+
+class PendingRequest(Struct):
+    """A request without an outcome.
+
+    message: makes the message from a request ID and the remaining time in nanoseconds.
+    respond: gets a number of parts, and their response or a RaftError.
+    ranges: its parts, which a node may answer a few at a time; None: it has one part.
+    changes: whether it changes something. Then it may have taken effect once it was sent.
+    refusal: the error of the last node that had no answer yet.
+    query: its encoding if it runs code of the user, which may end or block the node.
+    losses: see `LOSSES_MAX`. was_lost_running: whether a node was lost after it had begun this query.
+    only_at: the only process that may get this query again, and the error if the client reaches another one.
+    """
+
+    message: Callable[[int, int], ClientMessage]
+    respond: Callable[[int, Any], None]
+    ranges: RangeGroup | None = None
+    changes: bool = False
+    was_sent: bool = False
+    refusal: NotYet | None = None
+    query: bytes = b""
+    losses: int = 0
+    was_lost_running: bool = False
+    only_at: tuple[Hashable, str] | None = None
+
+    @property
+    def count(self) -> int:
+        """The number of parts without an outcome."""
+        return 1 if self.ranges is None else self.ranges.count
+
+
+class RequestQueue:
+    """Requests of one kind, by their IDs. They are sent in order.
+
+    Of the queries that wait for a change, only one is repeated with its short timeout, to notice a node
+    that is cut off. The others stay parked at the node.
+    """
+
+    def __init__(self, next_request_id: Callable[[], int], in_flight_max: int) -> None:
+        self._next_request_id = next_request_id
+        self._in_flight_max = in_flight_max
+        self.requests: Final[dict[int, PendingRequest]] = {}
+        self._unsent: OrderedDict[int, PendingRequest] = OrderedDict()
+        self._deadlines_ns: Final[dict[int, int]] = {}
+        self._by_deadline: Final = Deadlines(self._deadlines_ns)
+        self._parked: dict[int, PendingRequest] = {}
+        self._repeated: int | None = None
+        self.running: Final[dict[int, int]] = {}
+        """The queries that the node has said it is executing, and when it first said so."""
+        self._queued: Final[set[int]] = set()
+        """Those that wait for a thread there."""
+        self.routine: Final = RoutineQueries()
+
+    def add(self, request: PendingRequest, deadline_ns: int) -> None:
+        request_id = self._next_request_id()
+        self.requests[request_id] = self._unsent[request_id] = request
+        self._by_deadline.put(request_id, deadline_ns)
+
+    def outgoing(self, now: int) -> Iterator[ClientMessage]:
+        """The messages to send now."""
+        if self._parked and self._repeated not in self.requests:
+            self._repeated, request = self._parked.popitem()
+            self._unsent[self._repeated] = request
+        while self._unsent and len(self.requests) - len(self._unsent) < self._in_flight_max:
+            request_id, request = self._unsent.popitem(last=False)
+            request.was_sent = True
+            remaining_ns = max(1, self._deadlines_ns[request_id] - now)
+            message = request.message(request_id, remaining_ns)
+            if request_id in self._parked and isinstance(message, AskMachine):
+                message = replace(message, remaining_ns=min(remaining_ns, PARKED_NS))
+            if request.losses and isinstance(message, AskMachine):
+                message = replace(message, is_repeated=True)
+            yield message
+
+    def kind_of(self, request_id: int) -> Kind | None:
+        """What the node owes for a request that is being sent; None: nothing, because another one stands for it."""
+        if request_id in self._parked:
+            return None
+        request = self.requests[request_id]
+        return "wait" if request.changes or request.refusal is not None else "read"
+
+    def state_reported(self, state: QueryState, now: int) -> None:
+        """The node has begun a query, or has queued or parked it."""
+        if (request := self.requests.get(state.request_id)) is None:
+            return
+        if state.is_safe:
+            request.query = b""
+        begun_ns = self.running.get(state.request_id, now)
+        self._forget_state(state.request_id)
+        if state.is_running:
+            self.running[state.request_id] = begun_ns
+        elif state.is_queued:
+            self._queued.add(state.request_id)
+
+    def remember(self, request_id: int, now: int) -> None:
+        """A query has its answer. Only reported ones are remembered, because the others are repeated anyway."""
+        begun_ns = self.running.get(request_id)
+        if begun_ns is None or not (query := self.requests[request_id].query):
+            return
+        if now - begun_ns <= QUICK_NS:
+            self.routine.add(query)
+        else:
+            self.routine.discard(query)
+
+    def may_repeat(self, request_id: int) -> bool:
+        """Whether a running query continues at another node if this one is lost."""
+        request = self.requests[request_id]
+        is_first_loss = not (request.losses or request.was_lost_running)
+        return not request.query or (is_first_loss and request.query in self.routine)
+
+    def _forget_state(self, request_id: int) -> None:
+        self.running.pop(request_id, None)
+        self._queued.discard(request_id)
+
+    def send_again(self, process: Hashable) -> None:
+        """There is another stream, to this process, so requests over the former one will not be answered."""
+        self.running.clear()
+        self._queued.clear()
+        self._unsent.clear()
+        for request_id, request in list(self.requests.items()):
+            if request.only_at is not None and request.only_at[0] != process:
+                self.answered("", request_id, Unavailable(request.only_at[1]))
+        self._unsent = OrderedDict(self.requests)
+
+    def lost(self, loss: Loss) -> bool:
+        """The stream has failed. Queries that may be the cause must not end or block one node after the other.
+
+        Returns whether some wait for the same process, which still runs if only the connection was reset.
+        """
+        waits = False
+        for request_id, request in list(self.requests.items()):
+            if not request.query or request_id in self._unsent:
+                continue
+            is_running = request_id in self.running
+            self._count_loss(request_id, loss)
+            is_suspect = is_running or loss.cause != "useless"
+            if request.losses < LOSSES_MAX or not is_suspect:
+                continue
+            text = f"{loss.why}; the query may be the cause, so it is not sent to another node"
+            self.routine.discard(request.query)
+            if loss.cause != "broken":
+                self.answered("", request_id, Unavailable(text))
+            else:
+                request.only_at = loss.process, text
+                waits = True
+        self.running.clear()
+        self._queued.clear()
+        self._unsent = OrderedDict(self.requests)
+        return waits
+
+    def _count_loss(self, request_id: int, loss: Loss) -> None:
+        """Count the loss against a query that was sent, if the node may have executed it."""
+        request = self.requests[request_id]
+        is_running = request_id in self.running
+        if loss.cause == "useless":  # No query has harmed this node.
+            request.losses += is_running
+        elif is_running:
+            request.losses = 1 if self.may_repeat(request_id) else LOSSES_MAX
+            request.was_lost_running = True
+        else:
+            would_be_reported = loss.reports and request.losses > 0
+            if not would_be_reported:
+                request.losses += 1
+
+    def answered(self, node: str, request_id: int, outcome: object, count: int = 1) -> None:
+        """The next `count` parts of a request have this outcome, if it is in flight. The rest is sent again.
+
+        Raises ProtocolError if it has fewer parts.
+        """
+        request = self.requests.get(request_id)
+        if request is None or request_id in self._unsent:
+            return
+        if count == request.count:
+            del self.requests[request_id]
+            self._by_deadline.drop(request_id)
+            self._parked.pop(request_id, None)
+            self._forget_state(request_id)
+        elif 1 <= count < request.count:
+            self._unsent[request_id] = request
+            self._unsent.move_to_end(request_id, last=False)
+        else:
+            raise ProtocolError(node, f"answers {count} of {request.count} ranges")
+        request.respond(count, outcome)
+
+    def given_up(self, request_id: int) -> None:
+        """The node has given this request up, so it is not lost with that node."""
+        if request_id in self.requests:
+            self._unsent[request_id] = self.requests[request_id]
+
+    def failed(self, node: str, request_id: int, error: RaftError, count: int) -> bool:
+        """Like `answered`, but a request is sent again if the state machine has no answer yet.
+
+        False: it is not one of these requests, or another node may be able to answer.
+        """
+        request = self.requests.get(request_id)
+        self._forget_state(request_id)
+        if request is None or isinstance(error, Unavailable):
+            return False
+        if isinstance(error, OutcomeUnknown) and not request.changes:
+            return False
+        if isinstance(error, NotYet):
+            request.was_sent = False
+            request.refusal = error
+            # The node has survived the query.
+            request.losses = 0
+            request.only_at = None
+            self._unsent[request_id] = request
+            if request_id != self._repeated:
+                self._parked[request_id] = request
+        else:
+            self.answered(node, request_id, error, count)
+        return True
+
+    def deadline(self) -> int:
+        """When to call `expire` next."""
+        return FAR_NS if (earliest := self._by_deadline.earliest()) is None else earliest
+
+    def expire(self, now: int, why: Callable[[], str]) -> None:
+        """End requests whose deadline has passed. why: returns the reason why there is no answer."""
+        for request_id in list(self._by_deadline.take_due(now)):
+            request = self.requests.pop(request_id)
+            self._unsent.pop(request_id, None)
+            self._parked.pop(request_id, None)
+            if request.ranges is not None:
+                request.ranges.room = 0
+            if request_id in self.running:
+                del self.running[request_id]
+                request.respond(
+                    1, request.refusal or Unavailable("the query was still running at its timeout")
+                )
+            elif request_id in self._queued:
+                self._queued.remove(request_id)
+                why_not = "the query did not begin within its timeout, because the node was busy with other slow queries"
+                request.respond(1, request.refusal or Unavailable(why_not))
+            elif request.changes and request.was_sent:
+                request.respond(1, OutcomeUnknown(f"it was sent, and may still take effect: {why()}"))
+            else:
+                request.respond(request.count, request.refusal or Unavailable(why()))

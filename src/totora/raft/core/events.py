@@ -1,0 +1,318 @@
+"""The events that the core handles.
+
+`Event` is a closed union: a type checker reports an event that `Raft.step` does not handle.
+"""
+
+from __future__ import annotations
+
+from typing import Any, TypeAlias
+
+import msgspec
+
+from ...types import FAR_NS, LogIndex, NodeId, Term
+from .batch import Batch
+from .configuration import Change
+from .effects import RequestKey, WriteToken
+from .messages import (
+    AppendAccepted,
+    AppendEntries,
+    AppendRejected,
+    InstallSnapshot,
+    PreVoteAccepted,
+    PreVoteRejected,
+    RequestChunk,
+    RequestPreVote,
+    RequestVote,
+    TimeoutNow,
+    VoteAccepted,
+    VoteRejected,
+)
+from .summary import LogSummary, Snapshot
+
+ConsensusMessage: TypeAlias = (
+    RequestVote
+    | RequestPreVote
+    | AppendEntries
+    | VoteAccepted
+    | VoteRejected
+    | PreVoteAccepted
+    | PreVoteRejected
+    | AppendAccepted
+    | AppendRejected
+    | TimeoutNow
+    | InstallSnapshot
+)
+"""The messages that the core handles. The session layer handles all others."""
+
+
+class Tick(msgspec.Struct):
+    """The time that `Raft.deadline()` returned has come. Events that arrived earlier must be handled first."""
+
+
+class PriorityChanged(msgspec.Struct):
+    """A connected peer has another leader priority than in its handshake."""
+
+    peer: NodeId
+    priority: int
+
+
+class UsabilityChanged(msgspec.Struct):
+    """This server or a connected peer can no longer use the stored data, or can use it again."""
+
+    node: NodeId
+    is_unusable: bool
+
+
+class ClockRead(msgspec.Struct):
+    """The time of the members' wall clocks, in nanoseconds since the epoch, which a candidate receives when its term begins.
+
+    If the candidate becomes leader, the times in its batches continue from this value. A leader receives it when they differ.
+    """
+
+    wall_ns: int
+
+
+class Received(msgspec.Struct):
+    """A message from another member has arrived."""
+
+    sender: NodeId
+    message: ConsensusMessage
+
+
+class CommitLearned(msgspec.Struct):
+    """The leader of `term` has responded to a request of this server.
+
+    The response proves that the entry at `index` is committed.
+    """
+
+    leader_id: NodeId
+    term: Term
+    index: LogIndex
+
+
+class CommitAwaited(msgspec.Struct):
+    """A caller at this server waits for the next entries to be committed. The leader is asked to report commits at once."""
+
+
+class Persisted(msgspec.Struct):
+    """Write `token` and all earlier writes are on stable storage."""
+
+    token: WriteToken
+
+
+class EntriesRead(msgspec.Struct):
+    """The response to `ReadEntries`: whole batches. The first one contains the requested index."""
+
+    peer: NodeId
+    batches: tuple[Batch, ...]
+
+
+class SnapshotLost(msgspec.Struct):
+    """The file of this snapshot is damaged or missing."""
+
+    snapshot: Snapshot
+
+
+class Snapshotted(msgspec.Struct):
+    """A snapshot that this server has taken is on stable storage."""
+
+    snapshot: Snapshot
+
+
+class SnapshotRequested(msgspec.Struct):
+    """A caller requests a snapshot of all entries that are committed here.
+
+    The response is `SnapshotUpToDate` if there is one already, and `SnapshotRefused` if no entry is committed. Otherwise the core
+    returns a `SnapshotDue`, and the caller waits until that snapshot is taken.
+    """
+
+    key: RequestKey
+
+
+class ChunkRequested(msgspec.Struct):
+    """A peer requests a part of a snapshot file. `SendChunk` forwards the request."""
+
+    peer: NodeId
+    call: RequestChunk
+
+
+class SnapshotFetched(msgspec.Struct):
+    """A snapshot from a peer is completely on stable storage here.
+
+    summary: the summary of the log up to the end of the snapshot, as contained in the file.
+    """
+
+    snapshot: Snapshot
+    summary: LogSummary
+
+
+class LinkUp(msgspec.Struct):
+    """A connection to this peer is established, so messages can reach it.
+
+    store_id: the ID of its data directory. priority: its leader priority.
+    machine_version: the latest version of the state machine that it knows. 0: it has no state machine.
+    rules: the latest rules that it knows, see `versions`.
+    holds: it holds upgrades.
+    """
+
+    peer: NodeId
+    store_id: bytes
+    priority: int = 0
+    machine_version: int = 0
+    rules: int = 0
+    holds: bool = False
+
+
+class LinkLost(msgspec.Struct):
+    """A connection to or from this peer is lost. Its process may be dead, and messages in transit may be lost.
+
+    They may also still arrive, over its other connections. Until the next `LinkUp`, they are no sign of life.
+    """
+
+    peer: NodeId
+
+
+class Proposed(msgspec.Struct):
+    """A request to append entries. The response is `Append` or `Refused` with the same key.
+
+    is_divisible, remaining_ns, timeouts: see `Propose`. arrived_ns: when those times began; 0: now.
+    is_renewal: it only renews leases, so it may be appended during a migration, and between the pieces of effects.
+    matches: the `CallMatch` of each command by its name, if the caller has another release. The core does not read it.
+    """
+
+    key: RequestKey
+    session: int
+    sequence: int
+    count: int
+    opened_at: LogIndex
+    body: bytes
+    condition: tuple[LogIndex, Term] | None = None
+    is_divisible: bool = False
+    remaining_ns: int = FAR_NS
+    timeouts: tuple[tuple[int, int], ...] = ()
+    arrived_ns: int = 0
+    is_renewal: bool = False
+    matches: dict[str, Any] | None = None
+
+
+class ProposedTogether(msgspec.Struct):
+    """Several requests to append, in their order. They share one write, and one message to each follower."""
+
+    proposals: list[Proposed]
+
+
+class EffectsProposed(msgspec.Struct):
+    """A request to append the effects of calls, and directly after them the proposals with these calls.
+
+    Nothing is appended unless the log still is as the effects assume. Each proposal may rely on the earlier ones, so all are
+    refused from the first one on that is not appended.
+
+    basis: the term, the version of the state machine and the rules with which the calls were executed.
+    after: the entry with the previous piece, which only renewals may follow; 0: these are the first pieces.
+    proposals: empty if further pieces follow.
+    """
+
+    basis: tuple[Term, int, int]
+    after: LogIndex
+    pieces: list[bytes]
+    proposals: list[Proposed]
+
+
+class AgeRequested(msgspec.Struct):
+    """A request to make the log older while no user appends: a leader appends an entry of its own. There is no response.
+
+    note: the content of this entry, for the code that runs the state machines on every node.
+    machine_version: the version that the state of the state machines needs from this entry on. Older nodes then stop. 0: no new
+        version.
+    """
+
+    note: bytes = b""
+    machine_version: int = 0
+
+
+class UpgradeBegun(msgspec.Struct):
+    """A leader prepares the entry with the latest version and rules that all members know, see `upgrades`.
+
+    allows_reads: it has done so before, and its migrations leave the applied state alone. So reads need not wait.
+    """
+
+    allows_reads: bool = False
+
+
+class UpgradeEnded(msgspec.Struct):
+    """The end of that preparation. With the defaults it is cancelled.
+
+    has_succeeded: append the prepared entry. note: append an entry with this content instead, which records a failure.
+    """
+
+    has_succeeded: bool = False
+    note: bytes = b""
+
+
+class MigrationProposed(msgspec.Struct):
+    """The leader alone has run the migrations of the prepared upgrade. A request to append their effects.
+
+    after: the entry with the previous piece, which only renewals may follow; 0: these are the first pieces.
+    is_complete: these are the last pieces. The entry with the version follows them, and the upgrade ends.
+    """
+
+    after: LogIndex
+    pieces: list[bytes]
+    is_complete: bool
+
+
+class ReadRequested(msgspec.Struct):
+    """A request for a read index. The response is `ReadReady` or `ReadRefused` with the same key.
+
+    leased: a leader lease is sufficient to confirm the leadership.
+    """
+
+    key: RequestKey
+    leased: bool = False
+
+
+class TransferRequested(msgspec.Struct):
+    """A request to this leader to transfer its leadership. The response is `RoleChanged` or `TransferRefused`.
+
+    target: the new leader. None: the reachable voter that has the most entries.
+    """
+
+    key: RequestKey
+    target: NodeId | None
+
+
+class ChangeRequested(msgspec.Struct):
+    """A request to this leader to change the members. The response is `Changed` or `ChangeRefused` with the same key."""
+
+    key: RequestKey
+    change: Change
+
+
+Event: TypeAlias = (
+    Received
+    | Tick
+    | ClockRead
+    | PriorityChanged
+    | UsabilityChanged
+    | CommitLearned
+    | CommitAwaited
+    | Persisted
+    | EntriesRead
+    | Snapshotted
+    | SnapshotLost
+    | SnapshotFetched
+    | SnapshotRequested
+    | ChunkRequested
+    | LinkUp
+    | LinkLost
+    | Proposed
+    | ProposedTogether
+    | EffectsProposed
+    | AgeRequested
+    | UpgradeBegun
+    | UpgradeEnded
+    | MigrationProposed
+    | ReadRequested
+    | TransferRequested
+    | ChangeRequested
+)

@@ -1,0 +1,387 @@
+"""Membership changes: joint consensus (section 6), learners, and a leader that gives up its vote (thesis, chapter 4).
+
+    ChangeRequested -> begun -> new voters catch up, in rounds (thesis 4.2.1) -> joint -> settled -> Changed
+
+Each step is a configuration in the log, and is in force as soon as it is appended. The next step follows when this one and an
+entry of the leader's own term are committed (raft-dev, 2015). So there is only one change at a time, and a new leader continues
+it.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+import msgspec
+
+from ...types import NodeId, format_address
+from . import transfer
+from .batch import Kind
+from .configuration import Change, Configuration, Member
+from .effects import Changed, ChangeRefused
+from .events import ChangeRequested
+from .heartbeat import broadcast_heartbeat, is_confirmed
+from .messages import AppendAccepted
+from .progress import Progress
+from .replication import append_own
+from .roles import CatchUp, Leader, PendingChange, QuorumCheck, RemovalNotice
+from .rules import Rule
+from .state import State
+
+ROUNDS_MAX: Final = 10
+"""The maximum number of rounds for a new voter to catch up (thesis 4.2.1)."""
+
+STALL_TIMEOUTS: Final = 10
+"""The maximum number of election timeouts without progress of a new voter."""
+
+SLOWEST_BYTES_PER_S: Final = 16 << 10
+"""The lowest supported transfer rate to a new voter.
+
+The leader waits longer if the messages in transit need more time at this rate.
+"""
+
+CHANGE_KEYS_MAX: Final = 64
+"""The maximum number of requests that wait for the same change."""
+
+
+# -- requests
+
+
+def change_requested(state: State, event: ChangeRequested) -> None:
+    """Start a change, join the same change if it is in progress, or refuse with `ChangeRefused`."""
+    leader, change = state.role, event.change
+    if not isinstance(leader, Leader):
+        state.emit(ChangeRefused(event.key, f"node {state.id} does not lead", again=True))
+        return
+    configuration = state.configuration
+    pending = leader.change
+    if pending is not None and _waits_for(state, pending, change) and len(pending.keys) < CHANGE_KEYS_MAX:
+        if event.key not in pending.keys:
+            pending.keys.append(event.key)
+    elif _cancels(configuration, change):
+        _cancel(state, leader, event)
+    elif pending is not None or (configuration.is_changing and not configuration.has(change)):
+        state.emit(
+            ChangeRefused(event.key, f"another change is under way: {_describe_change(configuration)}")
+        )
+    elif configuration.has(change) and (change.basis < configuration.version or configuration.is_changing):
+        # The change was requested before, here or from another leader. It is in progress or complete.
+        leader.change = PendingChange(change, [event.key], begun=True)
+        advance_change(state, leader)
+    elif change.basis != configuration.version:
+        others = "the members are others than when this was asked for: look at them, and ask again if need be"
+        state.emit(ChangeRefused(event.key, others))
+    elif (why := _refusal(state, configuration, change)) is not None:
+        state.emit(ChangeRefused(event.key, why))
+    elif leader.transfer is not None:
+        state.emit(ChangeRefused(event.key, f"node {state.id} is handing over", again=True))
+    else:
+        leader.change = PendingChange(change, [event.key])
+        advance_change(state, leader)
+
+
+def _waits_for(state: State, pending: PendingChange, change: Change) -> bool:
+    """Whether the pending change brings the requested one into effect.
+
+    A caller who asks again after the first step lists the members of that step. So its request has another basis, and may name
+    other members.
+    """
+    if change == pending.change:
+        return True
+    latest = state.configuration
+    if change.is_empty or not pending.begun or change.basis != latest.version:
+        return False
+    committed = state.log.summary.configurations[0][1]
+    return latest.has(change) and not committed.is_in_effect(change)
+
+
+def _cancels(configuration: Configuration, change: Change) -> bool:
+    """Whether the change removes a node that is catching up. This cancels the change that would make the node a voter."""
+    return not configuration.joining.isdisjoint(change.remove) and change.basis == configuration.version
+
+
+def _cancel(state: State, leader: Leader, event: ChangeRequested) -> None:
+    """Give up the current change, even if another caller requested it, and start the one that removes its new node."""
+    cancelled = state.configuration.joining & set(event.change.remove)
+    if (why := _refusal(state, state.configuration.abandoned(), event.change)) is not None:
+        state.emit(ChangeRefused(event.key, why))
+    elif not _may_step(state, leader):
+        state.emit(
+            ChangeRefused(event.key, "a step of the change under way is not committed yet", again=True)
+        )
+    else:
+        _give_up(state, leader, f"{_nodes(cancelled, 'is', 'are')} removed instead")
+        leader.change = PendingChange(event.change, [event.key])
+
+
+def _refusal(state: State, configuration: Configuration, change: Change) -> str | None:
+    """Return why the change is invalid. None: it is valid."""
+    limit_ns = state.settings.election_min_ns
+    if change.lease_ns is not None and change.lease_ns >= limit_ns:
+        return f"a lease is shorter than election_min_s, {limit_ns / 1e9:g} s"
+    why = configuration.refusal(change)
+    if why is None and configuration.demoted_by(change) and state.log.summary.rules < Rule.DEMOTION:
+        # A leader of an earlier release would continue to lead as a learner.
+        return "a voter can be demoted once all members run totora 0.7.0 or later: upgrade them, and finalize a held upgrade"
+    return why
+
+
+def _describe_change(configuration: Configuration) -> str:
+    if configuration.joining:
+        return f"{_nodes(configuration.joining, 'is', 'are')} catching up"
+    if configuration.voters_old:
+        return (
+            f"from the voters {_format_ids(configuration.voters_old)} to {_format_ids(configuration.voters)}"
+        )
+    return "it waits for the entries before it"
+
+
+def _format_ids(ids: frozenset[NodeId]) -> str:
+    return ", ".join(map(str, sorted(ids)))
+
+
+def _nodes(ids: frozenset[NodeId], one: str, many: str) -> str:
+    return f"node {_format_ids(ids)} {one}" if len(ids) == 1 else f"nodes {_format_ids(ids)} {many}"
+
+
+# -- steps
+
+
+def advance_change(state: State, leader: Leader) -> None:
+    """Take the next step of a change, if there is one."""
+    if not _may_step(state, leader):
+        return
+    changing, configuration = leader.change, state.configuration
+    if configuration.voters_old:
+        _append(state, leader, configuration.settled())
+    elif configuration.joining:
+        _catch_up(state, leader, configuration)
+    elif changing is not None and not changing.begun:
+        _advance(state, leader, configuration.begun(changing.change))
+    else:
+        _complete(state, leader, configuration)
+
+
+def _may_step(state: State, leader: Leader) -> bool:
+    """Whether the next step can be appended.
+
+    The previous step and an entry of this leader's term must be committed. And the leader must not have stopped appending for a
+    leadership transfer, whose target already has the whole log.
+    """
+    latest_index = state.log.summary.configurations[-1][0]
+    return state.commit_index >= max(latest_index, leader.first_index) and not leader.is_leaving
+
+
+def _advance(state: State, leader: Leader, configuration: Configuration) -> None:
+    """Append the next step. If it changes the voters, a majority of the new voters must have responded first."""
+    if configuration.voters_old and not _has_new_quorum(state, leader, configuration):
+        return
+    if leader.change is not None:
+        leader.change.begun = True
+    leader.quorum_check = None
+    leader.catching_up.clear()
+    _append(state, leader, configuration)
+
+
+def _has_new_quorum(state: State, leader: Leader, configuration: Configuration) -> bool:
+    """Whether a majority of the new voters has responded to a heartbeat that was sent for this step.
+
+    Without this majority nothing could be committed, and the step could not be reverted. Earlier responses do not count, because
+    those servers may have failed since. If too few respond within an election timeout, the change is given up.
+    """
+    voters = msgspec.structs.replace(configuration, voters_old=frozenset())
+    if leader.quorum_check is None:
+        broadcast_heartbeat(state, leader)
+        leader.quorum_check = QuorumCheck(leader.round, state.now + state.settings.election_min_ns)
+    if is_confirmed(state, leader, voters, leader.quorum_check.round):
+        return True
+    if state.now >= leader.quorum_check.deadline_ns:
+        _give_up(state, leader, _too_few(state, leader, configuration.voters, leader.quorum_check.round))
+    return False
+
+
+def _too_few(state: State, leader: Leader, voters: frozenset[NodeId], asked_round: int) -> str:
+    answered = {peer for peer, progress in leader.progress.items() if progress.acked_round >= asked_round}
+    silent = voters - answered - {state.id}
+    them = "it" if len(silent) == 1 else "them"
+    return (
+        f"{_nodes(silent, 'does', 'do')} not answer, and without {them} the voters {_format_ids(voters)} could commit nothing: "
+        f"start {them} again or replace {them} first"
+    )
+
+
+def _append(state: State, leader: Leader, configuration: Configuration) -> None:
+    before, next_index = state.configuration, state.log.last_index + 1
+    for member in configuration.members:
+        if member.id != state.id and _is_new(before, member):
+            leader.progress[member.id] = Progress(next_index, contact_ns=state.now)
+            leader.removal_notices.pop(member.id, None)
+            leader.catching_up.pop(member.id, None)
+    append_own(state, leader, Kind.CONFIGURATION, configuration.encode())
+
+
+def _is_new(before: Configuration, member: Member) -> bool:
+    """Whether acknowledgements under this ID no longer count, because they may be from another data directory."""
+    known = before.member(member.id)
+    return known is None or (known.store_id != member.store_id and not before.is_voter(member.id))
+
+
+def _complete(state: State, leader: Leader, configuration: Configuration) -> None:
+    """Complete the change: its last step is committed."""
+    index = state.log.summary.configurations[-1][0]
+    if leader.change is not None:
+        keys, leader.change = leader.change.keys, None
+        for key in keys:
+            state.emit(Changed(key, index))
+    if leader.settled is not configuration:
+        leader.settled = configuration
+        _start_removal_notices(state, leader, configuration)
+    if not configuration.is_voter(state.id):
+        transfer.retire(state, leader)
+    else:
+        record_stores(state, leader)
+
+
+def _give_up(state: State, leader: Leader, why: str) -> None:
+    """Give up the change: no member becomes a voter, and no member is removed."""
+    leader.quorum_check = None
+    leader.catching_up.clear()
+    if leader.change is not None:
+        keys, leader.change = leader.change.keys, None
+        for key in keys:
+            state.emit(ChangeRefused(key, why))
+    if state.configuration.joining:
+        _append(state, leader, state.configuration.abandoned())
+
+
+# -- new voters
+
+
+def _catch_up(state: State, leader: Leader, configuration: Configuration) -> None:
+    if record_stores(state, leader):
+        return  # Only acknowledgements from the recorded data directory count.
+    # The leader itself may be a learner that becomes a voter again. It already has the whole log.
+    for joiner in configuration.joining - {state.id}:
+        if joiner not in leader.catching_up:
+            leader.catching_up[joiner] = CatchUp(state.log.last_index, state.now, state.now)
+    _end_rounds(state, leader, configuration)
+
+
+def acknowledged(state: State, leader: Leader, sender: NodeId, response: AppendAccepted) -> None:
+    """Continue after an acknowledgement: a new voter may have caught up, or a removed member may know about its removal."""
+    if response.term != state.current_term:
+        return
+    catch_up = leader.catching_up.get(sender)
+    if catch_up is not None:
+        match_index = leader.progress[sender].match_index
+        if match_index > catch_up.match_index:
+            catch_up.match_index, catch_up.moved_ns = match_index, state.now
+        if match_index >= catch_up.target_index:
+            advance_change(state, leader)
+    elif leader.quorum_check is not None:
+        advance_change(state, leader)
+    if sender in leader.removal_notices:
+        _notify_removed(state, leader, sender)
+
+
+def _end_rounds(state: State, leader: Leader, configuration: Configuration) -> None:
+    """End the round of each learner that has received all entries of the round.
+
+    A learner has caught up if its round took less than an election timeout. Otherwise its next round starts.
+    """
+    for joiner, catch_up in leader.catching_up.items():
+        member = configuration.member(joiner)
+        if member is None or member.store_id is None:
+            continue
+        if not catch_up.done and leader.progress[joiner].match_index >= catch_up.target_index:
+            catch_up.done = state.now - catch_up.started_ns < state.settings.election_min_ns
+            if not catch_up.done and catch_up.round == ROUNDS_MAX:
+                behind = state.log.last_index - catch_up.target_index
+                _give_up(
+                    state,
+                    leader,
+                    f"node {joiner} is too slow: after {ROUNDS_MAX} rounds it still lacks {behind:,} entries; it stays a "
+                    "learner: promote it when it has caught up, or remove it",
+                )
+                return
+            if not catch_up.done:
+                catch_up.round += 1
+                catch_up.target_index, catch_up.started_ns = state.log.last_index, state.now
+    if all(catch_up.done for catch_up in leader.catching_up.values()):
+        _advance(state, leader, configuration.joint())
+
+
+def check_change(state: State, leader: Leader) -> None:
+    """Continue the change with each heartbeat, and stop waiting for members that take too long."""
+    advance_change(state, leader)
+    for joiner, catch_up in leader.catching_up.items() if _may_step(state, leader) else ():
+        if not catch_up.done and (why := _why_stuck(state, leader, joiner, catch_up)) is not None:
+            _give_up(state, leader, f"{why}; it stays a learner: promote it later, or remove it")
+            break
+    for peer, notice in list(leader.removal_notices.items()):
+        if state.now >= notice.deadline_ns:
+            _drop_removed(state, leader, peer)
+
+
+def _why_stuck(state: State, leader: Leader, joiner: NodeId, catch_up: CatchUp) -> str | None:
+    """Return why the leader stops waiting for a new voter. None: it continues to wait."""
+    progress, timeout_ns = leader.progress[joiner], STALL_TIMEOUTS * state.settings.election_min_ns
+    silent_ns = state.now - max(progress.contact_ns, catch_up.moved_ns)
+    if silent_ns > timeout_ns:
+        member = state.configuration.member(joiner)
+        assert member is not None, "a joining node is a member"
+        where = f"is a node that joins started at {format_address(member.address)}?"
+        return f"node {joiner} has not answered for {silent_ns / 1e9:.1f} s ({where})"
+    # A node that downloads a snapshot, or receives a large message slowly, sends no acknowledgements meanwhile.
+    moved_ns = max(catch_up.moved_ns, progress.progress_ns if progress.snapshot is not None else 0)
+    arrives_ns = progress.in_flight_bytes * 1_000_000_000 // SLOWEST_BYTES_PER_S
+    stuck_ns = state.now - moved_ns
+    if stuck_ns > timeout_ns + arrives_ns:
+        return f"node {joiner} has made no progress for {stuck_ns / 1e9:.1f} s"
+    return None
+
+
+# -- removed members
+
+
+def _start_removal_notices(state: State, leader: Leader, configuration: Configuration) -> None:
+    """Start to notify the removed members. The change is complete without their responses."""
+    for peer in [peer for peer in leader.progress if configuration.member(peer) is None]:
+        leader.removal_notices[peer] = RemovalNotice(
+            state.commit_index, state.now + state.settings.election_max_ns
+        )
+        _notify_removed(state, leader, peer)
+
+
+def _notify_removed(state: State, leader: Leader, peer: NodeId) -> None:
+    """Notify `peer` of the commit when it has all entries up to there. When it has responded, send nothing more to it."""
+    notice, progress = leader.removal_notices[peer], leader.progress[peer]
+    if not notice.round and progress.match_index >= notice.index:
+        broadcast_heartbeat(state, leader)
+        notice.round = leader.round
+    elif notice.round and progress.acked_round >= notice.round:
+        _drop_removed(state, leader, peer)
+
+
+def _drop_removed(state: State, leader: Leader, peer: NodeId) -> None:
+    del leader.removal_notices[peer], leader.progress[peer]
+
+
+# -- members' data directories
+
+
+def record_stores(state: State, leader: Leader) -> bool:
+    """Write the data directory IDs of the members into the log when they become known. Other data directories are then refused.
+
+    Returns whether there was a new ID.
+    """
+    configuration = state.configuration.with_stores(state.store_ids)
+    if configuration is state.configuration:
+        return False
+    _append(state, leader, configuration)
+    return True
+
+
+def link_up(state: State) -> None:
+    """Continue the change, because the data directory ID of a member may have become known."""
+    if isinstance(state.role, Leader):
+        advance_change(state, state.role)

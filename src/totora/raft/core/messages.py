@@ -1,0 +1,471 @@
+"""The messages between nodes. Each message is a struct of its own, so that all its fields are always valid.
+
+The response to a `RemoteProcedureCall` is one `RemoteProcedureResponse`, `Accepted` or `Rejected`. Every response contains the
+`term` of the responder, and the leader that it knows (`current_leader`). Field names are those of Figure 2.
+"""
+
+# Annotations are not postponed here: each process would compile them again at its first connection.
+from typing import Literal, TypeAlias
+
+import msgspec
+
+from ...class_names import encoded_as
+from ...types import LogIndex, NodeId, Number, Term
+from .batch import Batch
+from .configuration import Change
+from .summary import Snapshot
+
+
+@encoded_as("totora.core.messages:RequestVote")
+class RequestVote(msgspec.Struct, frozen=True, array_like=True, tag=1):
+    """A candidate requests a vote (Figure 2, RequestVote RPC).
+
+    transfer: the leader has transferred its leadership to the candidate. So servers that hear this leader may vote (thesis 3.10).
+    round: with `transfer`, the round in `TimeoutNow`. Leases that were granted to that leader in later rounds remain in force.
+    """
+
+    term: Term
+    candidate_id: NodeId
+    last_log_index: LogIndex
+    last_log_term: Term
+    transfer: bool = False
+    round: int = 0
+
+
+@encoded_as("totora.core.messages:RequestPreVote")
+class RequestPreVote(msgspec.Struct, frozen=True, array_like=True, tag=2):
+    """A server asks whether it would get a vote in `term`, which it has not entered (thesis 9.6). No state changes."""
+
+    term: Term
+    candidate_id: NodeId
+    last_log_index: LogIndex
+    last_log_term: Term
+
+
+@encoded_as("totora.core.messages:AppendEntries")
+class AppendEntries(msgspec.Struct, frozen=True, array_like=True, tag=3):
+    """The leader replicates batches. A message without batches is a heartbeat (Figure 2, AppendEntries RPC).
+
+    round: the number of the latest round of heartbeats of this leader. A response that contains it proves that the responder
+        still followed this leader when the message was sent (ReadIndex, thesis 6.4).
+    lease_ns: the receiver grants no vote for this time (thesis 6.4.1). 0: no lease is requested.
+    """
+
+    term: Term
+    leader_id: NodeId
+    prev_log_index: LogIndex
+    prev_log_term: Term
+    leader_commit: LogIndex
+    round: int
+    batches: tuple[Batch, ...] = ()
+    lease_ns: Number = 0
+
+
+@encoded_as("totora.core.messages:VoteAccepted")
+class VoteAccepted(msgspec.Struct, frozen=True, array_like=True, tag=16):
+    term: Term
+    current_leader: NodeId | None
+
+
+@encoded_as("totora.core.messages:VoteRejected")
+class VoteRejected(msgspec.Struct, frozen=True, array_like=True, tag=17):
+    term: Term
+    current_leader: NodeId | None
+
+
+@encoded_as("totora.core.messages:PreVoteAccepted")
+class PreVoteAccepted(msgspec.Struct, frozen=True, array_like=True, tag=18):
+    """The responder would vote for the sender. `term` is the term in the request, not the responder's own term."""
+
+    term: Term
+    current_leader: NodeId | None
+
+
+@encoded_as("totora.core.messages:PreVoteRejected")
+class PreVoteRejected(msgspec.Struct, frozen=True, array_like=True, tag=19):
+    """The responder would not vote for the sender.
+
+    `term` is the responder's own term, and `asked_term` the term in the request.
+    """
+
+    term: Term
+    current_leader: NodeId | None
+    asked_term: Term
+
+
+@encoded_as("totora.core.messages:AppendAccepted")
+class AppendAccepted(msgspec.Struct, frozen=True, array_like=True, tag=20):
+    """The responder's log equals the leader's log up to `match_index`, and is on stable storage up to there.
+
+    awaits_commit: a caller at the responder waits for entries to be committed, so the leader reports the next commits at once.
+    """
+
+    term: Term
+    current_leader: NodeId | None
+    match_index: LogIndex
+    round: int
+    awaits_commit: bool = False
+
+
+@encoded_as("totora.core.messages:AppendRejected")
+class AppendRejected(msgspec.Struct, frozen=True, array_like=True, tag=21):
+    """The responder's log does not contain the entry (prev_log_index, prev_log_term), or the term of the request is too old.
+
+    hint_index, hint_term: the responder's last entry at or before `prev_log_index` whose term is at most `prev_log_term`. The
+        leader continues there (section 5.3, the optimization that skips whole terms).
+    """
+
+    term: Term
+    current_leader: NodeId | None
+    prev_log_index: LogIndex
+    hint_index: LogIndex
+    hint_term: Term
+    round: int
+
+
+@encoded_as("totora.core.messages:Propose")
+class Propose(msgspec.Struct, frozen=True, array_like=True, tag=4):
+    """The owner of a session asks the leader to append these entries, only once (section 8).
+
+    request_id: the sender's number for this attempt, which the response contains.
+    session, sequence: the session, and the number of the first entry within it. Entries are numbered from 1, without gaps.
+    opened_at: the sender's commit index when it opened the session. It prevents an old session from being opened again.
+    remaining_ns: the remaining time of the caller. When it has passed, the request is dropped.
+    prev_log_index, prev_log_term: append only if this is the last user entry. None: append in any case.
+    body: `count` lengths and entries, as in the body of a batch.
+    is_divisible: the entries are independent calls. The sender understands a response for the first ones, and `executing`.
+    timeouts: for calls with less time than `remaining_ns`. In each pair, the calls before that sequence number have that time.
+    is_renewal: the entries renew leases. The sender needs to learn of their commit at once, even without their results.
+    caller: the encoded `Interface` of these calls. Empty: it is that of the leader, or is not known.
+    """
+
+    request_id: int
+    session: int
+    sequence: int
+    count: int
+    opened_at: LogIndex
+    remaining_ns: int
+    body: bytes
+    prev_log_index: LogIndex | None = None
+    prev_log_term: Term | None = None
+    is_divisible: bool = False
+    timeouts: tuple[tuple[int, int], ...] = ()
+    is_renewal: bool = False
+    caller: bytes = b""
+
+
+@encoded_as("totora.core.messages:ProposeAccepted")
+class ProposeAccepted(msgspec.Struct, frozen=True, array_like=True, tag=22):
+    """The entries are committed. The first one is at `first_index`, and all are of the term `entry_term`.
+
+    count: their number. If the proposal has more, its sender proposes the rest again. 0: all; earlier releases do not send it.
+    """
+
+    term: Term
+    current_leader: NodeId | None
+    request_id: int
+    first_index: LogIndex
+    entry_term: Term
+    count: int = 0
+
+
+RefusalReason: TypeAlias = Literal[
+    "not_leader", "overloaded", "gap", "expired", "mismatch", "late", "too_large", "transfer", "executing"
+]
+"""Why entries were not appended. See `effects.Refused`.
+
+`executing` is not final: the leader executes these calls or earlier ones, and another response follows.
+"""
+
+
+@encoded_as("totora.core.messages:ProposeRejected")
+class ProposeRejected(msgspec.Struct, frozen=True, array_like=True, tag=23):
+    """The leader did not append the entries, or does not know whether they will be committed.
+
+    appended: False: this attempt has not appended the entries and never will. True: they may be in a log, and it is unknown
+        whether they will be committed. The leader has lost its leadership, or another copy of the attempt may be in progress.
+    last_index, last_term: for `mismatch`, the last user entry, which is committed. For `gap`, `last_index` is the expected
+        sequence number.
+    """
+
+    term: Term
+    current_leader: NodeId | None
+    request_id: int
+    reason: RefusalReason
+    appended: bool = False
+    last_index: LogIndex = 0
+    last_term: Term = 0
+
+
+@encoded_as("totora.core.messages:TimeoutNow")
+class TimeoutNow(msgspec.Struct, frozen=True, array_like=True, tag=6):
+    """The leader transfers its leadership: the receiver starts an election at once, without a pre-vote (thesis 3.10).
+
+    round: the leader has given up all leases that it was granted in rounds up to this one.
+    """
+
+    term: Term
+    leader_id: NodeId
+    round: int = 0
+
+
+@encoded_as("totora.core.messages:RequestTransfer")
+class RequestTransfer(msgspec.Struct, frozen=True, array_like=True, tag=7):
+    """A request to the leader to transfer its leadership. The response is a new leader, or `TransferRejected`.
+
+    target: the new leader. None: the reachable voter that has the most entries.
+    """
+
+    request_id: int
+    target: NodeId | None
+
+
+@encoded_as("totora.core.messages:TransferRejected")
+class TransferRejected(msgspec.Struct, frozen=True, array_like=True, tag=26):
+    """The leader keeps its leadership. why: the reason, as a sentence."""
+
+    term: Term
+    current_leader: NodeId | None
+    request_id: int
+    why: str
+
+
+@encoded_as("totora.core.messages:RequestChange")
+class RequestChange(msgspec.Struct, frozen=True, array_like=True, tag=8):
+    """A request to change the members (section 6).
+
+    If it is repeated, to the same leader or the next one, it is the same change.
+    """
+
+    request_id: int
+    change: Change
+
+
+@encoded_as("totora.core.messages:ChangeAccepted")
+class ChangeAccepted(msgspec.Struct, frozen=True, array_like=True, tag=27):
+    """The membership change is complete since the committed entry at `index`."""
+
+    term: Term
+    current_leader: NodeId | None
+    request_id: int
+    index: LogIndex
+
+
+@encoded_as("totora.core.messages:ChangeRejected")
+class ChangeRejected(msgspec.Struct, frozen=True, array_like=True, tag=28):
+    """The members were not changed.
+
+    why: the reason, as a sentence. again: the same request may succeed a moment later.
+    """
+
+    term: Term
+    current_leader: NodeId | None
+    request_id: int
+    why: str
+    again: bool
+
+
+@encoded_as("totora.core.messages:InstallSnapshot")
+class InstallSnapshot(msgspec.Struct, frozen=True, array_like=True, tag=9):
+    """The leader offers a snapshot file, because it no longer has the entries that the follower needs (section 7).
+
+    The follower downloads the file in parts, at its own speed. Then it acknowledges the last entry of the snapshot with
+    `AppendAccepted`. The offset, data and done of Figure 13 are in `RequestChunk` and `ChunkAccepted`, and the last configuration
+    is in the file.
+    """
+
+    term: Term
+    leader_id: NodeId
+    snapshot: Snapshot
+
+
+@encoded_as("totora.core.messages:RequestChunk")
+class RequestChunk(msgspec.Struct, frozen=True, array_like=True, tag=10):
+    """A request for `size_bytes` of a snapshot file, starting at `offset`. Any node that has the file can respond.
+
+    size_bytes: 0: no data is requested. The sender only tells the leader that it is still working on a file.
+    """
+
+    request_id: int
+    snapshot: Snapshot
+    offset: int
+    size_bytes: int
+
+
+@encoded_as("totora.core.messages:ChunkAccepted")
+class ChunkAccepted(msgspec.Struct, frozen=True, array_like=True, tag=29):
+    """A part of a snapshot file."""
+
+    term: Term
+    current_leader: NodeId | None
+    request_id: int
+    data: bytes
+
+
+@encoded_as("totora.core.messages:ChunkRejected")
+class ChunkRejected(msgspec.Struct, frozen=True, array_like=True, tag=30):
+    """The responder does not have this file, or no longer."""
+
+    term: Term
+    current_leader: NodeId | None
+    request_id: int
+
+
+@encoded_as("totora.core.messages:RequestRead")
+class RequestRead(msgspec.Struct, frozen=True, array_like=True, tag=5):
+    """A request for the index that a linearizable read must have applied (thesis 6.4).
+
+    leased: the leader may respond without a round of heartbeats if it holds a lease (thesis 6.4.1).
+    """
+
+    request_id: int
+    leased: bool = False
+
+
+@encoded_as("totora.core.messages:ReadAccepted")
+class ReadAccepted(msgspec.Struct, frozen=True, array_like=True, tag=24):
+    """A read is linearizable if the state machine has applied `read_index`.
+
+    The leader has confirmed its leadership after the request arrived. If the request allows it, a lease is sufficient.
+    """
+
+    term: Term
+    current_leader: NodeId | None
+    request_id: int
+    read_index: LogIndex
+
+
+@encoded_as("totora.core.messages:ReadRejected")
+class ReadRejected(msgspec.Struct, frozen=True, array_like=True, tag=25):
+    term: Term
+    current_leader: NodeId | None
+    request_id: int
+    reason: Literal["not_leader", "overloaded"]
+
+
+class StateView(msgspec.Struct, frozen=True, array_like=True):
+    """What a node has found at the leader's checksums in entry `index`.
+
+    checksum: 0: the same. Nodes that differ in the same way have the same value.
+    is_replayed: it results from commands that were executed again after a start.
+    """
+
+    index: Number
+    checksum: Number
+    is_replayed: bool
+
+
+class StateReport(msgspec.Struct, frozen=True, array_like=True, tag=15):
+    """What a node knows about its state machine. It is no part of Raft, and is only sent to peers with rules 4.
+
+    difference: a description of its first view that differs.
+    is_trusted: its state is not the unconfirmed result of a replay.
+    can_supply: it would send its state to the receiver.
+    unconfirmed_index: asks the leader for a comparison of the states after this entry; 0: for none.
+    wanted_index: asks the receiver for its state after this entry; 0: for none.
+    checkpoint: the file with the state that the receiver has asked for.
+    diverged: a sentence about a difference that is not resolved. Empty: it knows none, or runs an earlier release.
+
+    Earlier releases do not send these:
+    unacknowledged: a sentence about a difference that no operator has seen yet. Empty: there is none.
+    applied_index: the last entry that it has executed.
+    failed_mark_index: the last comparison point at which it could not compute the checksums of its state.
+    program: the fingerprint of its program.
+    changed_index: the end of its log when it started with a changed program. 0: the program is unchanged.
+        The greatest number: the node has joined with it.
+    was_repaired: an operator has just repaired it, and so has seen that the members differed.
+    """
+
+    views: tuple[StateView, ...] = ()
+    difference: str = ""
+    is_quarantined: bool = False
+    is_trusted: bool = False
+    can_supply: bool = False
+    wants_answer: bool = False
+    unconfirmed_index: LogIndex = 0
+    wanted_index: LogIndex = 0
+    checkpoint: Snapshot | None = None
+    diverged: str = ""
+    unacknowledged: str = ""
+    applied_index: LogIndex = 0
+    failed_mark_index: LogIndex = 0
+    program: int = 0
+    changed_index: LogIndex = 0
+    was_repaired: bool = False
+
+
+class HealthReport(msgspec.Struct, frozen=True, array_like=True, tag=14):
+    """How well a node could lead. It is no part of Raft, and is only sent to peers with rules 4.
+
+    priority: its leader priority at present.
+    delay_ns: the delays that are to be expected of its event loop and its disk.
+    is_quarantined: it refuses calls. is_unusable: it does so because its release cannot use the stored data.
+    """
+
+    priority: Number
+    delay_ns: Number
+    is_quarantined: bool = False
+    wants_answer: bool = False
+    is_unusable: bool = False
+
+
+class ClockReport(msgspec.Struct, frozen=True, array_like=True, tag=13):
+    """The wall clock of a node, in nanoseconds since the epoch. It is no part of Raft, and is only sent to release 0.3.0."""
+
+    wall_ns: Number
+
+
+class RequestClock(msgspec.Struct, frozen=True, array_like=True, tag=80):
+    """Asks a peer with rules 6 for its wall clock. It is no part of Raft. asked_ns: the monotonic time of the sender."""
+
+    asked_ns: int
+
+
+class ClockAnswer(msgspec.Struct, frozen=True, array_like=True, tag=81):
+    """asked_ns: that of the request. wall_ns: the wall clock of the sender, in nanoseconds since the epoch."""
+
+    asked_ns: int
+    wall_ns: Number
+
+
+class InterfaceReport(msgspec.Struct, frozen=True, array_like=True, tag=85):
+    """The encoded `Interface` of a node. Empty: asks a peer whose handshake has another digest. It is no part of Raft."""
+
+    interface: bytes = b""
+
+
+RemoteProcedureCall: TypeAlias = (
+    RequestVote
+    | RequestPreVote
+    | AppendEntries
+    | Propose
+    | RequestRead
+    | TimeoutNow
+    | RequestTransfer
+    | RequestChange
+    | InstallSnapshot
+    | RequestChunk
+)
+Accepted: TypeAlias = (
+    VoteAccepted
+    | PreVoteAccepted
+    | AppendAccepted
+    | ProposeAccepted
+    | ReadAccepted
+    | ChangeAccepted
+    | ChunkAccepted
+)
+Rejected: TypeAlias = (
+    VoteRejected
+    | PreVoteRejected
+    | AppendRejected
+    | ProposeRejected
+    | ReadRejected
+    | TransferRejected
+    | ChangeRejected
+    | ChunkRejected
+)
+RemoteProcedureResponse: TypeAlias = Accepted | Rejected
+ClockMessage: TypeAlias = ClockReport | RequestClock | ClockAnswer
+Report: TypeAlias = StateReport | HealthReport | InterfaceReport
+Message: TypeAlias = RemoteProcedureCall | RemoteProcedureResponse | Report | ClockMessage

@@ -1,0 +1,403 @@
+"""The Raft server. `step` handles every event, and `deadline` returns when the next `Tick` is due.
+
+    event, time -> step -> effects
+
+Nothing else changes the state of a server. The time is an argument, and random numbers come from an injected source. So the same
+events at the same times always have the same effects. The rules of the protocol are in `election`, `replication`, `commits`,
+`reads`, `proposals`, `transfer`, `membership` and `snapshots`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import assert_never
+
+from ...config import Settings
+from ...types import LogIndex, NodeId, Random, RoleName, Term
+from . import commits, election, membership, proposals, reads, replication, snapshots, transfer, upgrades
+from .configuration import Configuration, Member
+from .effects import Apply, Effect, HardState, Reconfigured, RoleChanged
+from .events import (
+    AgeRequested,
+    ChangeRequested,
+    ChunkRequested,
+    ClockRead,
+    CommitAwaited,
+    CommitLearned,
+    ConsensusMessage,
+    EffectsProposed,
+    EntriesRead,
+    Event,
+    LinkLost,
+    LinkUp,
+    MigrationProposed,
+    Persisted,
+    PriorityChanged,
+    Proposed,
+    ProposedTogether,
+    ReadRequested,
+    Received,
+    SnapshotFetched,
+    SnapshotLost,
+    SnapshotRequested,
+    Snapshotted,
+    Tick,
+    TransferRequested,
+    UpgradeBegun,
+    UpgradeEnded,
+    UsabilityChanged,
+)
+from .log import RaftLog, Recovered
+from .messages import (
+    AppendAccepted,
+    AppendEntries,
+    AppendRejected,
+    InstallSnapshot,
+    PreVoteAccepted,
+    PreVoteRejected,
+    RequestPreVote,
+    RequestVote,
+    TimeoutNow,
+    VoteAccepted,
+    VoteRejected,
+)
+from .roles import Candidate, Follower, Leader, PreCandidate, Role
+from .state import State
+from .summary import Snapshot
+from .transitions import follow
+
+
+class Raft:
+    """One server of a Raft cluster.
+
+    recovered: the content of its storage.
+    store_id: the ID of its data directory, which a leader records in the log.
+    machine_version: the latest version of the state machine that this node knows. 0: it has no state machine.
+    rules: the latest rules that this node knows, see `versions`.
+    migration_versions: the versions that come into force only after this node has tried them, see `upgrades`.
+    conversion_versions: the versions with which plain classes become transactional.
+    migrates_alone: as the leader, this node runs the migrations for all.
+    compares_replicas: as the leader, this node compares the replicas before a version comes into force.
+
+    state: the state of Figure 2. Only `step` changes it.
+    """
+
+    def __init__(
+        self,
+        id: NodeId,
+        recovered: Recovered,
+        *,
+        settings: Settings,
+        random: Random,
+        store_id: bytes,
+        now: int,
+        machine_version: int = 0,
+        rules: int = 0,
+        migration_versions: tuple[int, ...] = (),
+        conversion_versions: tuple[int, ...] = (),
+        migrates_alone: bool = False,
+        compares_replicas: bool = False,
+    ) -> None:
+        log = RaftLog(recovered, settings.threshold)
+        self.state = State(
+            id,
+            settings,
+            random,
+            recovered.hard_state,
+            log,
+            recovered.commit_index,
+            store_id,
+            now,
+            recovered.snapshot,
+            machine_version,
+            rules,
+            was_added=recovered.was_added,
+            migration_versions=migration_versions,
+            conversion_versions=conversion_versions,
+            migrates_alone=migrates_alone,
+            compares_replicas=compares_replicas,
+        )
+        if log.last_term > self.state.current_term:
+            # The snapshot was stored, but not the term in which it was received. This server has not voted in that term, because
+            # a vote is sent only when its term is durable.
+            self.state.promise(log.last_term, None)
+        election.start_early(self.state)
+
+    # -- state, read-only
+
+    @property
+    def id(self) -> NodeId:
+        return self.state.id
+
+    @property
+    def role(self) -> Role:
+        return self.state.role
+
+    @property
+    def role_name(self) -> RoleName:
+        return self.state.role.name
+
+    @property
+    def hard_state(self) -> HardState:
+        return self.state.hard_state
+
+    @property
+    def current_term(self) -> Term:
+        return self.state.current_term
+
+    @property
+    def leader_id(self) -> NodeId | None:
+        return self.state.leader_id
+
+    @property
+    def commit_index(self) -> LogIndex:
+        return self.state.commit_index
+
+    @property
+    def log(self) -> RaftLog:
+        return self.state.log
+
+    @property
+    def configuration(self) -> Configuration:
+        return self.state.configuration
+
+    @property
+    def link_peers(self) -> tuple[Member, ...]:
+        """The nodes to connect to: the other members, nodes that may become members, and recently removed ones."""
+        return tuple(self.state.link_peers.values())
+
+    @property
+    def offered(self) -> set[Snapshot]:
+        """The snapshots that followers are downloading from this leader, without those that end before the start of the log."""
+        role, base_index = self.state.role, self.state.log.base_index
+        each = [progress.snapshot for progress in role.progress.values()] if isinstance(role, Leader) else []
+        return {s for s in each if s is not None and s.last_included_index >= base_index}
+
+    @property
+    def snapshot(self) -> Snapshot | None:
+        """The newest snapshot of this server. None: there is no snapshot."""
+        known = self.state.snapshots
+        return known[-1] if known else None
+
+    @property
+    def rules(self) -> int:
+        """The latest rules that this server knows, see `versions`."""
+        return self.state.rules[self.id]
+
+    @property
+    def rules_known(self) -> Mapping[NodeId, int]:
+        """The latest rules that this server and each reachable peer know."""
+        return self.state.rules
+
+    @property
+    def machine_versions(self) -> Mapping[NodeId, int]:
+        """The latest version of the state machine that this server and each reachable peer know."""
+        return self.state.machine_versions
+
+    @property
+    def is_removed(self) -> bool:
+        """Whether this server was removed from the cluster."""
+        return self.state.is_removed
+
+    @property
+    def cluster_id(self) -> bytes | None:
+        """The ID of the cluster, which shows whether a peer belongs to it. None: not known for certain.
+
+        It is None until the first entry of the cluster is known to be committed. It is also None while this server waits to be
+        added: its log may be incomplete, and may begin in an earlier cluster from which this one was recovered.
+        """
+        return None if self.state.is_joining else self.state.log.summary.cluster_id
+
+    def log_age_ns(self, now: int) -> int | None:
+        """Return the age that the log would have if this leader appended an entry now. None: this server is not the leader."""
+        state = self.state
+        if not isinstance(state.role, Leader):
+            return None
+        return state.log.summary.clock.copy().advance(state.current_term, now + state.role.epoch_ns)
+
+    def stalled_ns(self, now: int) -> int:
+        """Return for how long writes have been in progress without one becoming durable. 0: no write is in progress."""
+        return self.state.stalled_ns(now)
+
+    def deadline(self) -> int:
+        """Return when the next `Tick` is due, in nanoseconds. If this time has passed, a `Tick` always moves it forward."""
+        return self.state.role.deadline_ns
+
+    # -- events
+
+    def step(self, event: Event, now: int) -> list[Effect]:
+        """Handle one event, and return the effects. They must be carried out in this order.
+
+        now: the time in nanoseconds, which never decreases.
+
+        Raises ProtocolError for a message that no correct peer sends, and ConfigurationError for an entry from a newer version.
+        The event then changes nothing.
+        """
+        state = self.state
+        assert now >= state.now, "time never runs backwards"
+        state.now = now
+        role, term = state.role, state.current_term
+        commit_index = state.commit_index
+        self._dispatch(event)
+        leader = state.role
+        if (
+            state.commit_index != commit_index
+            and isinstance(leader, Leader)
+            and (leader.change is not None or leader.settled is not state.configuration)
+        ):
+            membership.advance_change(state, leader)
+        effects, state.effects = state.effects, []
+        if state.staged is not None:
+            effects.insert(0, state.take_write())
+        if state.commit_index != commit_index:
+            effects.append(Apply(state.commit_index))
+        may_have_changed = state.departing or state.peers_generation != state.log.summary.generation
+        if (may_have_changed or state.role is not role) and state.update_peers():
+            effects.append(Reconfigured(state.configuration, self.link_peers))
+        if state.role is not role or state.current_term != term:
+            self._emit_role_change(effects, role, term)
+        return effects
+
+    def _dispatch(self, event: Event) -> None:
+        state = self.state
+        match event:
+            case Received():
+                self._received(event.sender, event.message)
+            case Persisted():
+                state.persisted(event.token)
+                if isinstance(state.role, Leader):
+                    replication.advance_commit(state, state.role)
+                elif isinstance(state.role, Candidate):
+                    election.own_vote_persisted(state)
+            case Proposed():
+                proposals.proposed(state, (event,))
+            case ProposedTogether():
+                proposals.proposed(state, event.proposals)
+            case EffectsProposed():
+                proposals.effects_proposed(state, event)
+            case Tick():
+                self._tick()
+            case CommitLearned():
+                commits.commit_learned(state, event)
+            case CommitAwaited():
+                commits.commit_awaited(state)
+            case ClockRead():
+                election.clock_read(state, event.wall_ns)
+            case AgeRequested():
+                replication.age_requested(state, event.note, event.machine_version)
+            case UpgradeBegun() | UpgradeEnded() | MigrationProposed():
+                upgrades.upgrade_changed(state, event)
+            case ReadRequested():
+                reads.read_requested(state, event.key, leased=event.leased)
+            case TransferRequested():
+                transfer.transfer_requested(state, event)
+            case ChangeRequested():
+                membership.change_requested(state, event)
+            case EntriesRead():
+                replication.on_entries_read(state, event)
+            case Snapshotted():
+                snapshots.snapshotted(state, event)
+            case SnapshotLost():
+                snapshots.snapshot_lost(state, event.snapshot)
+            case SnapshotRequested():
+                snapshots.snapshot_requested(state, event.key)
+            case SnapshotFetched():
+                snapshots.snapshot_fetched(state, event)
+            case ChunkRequested():
+                snapshots.chunk_requested(state, event)
+            case LinkUp():
+                state.linked.add(event.peer)
+                state.store_ids[event.peer], state.priorities[event.peer] = event.store_id, event.priority
+                state.machine_versions[event.peer] = event.machine_version
+                state.rules[event.peer] = event.rules
+                (state.holding.add if event.holds else state.holding.discard)(event.peer)
+                state.unusable.discard(event.peer)  # It may have another release now.
+                election.link_up(state, event.peer)
+                replication.link_up(state, event.peer)
+                membership.link_up(state)
+                transfer.link_up(state)
+            case PriorityChanged():
+                state.priorities[event.peer] = event.priority
+            case UsabilityChanged():
+                (state.unusable.add if event.is_unusable else state.unusable.discard)(event.node)
+            case LinkLost():
+                state.linked.discard(event.peer)
+                # The next peer with this ID may have another data directory or run another program.
+                state.store_ids.pop(event.peer, None)
+                state.machine_versions.pop(event.peer, None)
+                state.rules.pop(event.peer, None)
+                state.holding.discard(event.peer)
+                election.link_lost(state, event.peer)
+                transfer.link_lost(state, event.peer)
+            case _:
+                assert_never(event)
+
+    def _received(self, sender: NodeId, message: ConsensusMessage) -> None:
+        state = self.state
+        match message:
+            case AppendEntries():
+                replication.on_append_entries(state, sender, message)
+            case RequestVote():
+                election.on_request_vote(state, sender, message)
+            case RequestPreVote():
+                election.on_request_pre_vote(state, sender, message)
+            case PreVoteAccepted():
+                election.on_pre_vote_accepted(state, sender, message)
+            case PreVoteRejected():
+                election.on_pre_vote_rejected(state, sender, message)
+            case InstallSnapshot():
+                snapshots.on_install_snapshot(state, sender, message)
+            case TimeoutNow():
+                election.on_timeout_now(state, sender, message)
+            case _ if message.term > state.current_term:
+                follow(state, message.term, None)
+            case AppendAccepted():
+                replication.on_append_accepted(state, sender, message)
+                leader = state.role
+                if isinstance(leader, Leader) and (
+                    leader.catching_up or leader.quorum_check or leader.removal_notices
+                ):
+                    membership.acknowledged(state, leader, sender, message)
+            case AppendRejected():
+                replication.on_append_rejected(state, sender, message)
+            case VoteAccepted():
+                election.on_vote_accepted(state, sender, message)
+            case VoteRejected():
+                election.on_vote_rejected(state, sender, message)
+            case _:
+                assert_never(message)
+
+    def _tick(self) -> None:
+        state = self.state
+        late = state.now - self.deadline() > state.settings.election_min_ns // 2
+        match state.role:
+            case Leader() as leader:
+                if late:
+                    # This process was delayed, and has not read the responses yet. Wait for another timeout before stepping down.
+                    leader.quorum_ns = state.now + state.settings.election_min_ns
+                elif replication.must_step_down(state):
+                    follow(state, state.current_term, None)
+                    return
+                transfer.expire_transfer(state, leader)
+                if state.now >= leader.heartbeat_ns:
+                    replication.heartbeat(state, leader)
+                    replication.raise_version(state, leader)
+                    membership.check_change(state, leader)
+                    transfer.prefer(state, leader)
+                if state.now >= leader.quorum_ns:
+                    replication.check_quorum(state, leader)
+                leader.deadline_ns = leader.next_deadline_ns()
+            case Follower() | PreCandidate() | Candidate() as role:
+                if late:
+                    role.deadline_ns = state.election_deadline()
+                elif state.now >= role.deadline_ns:
+                    election.election_timeout(state, role)
+            case _ as role:
+                assert_never(role)
+
+    def _emit_role_change(self, effects: list[Effect], role: Role, term: Term) -> None:
+        state = self.state
+        before = role.name, term, role.leader_id
+        after = state.role.name, state.current_term, state.leader_id
+        if after != before:
+            effects.append(RoleChanged(*after))

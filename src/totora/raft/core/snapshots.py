@@ -1,0 +1,191 @@
+"""Snapshots and compaction (section 7; thesis, chapter 5).
+
+    the log passes a mark, or a caller requests a snapshot -> SnapshotDue -> Snapshotted -> Compact
+    a follower needs compacted entries -> InstallSnapshot -> Fetch -> SnapshotFetched -> Install
+    a file is damaged -> SnapshotLost -> SnapshotDue, and another file is offered
+
+Each server takes its own snapshots, at marks that depend only on the log. So the files of different servers are mostly identical,
+and a download can continue from another server. A server keeps its two newest snapshots, and the log after the older one.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from ...types import LogIndex, NodeId
+from .effects import (
+    Base,
+    Compact,
+    Fetch,
+    Install,
+    RequestKey,
+    SendChunk,
+    SnapshotDue,
+    SnapshotRefused,
+    SnapshotUpToDate,
+)
+from .events import ChunkRequested, SnapshotFetched, Snapshotted
+from .messages import AppendAccepted, AppendRejected, InstallSnapshot
+from .progress import Progress
+from .roles import Leader
+from .state import State
+from .summary import Snapshot
+from .transitions import follow_leader, require_leader
+from .versions import require_known
+
+STALL_TIMEOUTS: Final = 10
+
+
+# -- of this server
+
+
+def snapshotted(state: State, event: Snapshotted) -> None:
+    """Add a new snapshot of this server. The log then starts after the snapshot before it."""
+    known = state.snapshots
+    if known and event.snapshot.last_included_index <= known[-1].last_included_index:
+        return  # A downloaded snapshot already contains these entries.
+    known.append(event.snapshot)
+    _compact(state)
+
+
+def snapshot_lost(state: State, snapshot: Snapshot) -> None:
+    """Stop offering a snapshot. If it was the newest one, take another."""
+    if isinstance(state.role, Leader):
+        for progress in state.role.progress.values():
+            if progress.snapshot == snapshot:
+                progress.await_snapshot()
+    if snapshot in state.snapshots:
+        if snapshot == state.snapshots[-1]:
+            _take_snapshot(state)
+        state.snapshots.remove(snapshot)
+
+
+def snapshot_requested(state: State, key: RequestKey) -> None:
+    """Take a snapshot of all committed entries, independent of the marks.
+
+    If the newest snapshot contains them, return that one.
+    """
+    index = state.commit_index
+    newest = state.snapshots[-1] if state.snapshots else None
+    if newest is not None and newest.last_included_index >= index:
+        state.emit(SnapshotUpToDate(key, newest))
+    elif index == 0:
+        state.emit(SnapshotRefused(key, "nothing is committed yet, as far as this node knows"))
+    else:
+        _take_snapshot(state)
+
+
+def _take_snapshot(state: State) -> None:
+    index, term = state.commit_index, state.log.term_at(state.commit_index)
+    assert term is not None, "committed entries stay in the log until they are compacted"
+    state.emit(SnapshotDue(index, term, state.log.summary.upto(index)))
+
+
+def _compact(state: State) -> None:
+    """Compact the log up to the older one of the two newest snapshots, or less if a follower still needs the entries."""
+    indexes = [snapshot.last_included_index for snapshot in state.snapshots]
+    needed = indexes[-2] if len(indexes) > 1 else 0
+    role = state.role
+    if isinstance(role, Leader):
+        for peer, progress in role.progress.items():
+            if peer not in state.linked:
+                continue
+            if progress.snapshot is not None and state.now - progress.progress_ns < _stall_timeout_ns(state):
+                needed = min(needed, progress.snapshot.last_included_index)
+            elif progress.match_index >= indexes[0]:
+                needed = min(needed, progress.match_index)
+    # This is always the end of a batch, because snapshots and the logs of followers end with whole batches.
+    if needed > state.log.base_index:
+        state.log.compact(needed)
+        state.emit(Compact(needed))
+
+
+# -- leading
+
+
+def offer_snapshot(state: State, peer: NodeId, progress: Progress) -> None:
+    """Offer a snapshot to a follower that needs compacted entries (section 7).
+
+    This is the newest snapshot, or the one that the follower is already downloading.
+    """
+    snapshot = progress.snapshot
+    if (
+        snapshot is None
+        or snapshot.last_included_index < state.log.base_index
+        or state.now - progress.progress_ns >= _stall_timeout_ns(state)
+    ):
+        if not state.snapshots or state.snapshots[-1].last_included_index < state.log.base_index:
+            _await_snapshot(state, progress)
+            return
+        snapshot = state.snapshots[-1]
+        progress.offer(snapshot)
+        progress.progress_ns = state.now
+    state.send(peer, InstallSnapshot(state.current_term, state.id, snapshot))
+
+
+def _await_snapshot(state: State, progress: Progress) -> None:
+    """Let a follower wait, because all usable files are lost. Their replacement may have failed, so it is requested again."""
+    progress.await_snapshot()
+    if state.now - progress.progress_ns >= _stall_timeout_ns(state):
+        progress.progress_ns = state.now
+        _take_snapshot(state)
+
+
+def chunk_requested(state: State, event: ChunkRequested) -> None:
+    """Forward a peer's request for a part of a snapshot file. Any server that has the file responds, whatever its role is.
+
+    A request for 0 bytes only tells the leader that the follower is still working on a file, for example verifying it.
+    """
+    role = state.role
+    if isinstance(role, Leader):
+        progress = role.progress.get(event.peer)
+        if progress is not None and progress.snapshot == event.call.snapshot:
+            progress.progress_ns = state.now
+    if event.call.size_bytes:
+        state.emit(SendChunk(event.peer, event.call))
+
+
+def _stall_timeout_ns(state: State) -> int:
+    """Return how long a follower may make no requests. Then another file may be offered, and the log is no longer kept for it."""
+    return STALL_TIMEOUTS * state.settings.election_max_ns
+
+
+# -- following
+
+
+def on_install_snapshot(state: State, sender: NodeId, call: InstallSnapshot) -> None:
+    """InstallSnapshot RPC, receiver implementation (Figure 13)."""
+    index = call.snapshot.last_included_index
+    if call.term < state.current_term:
+        state.answer(sender, AppendRejected(state.current_term, state.leader_id, index, 0, 0, 0))
+        return
+    require_leader(state, sender, call.term, call.leader_id)
+    follow_leader(state, sender, call.term)
+    if index <= state.commit_index or state.log.term_at(index) == call.snapshot.last_included_term:
+        _acknowledge(state, sender, index)
+    else:
+        state.emit(Fetch(sender, call.snapshot))
+
+
+def snapshot_fetched(state: State, event: SnapshotFetched) -> None:
+    """Install a downloaded snapshot (Figure 13, receiver, 6 to 8).
+
+    If the log contains the last entry of the snapshot, the entries after it remain. Otherwise the log starts after the snapshot.
+    """
+    snapshot = event.snapshot
+    index, term = snapshot.last_included_index, snapshot.last_included_term
+    if index <= state.commit_index:
+        return  # An older snapshot removes nothing.
+    require_known(event.summary.machine_version, state.known_version)
+    if state.log.term_at(index) != term:
+        assert not isinstance(state.role, Leader), "a leader holds what is committed (Leader Completeness)"
+        state.reset_to_snapshot(Base(index, term, event.summary))
+    state.commit(index)
+    state.snapshots.append(snapshot)
+    state.emit(Install(snapshot))
+    if state.leader_id is not None and state.leader_id != state.id:
+        _acknowledge(state, state.leader_id, index)
+
+
+def _acknowledge(state: State, leader_id: NodeId, index: LogIndex) -> None:
+    state.answer(leader_id, AppendAccepted(state.current_term, leader_id, index, 0))

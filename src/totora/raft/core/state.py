@@ -1,0 +1,390 @@
+"""The state of one server (Figure 2), and the operations that several parts of the protocol share.
+
+`election`, `replication`, `reads` and other modules are functions on this state. They add effects, which `raft.step` returns.
+Each step stages at most one write, with everything that it changed in the persistent state. A `Send` that must wait for this
+write contains its token.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from dataclasses import dataclass
+from typing import Final
+
+import msgspec
+
+from ...config import SNAPSHOT_BYTES, Settings
+from ...types import FAR_NS, LogIndex, NodeId, Random, Term
+from .batch import Batch
+from .configuration import Configuration, Member
+from .effects import Base, Effect, HardState, Persist, Send, SnapshotDue, WriteToken
+from .log import RaftLog
+from .messages import Message
+from .roles import Follower, Leader, Role
+from .summary import SUMMARY_EVERY_BYTES, LogSummary, Snapshot
+from .version_numbers import library_version
+
+SNAPSHOTS_KNOWN: Final = 3
+"""The number of snapshots that a server remembers. Only the newest two have files.
+
+The log is kept for a slow follower if it has at least the entries of the oldest remembered snapshot.
+"""
+
+
+class _Write(msgspec.Struct):
+    token: WriteToken
+    last_index: LogIndex
+
+
+@dataclass(slots=True)
+class Granted:
+    """The promises of this server, as a voter, to leaders that requested a lease (thesis 6.4.1). Times are of its own clock.
+
+    until_ns: when the last lease expires.
+    unknown_until_ns: when all leases from before the start of this server have expired. They are not stored, so this time follows
+        from the lease durations in the log.
+    to: the term, and the latest round in it, in which leases were granted.
+    """
+
+    until_ns: int
+    unknown_until_ns: int
+    to: tuple[Term, int] = (0, 0)
+
+
+class State:
+    """The state of one server.
+
+    now: the time of the current event, in nanoseconds.
+    linked: the peers that messages can reach.
+    store_ids: the data directory IDs of these peers and of this server.
+    priorities: the leader priorities of peers.
+    machine_versions: the latest version of the state machine that these peers and this server know.
+    rules: the latest rules that these peers and this server know, see `versions`.
+    holding: those of these peers and this server that hold upgrades.
+    unusable: those whose release cannot use the stored data. They lead only if no other server can.
+    migration_versions: the versions whose migrations this server tries before it raises the version.
+    migrates_alone: as the leader, it runs them for all, and appends their effects.
+    conversion_versions: the versions with which plain classes become transactional.
+    compares_replicas: as the leader, it compares the replicas before it raises the version.
+    known_version: the version and the rules that this server knows, in one number, see `version_numbers`.
+    snapshots: the newest snapshots, ascending.
+    granted: the promises of this server as a voter. They apply in every role.
+    awaited_commits: the number of the next commits that the leader is asked to report at once. 0: no caller here waits for a
+        commit.
+    is_joining: no committed configuration has named this data directory yet. Until then, what the log says about the ID of
+        this server is about an earlier member, possibly of an earlier cluster.
+    link_peers: the nodes to connect to.
+    effects: the effects of the current step. `emit` adds one.
+    departing: the peers that were removed from the cluster and may not know it yet.
+    unpersisted: the latest write that is not durable yet. None: all writes are durable.
+    peers_generation: the generation of the configurations from which `link_peers` was computed.
+        It also depends on `departing` and the role.
+    """
+
+    def __init__(
+        self,
+        id: NodeId,
+        settings: Settings,
+        random: Random,
+        hard_state: HardState,
+        log: RaftLog,
+        commit_index: LogIndex,
+        store_id: bytes,
+        now: int,
+        snapshot: Snapshot | None = None,
+        machine_version: int = 0,
+        rules: int = 0,
+        *,
+        was_added: bool = False,
+        migration_versions: tuple[int, ...] = (),
+        conversion_versions: tuple[int, ...] = (),
+        migrates_alone: bool = False,
+        compares_replicas: bool = False,
+    ) -> None:
+        self.id = id
+        self.settings = settings
+        self.in_flight_limit_bytes = settings.in_flight_limit_bytes
+        self._election_min_ns = settings.election_min_ns
+        self._election_spread_ns = settings.election_max_ns - settings.election_min_ns
+        self.random = random
+        self.hard_state = hard_state
+        self.current_term = hard_state.current_term
+        self.log = log
+        self.commit_index = commit_index
+        self.awaited_commits = 0
+        self.now = now
+        self.linked: set[NodeId] = set()
+        self.store_ids: dict[NodeId, bytes] = {id: store_id}
+        self.priorities: dict[NodeId, int] = {}
+        self.machine_versions: dict[NodeId, int] = {id: machine_version}
+        self.rules: dict[NodeId, int] = {id: rules}
+        self.holding: set[NodeId] = {id} if settings.hold else set()
+        self.unusable: set[NodeId] = set()
+        self.migration_versions = migration_versions
+        self.conversion_versions = conversion_versions
+        self.migrates_alone = migrates_alone
+        self.compares_replicas = compares_replicas
+        self.known_version = library_version(rules) | machine_version
+        longest_ns = max(configuration.lease_ns for _, configuration in log.summary.configurations)
+        self.granted = Granted(until_ns=now, unknown_until_ns=now + longest_ns)
+        self.effects: list[Effect] = []
+        self.role: Role = Follower(leader_id=None, deadline_ns=self.election_deadline(), new=True)
+        self.staged: Persist | None = None
+        self._staged_batches: list[Batch] = []
+        self.departing: dict[NodeId, Member] = {}
+        self.link_peers: dict[NodeId, Member] = {}
+        self.snapshots: deque[Snapshot] = deque((snapshot,) if snapshot else (), maxlen=SNAPSHOTS_KNOWN)
+        self._due_bytes = self._due_ns = self._step_bytes = FAR_NS
+        self._set_marks(log.summary)
+        self._peers_configuration = log.summary.configuration
+        self.peers_generation = 0
+        self._summary_due_bytes = 0
+        """A copy of the summary is sent to the storage when the log has reached this size."""
+        self._last_token: WriteToken = 0
+        self._writes: deque[_Write] = deque()
+        self.unpersisted: WriteToken | None = None
+        self._storage_ns = now
+        self._promise_token: WriteToken = 0
+        committed = log.summary.configurations[0][1]
+        self.is_joining = was_added or (committed.member(id) is None and id not in committed.removed)
+        self._update_joining(commit_index)
+        self.update_peers()
+
+    # -- queries
+
+    @property
+    def configuration(self) -> Configuration:
+        return self.log.summary.configuration
+
+    @property
+    def other_voters(self) -> list[NodeId]:
+        """The IDs of the other voters, in the order of the configuration."""
+        configuration = self.configuration
+        ids = [member.id for member in configuration.members]
+        return [id for id in ids if id != self.id and configuration.is_voter(id)]
+
+    @property
+    def may_campaign(self) -> bool:
+        """Whether this server may start an election.
+
+        It must be a voter in the committed configuration or a later one. A server that loses its vote may be needed until this is
+        committed (thesis 4.2.2).
+        """
+        return any(
+            each.is_voter(self.id) and self._is_member(each) for _, each in self.log.summary.configurations
+        )
+
+    def _is_member(self, configuration: Configuration) -> bool:
+        """Whether the member with the ID of this server is this server, and not an earlier one.
+
+        A leader records the data directory of an added server as soon as it is connected, and before it votes.
+        """
+        member = configuration.member(self.id)
+        assert member is not None, "the configuration contains the ID of this server"
+        return not self.is_joining if member.store_id is None else member.store_id == self.store_ids[self.id]
+
+    @property
+    def is_removed(self) -> bool:
+        """Whether a committed configuration has removed this server from the cluster."""
+        committed = self.log.summary.configurations[0][1]
+        return self.id in committed.removed and committed.member(self.id) is None and not self.is_joining
+
+    @property
+    def leader_id(self) -> NodeId | None:
+        return self.role.leader_id
+
+    @property
+    def hard_state_durable(self) -> bool:
+        """Whether the term, the vote and a new start of the log are on stable storage."""
+        oldest = self._writes[0].token if self._writes else self.staged.token if self.staged else None
+        return oldest is None or self._promise_token < oldest
+
+    def stalled_ns(self, now: int) -> int:
+        """Return for how long writes have been in progress without one becoming durable. 0: no write is in progress."""
+        return now - self._storage_ns if self._writes else 0
+
+    def election_deadline(self) -> int:
+        """Return when to start an election if no leader is heard.
+
+        The time is random, so that votes are rarely split (section 5.2).
+        """
+        return self.now + self._election_min_ns + int(self.random.random() * self._election_spread_ns)
+
+    def failover_deadline(self, since_ns: int | None = None) -> int:
+        """Return a time soon after `since_ns`. It is random, so that votes are rarely split. Default: soon after now."""
+        return (self.now if since_ns is None else since_ns) + int(
+            self.random.random() * self.settings.failover_delay_ns
+        )
+
+    # -- commits and members
+
+    def commit(self, index: LogIndex) -> None:
+        """Record that everything up to `index` is committed.
+
+        Members that are removed by these entries remain connected until they, or this server, know about it.
+        """
+        assert self.commit_index < index <= self.log.last_index, "commit_index never moves back (Figure 2)"
+        self.commit_index = index
+        if self.awaited_commits:
+            self.awaited_commits -= 1
+        summary = self.log.summary
+        if summary.log_bytes >= self._due_bytes or summary.clock.age_ns >= self._due_ns:
+            self._check_marks(index)
+        if summary.configurations[0][1] is summary.configuration:
+            summary.settle(index)
+            return
+        known = self._known()
+        self._update_joining(index)
+        summary.settle(index)
+        now = self._known()
+        self.departing.update((id, member) for id, member in known.items() if id not in now)
+        if self.is_removed:
+            # Write a record, because it contains the commit index. No other server will report this commit again.
+            self._stage().hard_state = self.hard_state
+
+    def _update_joining(self, commit_index: LogIndex) -> None:
+        for index, configuration in self.log.summary.configurations:
+            if index <= commit_index and configuration.member(self.id) is not None:
+                self.is_joining = not self._is_member(configuration)
+
+    def _check_marks(self, index: LogIndex) -> None:
+        """Request a snapshot if the log has passed a mark and the entry there is committed."""
+        step_ns = self.settings.snapshot_ns
+        marked = self.log.summary.marked(self.log.last_index, index, self._step_bytes, step_ns)
+        term = None if marked is None else self.log.term_at(marked)
+        if marked is not None and term is not None:
+            summary = self.log.summary.upto(marked)
+            self._set_marks(summary)
+            self.emit(SnapshotDue(marked, term, summary))
+
+    def _set_marks(self, summary: LogSummary) -> None:
+        """Compute the next marks, at which snapshots are due.
+
+        They are the next multiples of the steps in `Settings`, so they are the same on every server.
+        """
+        step_bytes, step_ns = self.settings.snapshot_bytes, self.settings.snapshot_ns
+        if step_bytes is not None:
+            if self.snapshots and (size_bytes := self.snapshots[-1].size_bytes) > SNAPSHOT_BYTES:
+                # The step is doubled, so that servers with different steps still have marks in common.
+                while 2 * step_bytes < size_bytes:
+                    step_bytes *= 2
+            self._step_bytes = step_bytes
+            self._due_bytes = (summary.log_bytes // step_bytes + 1) * step_bytes
+            self._due_ns = (summary.clock.age_ns // step_ns + 1) * step_ns if step_ns else FAR_NS
+
+    def _known(self) -> dict[NodeId, Member]:
+        """Return the other members in all configurations that may be in force."""
+        configurations = self.log.summary.configurations
+        return {m.id: m for _, each in configurations for m in each.members if m.id != self.id}
+
+    def update_peers(self) -> bool:
+        """Update the nodes to connect to. Returns whether they, or the configuration in force, have changed."""
+        summary, role = self.log.summary, self.role
+        if isinstance(role, Leader):
+            self.departing = {id: member for id, member in self.departing.items() if id in role.progress}
+        elif self.departing:
+            self.departing = {id: member for id, member in self.departing.items() if id == self.leader_id}
+        link_peers = self.departing | self._known()
+        if self.is_removed and not isinstance(role, Leader):
+            link_peers = {}
+        changed = link_peers != self.link_peers or summary.configuration is not self._peers_configuration
+        self.link_peers, self._peers_configuration, self.peers_generation = (
+            link_peers,
+            summary.configuration,
+            summary.generation,
+        )
+        return changed
+
+    # -- effects
+
+    def emit(self, effect: Effect) -> None:
+        self.effects.append(effect)
+
+    def send(self, to: NodeId, message: Message) -> None:
+        """Send a message at once, even while writes are in progress."""
+        self.emit(Send(to, message))
+
+    def answer(self, to: NodeId, message: Message, *, up_to: LogIndex | None = None) -> None:
+        """Send a message once the persistent state that it depends on is durable (Figure 2: 'before responding').
+
+        up_to: it depends on the term, the vote and the entries up to this index. Default: on all changes so far.
+        """
+        is_durable = up_to is not None and up_to <= self.log.durable_index and self.hard_state_durable
+        self.emit(Send(to, message, None if is_durable else self.unpersisted))
+
+    # -- persistent state
+
+    def promise(self, term: Term, voted_for: NodeId | None) -> None:
+        """Change `current_term` and `voted_for` (Figure 2, persistent state)."""
+        assert term > self.current_term or (
+            term == self.current_term and self.hard_state.voted_for in (None, voted_for)
+        ), "terms never fall, and a vote is never changed (section 5.2)"
+        self.hard_state, self.current_term = HardState(term, voted_for), term
+        staged = self._stage()
+        staged.hard_state = self.hard_state
+        self._promise_token = staged.token
+
+    def append(self, batch: Batch) -> None:
+        self.log.append(batch)
+        self._stage()
+        self._staged_batches.append(batch)
+
+    def truncate_after(self, index: LogIndex) -> None:
+        assert index >= self.commit_index, "a committed entry is never removed (State Machine Safety)"
+        assert not self._staged_batches, "one step truncates before it appends"
+        self.log.truncate_after(index)
+        for write in self._writes:
+            # An earlier write counts only for its remaining entries: the same indexes may be written again (append ABA).
+            write.last_index = min(write.last_index, index)
+        self._stage().truncate_after = index
+
+    def reset_to_snapshot(self, base: Base) -> None:
+        """Continue the log after a snapshot, which is committed.
+
+        Its own entries conflict with the snapshot or are in it (section 7).
+        """
+        assert base.index > self.commit_index, "an older snapshot removes nothing"
+        known = self._known()
+        self.log.reset_to_snapshot(base)
+        self._update_joining(base.index)
+        now = self._known()
+        self.departing.update((id, member) for id, member in known.items() if id not in now)
+        for write in self._writes:
+            write.last_index = min(write.last_index, base.index)
+        self._set_marks(base.summary)
+        staged = self._stage()
+        staged.base, self._promise_token = base, staged.token
+
+    def _stage(self) -> Persist:
+        if self.staged is None:
+            self._last_token += 1
+            self.staged = Persist(self._last_token, None, None, (), self.commit_index)
+            self.unpersisted = self._last_token
+        return self.staged
+
+    def take_write(self) -> Persist:
+        """Return the complete write that this step has staged."""
+        staged, self.staged = self.staged, None
+        assert staged is not None, "there is something to write"
+        staged.batches, self._staged_batches = tuple(self._staged_batches), []
+        staged.commit_index = self.commit_index
+        summary = self.log.summary
+        if summary.log_bytes >= self._summary_due_bytes:
+            staged.summary = summary.copy()
+            self._summary_due_bytes = summary.log_bytes + self.settings.threshold(SUMMARY_EVERY_BYTES)
+        if not self._writes:
+            self._storage_ns = self.now
+        self._writes.append(_Write(staged.token, self.log.last_index))
+        return staged
+
+    def persisted(self, token: WriteToken) -> None:
+        """Record that all writes up to `token` are durable."""
+        log, writes = self.log, self._writes
+        while writes and writes[0].token <= token:
+            write = writes.popleft()
+            self._storage_ns = self.now
+            log.durable_index = max(log.durable_index, write.last_index)
+        if not writes:
+            self.unpersisted = None
+        if log.needs_trim:
+            log.trim()

@@ -1,0 +1,165 @@
+"""Leadership transfer (thesis 3.10): the leader brings one voter up to date, and asks it to start an election at once.
+
+    TransferRequested -> the target receives all entries -> no more proposals are accepted -> the target has the whole log
+    -> TimeoutNow
+
+The transfer ends when another server is the leader. If this takes longer than an election timeout, it is given up, and this
+server continues to lead. Safety does not depend on the transfer: the target must win an election like any other server.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from ...types import NodeId
+from .effects import TransferRefused
+from .events import TransferRequested
+from .leases import give_up
+from .messages import TimeoutNow
+from .roles import PREFER_QUORUMS, Leader, Transfer
+from .state import State
+from .transitions import follow
+
+PREFER_AGAIN: Final = 10
+"""The number of election timeouts between two attempts to transfer the leadership to a server with a higher priority.
+
+That server may be unable to lead.
+"""
+
+
+def transfer_requested(state: State, event: TransferRequested) -> None:
+    """Start a leadership transfer, or refuse it with `TransferRefused`."""
+    leader = state.role
+    if not isinstance(leader, Leader):
+        state.emit(TransferRefused(event.key, f"node {state.id} does not lead"))
+        return
+    has_in_flight = leader.transfer
+    if has_in_flight is not None and event.key in has_in_flight.keys:
+        return  # The request was repeated, and the best target may be another one by now.
+    target = _best(state, leader) if event.target is None else event.target
+    if target is None:
+        state.emit(TransferRefused(event.key, "no other voter can be reached"))
+    elif target == state.id:
+        state.emit(TransferRefused(event.key, f"node {target} leads already"))
+    elif target not in leader.progress or not state.configuration.is_voter(target):
+        state.emit(TransferRefused(event.key, f"node {target} is no voter"))
+    elif target not in state.linked:
+        state.emit(TransferRefused(event.key, f"node {target} cannot be reached"))
+    elif target in state.unusable:
+        state.emit(TransferRefused(event.key, f"the release of node {target} cannot use the stored data"))
+    elif has_in_flight is not None and has_in_flight.target != target:
+        state.emit(TransferRefused(event.key, f"node {has_in_flight.target} is taking over"))
+    elif has_in_flight is not None:
+        has_in_flight.keys.append(event.key)
+    else:
+        _begin(state, leader, Transfer(target, state.now + state.settings.election_min_ns, [event.key]))
+
+
+def retire(state: State, leader: Leader) -> None:
+    """Transfer the leadership, because this leader was removed or demoted.
+
+    It steps down in any case, even if no voter is reachable or the transfer is given up (thesis 4.2.2).
+    """
+    target = _best(state, leader)
+    if target is None:
+        follow(state, state.current_term, None)
+    elif leader.transfer is None:
+        _begin(state, leader, Transfer(target, state.now + state.settings.election_min_ns, []))
+
+
+def prefer(state: State, leader: Leader) -> None:
+    """Transfer the leadership to a voter with a higher priority that has caught up, if there is one.
+
+    Called with each heartbeat.
+    """
+    if leader.transfer is not None or state.now < leader.prefer_after_ns:
+        return
+    fit = [
+        peer
+        for peer, priority in state.priorities.items()
+        if priority > state.settings.priority
+        and peer in state.linked
+        and peer in leader.progress
+        and peer in state.configuration.voters
+        and leader.progress[peer].match_index >= state.commit_index
+    ]
+    if fit:
+        target = max(fit, key=lambda peer: (state.priorities[peer], leader.progress[peer].match_index))
+        leader.prefer_after_ns = state.now + PREFER_AGAIN * state.settings.election_min_ns
+        _begin(state, leader, Transfer(target, state.now + state.settings.election_min_ns, []))
+
+
+def link_up(state: State) -> None:
+    """Delay transfers to servers with a higher priority after a new connection, because it may break again."""
+    leader = state.role
+    if isinstance(leader, Leader):
+        settled_ns = state.now + PREFER_QUORUMS * state.settings.election_min_ns
+        leader.prefer_after_ns = max(leader.prefer_after_ns, settled_ns)
+
+
+def _begin(state: State, leader: Leader, transfer: Transfer) -> None:
+    leader.transfer = transfer
+    leader.deadline_ns = min(leader.deadline_ns, transfer.deadline_ns)
+    advance_transfer(state, leader, transfer.target)
+
+
+def _best(state: State, leader: Leader) -> NodeId | None:
+    """Return the reachable, usable voter that has the most entries. None: there is no other one."""
+    voters = [peer for peer in leader.progress if peer in state.linked and peer in state.configuration.voters]
+    usable = (peer for peer in voters if peer not in state.unusable)
+    return max(usable, key=lambda peer: leader.progress[peer].match_index, default=None)
+
+
+def advance_transfer(state: State, leader: Leader, peer: NodeId) -> None:
+    """Continue the transfer after the log has grown or `peer` has received more of it."""
+    transfer = leader.transfer
+    if transfer is None or transfer.target != peer or transfer.asked:
+        return
+    progress = leader.progress[peer]
+    if progress.phase == "stream" and progress.next_index > state.log.last_index:
+        leader.is_leaving = True
+        if progress.match_index == state.log.last_index:
+            transfer.asked = True
+            _ask(state, leader, transfer)
+
+
+def resend(state: State, leader: Leader) -> None:
+    """Send TimeoutNow again with each heartbeat, because the message may be lost."""
+    transfer = leader.transfer
+    if transfer is not None and transfer.asked:
+        _ask(state, leader, transfer)
+
+
+def _ask(state: State, leader: Leader, transfer: Transfer) -> None:
+    """Ask the target to start its election.
+
+    The leader gives up its lease first. So voters that granted it may vote for the target (thesis 6.4.1).
+    """
+    give_up(leader)
+    state.send(transfer.target, TimeoutNow(state.current_term, state.id, leader.round))
+
+
+def expire_transfer(state: State, leader: Leader) -> None:
+    transfer = leader.transfer
+    if transfer is not None and state.now >= transfer.deadline_ns:
+        what = "did not start an election" if transfer.asked else "did not catch up"
+        _give_up(state, leader, transfer, f"node {transfer.target} {what} within an election timeout")
+
+
+def link_lost(state: State, peer: NodeId) -> None:
+    leader = state.role
+    transfer = leader.transfer if isinstance(leader, Leader) else None
+    if isinstance(leader, Leader) and transfer is not None and transfer.target == peer:
+        _give_up(state, leader, transfer, f"node {peer} cannot be reached any more")
+
+
+def _give_up(state: State, leader: Leader, transfer: Transfer, why: str) -> None:
+    """End the transfer, and remain the leader if this server is still a voter.
+
+    The target may still start an election if it was asked to.
+    """
+    leader.transfer, leader.is_leaving = None, False
+    for key in transfer.keys:
+        state.emit(TransferRefused(key, why))
+    if not state.may_campaign:
+        follow(state, state.current_term, None)

@@ -1,0 +1,195 @@
+"""The version of the state machine and the rules that are in force. They change at the same position in the log on all replicas.
+
+`Batch.machine_version` contains the version of the state machine. It never decreases. The leader raises it when it can reach
+every member and all of them know the later version (docs/design/rules.md).
+
+`Batch.rules` contains the version of this library's rules, by which nodes execute the entries of the batch. The rules change when
+a release corrects the result of a state machine (docs/design/rules.md).
+
+Neither rises by itself while a member holds upgrades. The leader prepares a version with migrations or conversions, and
+compares the replicas before any version (`upgrades`).
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from ...errors import ConfigurationError
+from .batch import BYTE_MAX, Batch
+from .rules import RULES, Rule
+from .version_numbers import is_undecided, joined, library_of, library_version, program_of
+
+if TYPE_CHECKING:  # Clients need only the constants.
+    from .state import State
+
+
+def common_version(state: State) -> int:
+    """Return the latest version of the state machine that all members know, including learners.
+
+    An unreachable member counts as 0.
+    """
+    known = state.machine_versions
+    return min([known.get(member.id, 0) for member in state.configuration.members], default=0)
+
+
+def is_held(state: State) -> bool:
+    """Whether a reachable member holds upgrades. An unreachable one prevents them anyway."""
+    return any(member.id in state.holding for member in state.configuration.members)
+
+
+def final_version(state: State) -> int:
+    """Return the version that can come into force, regardless of holds and migrations."""
+    known = min(state.machine_versions.values()) if awaits_first_version(state) else common_version(state)
+    return joined(state.log.summary.machine_version, known)
+
+
+def awaits_first_version(state: State) -> bool:
+    """Whether the cluster is new, and its leader has yet to run the migrations on the initial state.
+
+    Like every new cluster, it waits neither for members that have not connected, nor for the end of a hold.
+    """
+    summary = state.log.summary
+    return is_undecided(summary.machine_version) and not summary.last_user_index
+
+
+def versions_ahead(state: State) -> int:
+    """Return by how many versions of the program all members are ahead of the one in force, for the next batch of commands.
+
+    Only a conversion needs this (docs/design/transactions.md#conversion), so it is 0 at other times. Earlier releases take any
+    other number for later rules. That changes no entry under rules 6, but it would confuse their clients.
+    """
+    if not state.conversion_versions:
+        return 0
+    summary, version = state.log.summary, final_version(state)
+    if not converts(state, version) or summary.rules < Rule.TRANSACTIONS or final_rules(state) < Rule.EFFECTS:
+        return 0
+    return min(program_of(version) - (program_of(summary.machine_version) or 1), BYTE_MAX)
+
+
+def may_have_older_members(batch: Batch, version: int, latest_version: int) -> bool:
+    """Whether a member may have had an earlier version of the program than this one when the batch was appended.
+
+    latest_version: the one at the end of the log. Release 0.4.0 did not record its members, but its conversions are complete
+        once their version is in force. Since then, no leader raises that version before it has passed all entries.
+    """
+    if batch.rules < Rule.EFFECTS and version <= program_of(latest_version):
+        return False
+    return version > (program_of(batch.machine_version) or 1) + batch.versions_ahead
+
+
+def converts(state: State, version: int) -> bool:
+    """Whether the conversion of a plain class lies between the version in force and this one."""
+    in_force = program_of(state.log.summary.machine_version)
+    return any(in_force < each <= program_of(version) for each in state.conversion_versions)
+
+
+def needs_migration(state: State, version: int) -> bool:
+    """Whether migrations lie between the version in force and this one."""
+    in_force = program_of(state.log.summary.machine_version)
+    return any(in_force < each <= program_of(version) for each in state.migration_versions)
+
+
+def must_prepare(state: State, version: int) -> bool:
+    """Whether the leader must execute its whole log before it raises the version to this one."""
+    return needs_migration(state, version) or converts(state, version) or needs_comparison(state, version)
+
+
+def is_upgrade_due(state: State) -> bool:
+    """Whether only its preparation keeps a version from coming into force."""
+    return must_prepare(state, final_version(state)) and (awaits_first_version(state) or not is_held(state))
+
+
+def needs_comparison(state: State, version: int) -> bool:
+    """Whether the replicas must be compared before this version comes into force. They cannot differ before the first command."""
+    summary = state.log.summary
+    is_later = program_of(version) > max(1, program_of(summary.machine_version))
+    has_replicas = state.compares_replicas and len(state.configuration.members) > 1
+    return is_later and has_replicas and summary.last_user_index > 0
+
+
+def is_comparison_due(state: State) -> bool:
+    """Whether a version can come into force after a comparison of the replicas, without an operator."""
+    return needs_comparison(state, final_version(state)) and not is_held(state)
+
+
+def next_version(state: State) -> int:
+    """Return the version of the state machine for the next entry of the leader itself.
+
+    A new cluster does not wait for members that have not connected yet. If its leader is to run migrations for all, it
+    begins without a version of the program (`awaits_first_version`).
+    """
+    if state.configuration.cluster_id is None:
+        version = min(state.machine_versions.values())
+        is_later = (
+            state.migrates_alone and needs_migration(state, version) and final_rules(state) >= Rule.EFFECTS
+        )
+        return library_version(Rule.EFFECTS) if is_later else version
+    version = final_version(state)
+    is_kept = (is_held(state) and not awaits_first_version(state)) or must_prepare(state, version)
+    return state.log.summary.machine_version if is_kept else version
+
+
+def next_rules(state: State) -> int:
+    """Return the rules for the next entry of the leader itself. A hold lets them fall, but not rise."""
+    rules = final_rules(state)
+    is_kept = state.configuration.cluster_id is not None and is_held(state)
+    return min(rules, state.log.summary.rules) if is_kept else rules
+
+
+def final_rules(state: State) -> int:
+    """Return the latest rules that all members know.
+
+    An unreachable member is assumed to know the rules of the last batch, so the rules stay the same while a node is down. They
+    decrease when a member returns with an older release, which could not follow the later rules. They never decrease below the
+    rules that the log needs (`needed_version`). A member that does not know these stops.
+    """
+    if state.configuration.cluster_id is None:
+        return min(state.rules.values())
+    summary = state.log.summary
+    known = [state.rules.get(member.id, summary.rules) for member in state.configuration.members]
+    return max(library_of(summary.machine_version), min(known, default=0))
+
+
+def is_change_due(state: State) -> bool:
+    """Whether the next entry of the leader itself would have another version or other rules than the last one."""
+    summary = state.log.summary
+    return next_version(state) > summary.machine_version or next_rules(state) != summary.rules
+
+
+def needed_version(state: State, machine_version: int) -> int:
+    """Return the version for the next entry if the state of the state machines needs `machine_version`.
+
+    The version includes `machine_version` only if all members know its rules.
+    """
+    version = next_version(state)
+    return joined(version, machine_version) if library_of(machine_version) <= next_rules(state) else version
+
+
+def known_rules() -> int:
+    """Return the latest rules that a node of this release tells the other members that it knows."""
+    return RULES
+
+
+def known_here(machine_version: int) -> int:
+    """Return the latest version that a node of this release knows.
+
+    machine_version: the version of its program's state machine. 0: it has no state machine.
+    """
+    return library_version(known_rules()) | program_of(machine_version)
+
+
+def require_known(version: int, known: int) -> None:
+    """Raise ConfigurationError if the log needs a later version than this node knows. The node must not apply such entries.
+
+    known: the version that this node knows, see `known_here`.
+    """
+    if library_of(version) > library_of(known):
+        raise ConfigurationError(
+            "the cluster uses features of a later totora than this node has: upgrade totora here"
+        )
+    program = program_of(known) or 1
+    if program_of(version) > program:
+        raise ConfigurationError(
+            f"the cluster is at version {program_of(version)} of its state machine, this program knows version "
+            f"{program}: start the newer program"
+        )

@@ -1,0 +1,106 @@
+"""Finds functions of users whose call does not run their body: coroutine, generator and asynchronous generator functions.
+
+`require_immediate` refuses them where that is certain before the call. A decorator may run such a body or only pass it on, so
+`require_finished` also checks what the call has returned.
+"""
+
+from __future__ import annotations
+
+import inspect
+from functools import cache, partial
+from types import AsyncGeneratorType, CoroutineType, FunctionType, GeneratorType, MethodType
+from typing import Any, Final, TypeVar
+
+from ..errors import ConfigurationError
+
+T = TypeVar("T")
+
+DEFERRED: Final[dict[type, str]] = {
+    CoroutineType: "a coroutine",
+    GeneratorType: "a generator",
+    AsyncGeneratorType: "an asynchronous generator",
+}
+"""The types of results that stand for a body which has not run. Code that runs for each command looks a type up here itself."""
+
+_DEFERRING: Final = inspect.CO_COROUTINE | inspect.CO_GENERATOR | inspect.CO_ASYNC_GENERATOR
+_TRANSPARENT: Final = (staticmethod, classmethod, type(cache(int)))
+"""The wrappers with `__wrapped__` that return what their function returns. Any other one may run a coroutine or a generator."""
+
+_WRAPPERS_MAX: Final = 100
+"""A callable object may refer to itself."""
+
+
+def _innermost(function: Any) -> Any:
+    """The function whose result a call of this object certainly returns."""
+    for _ in range(_WRAPPERS_MAX):
+        kind: Any = type(function)  # Not `isinstance`, which a proxy answers for the function that it wraps.
+        if kind is MethodType:
+            function = function.__func__
+        elif kind is partial:
+            function = function.func
+        elif kind in _TRANSPARENT:
+            function = function.__wrapped__
+        elif type(call := inspect.getattr_static(kind, "__call__", None)) is FunctionType:
+            function = call
+        else:
+            break
+    return function
+
+
+def is_asynchronous(function: object) -> bool:
+    """Whether a call certainly returns a coroutine or an asynchronous generator, or the function declares that it does."""
+    candidates = function, _innermost(function)
+    return any(inspect.iscoroutinefunction(each) or inspect.isasyncgenfunction(each) for each in candidates)
+
+
+def is_generator(function: object) -> bool:
+    """Whether a call certainly returns a generator."""
+    innermost = _innermost(function)
+    return type(innermost) is FunctionType and inspect.isgeneratorfunction(innermost)
+
+
+def may_be_generator(function: Any) -> bool:
+    """Like `is_generator`, but also if a decorator, which may run the generator or pass it on, names its function."""
+    return is_generator(function) or is_generator(inspect.unwrap(function))
+
+
+def require_synchronous(name: str, function: object) -> None:
+    """Raises ConfigurationError for an asynchronous function. This is for those whose result is iterated."""
+    if is_asynchronous(function):
+        raise ConfigurationError(f"{name} is asynchronous, but it runs synchronously: remove `async`")
+
+
+def require_immediate(name: str, function: object) -> None:
+    """Raises ConfigurationError if a call would certainly not run the body of the function."""
+    inner = function.__func__ if type(function) is MethodType else function
+    if type(inner) is FunctionType and not inner.__code__.co_flags & _DEFERRING:
+        return  # The common case is quick, because a callback is checked for each request.
+    require_synchronous(name, function)
+    if is_generator(function):
+        raise ConfigurationError(f"{name} is a generator, but nothing iterates over it: remove `yield`")
+
+
+def require_finished(name: str, result: object) -> None:
+    """Raises ConfigurationError if this result of a call stands for a body that has not run."""
+    if (what := DEFERRED.get(type(result))) is None:
+        return
+    if isinstance(result, CoroutineType):
+        result.close()  # Otherwise Python also warns that it was never awaited.
+    remedy = "remove `async`" if isinstance(result, CoroutineType) else "remove `yield`, or return a list"
+    raise ConfigurationError(f"{name} returned {what}, so its body has not run: {remedy}")
+
+
+def finished(name: str, result: T) -> T:
+    """Return the result of a call, after `require_finished`."""
+    require_finished(name, result)
+    return result
+
+
+def is_generator_expression(result: object) -> bool:
+    """Whether this is a value that a function has computed, although it is a generator. So the function itself has run."""
+    return isinstance(result, GeneratorType) and result.gi_code.co_name == "<genexpr>"
+
+
+def evaluated(name: str, result: Any) -> object:
+    """Like `finished`, but a generator expression becomes a list. This is for state that only the present thread may read."""
+    return list(result) if is_generator_expression(result) else finished(name, result)

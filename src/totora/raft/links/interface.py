@@ -1,0 +1,102 @@
+"""The interface between a node and its connections, over TCP or UDP."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Protocol
+
+from ...types import Address, NodeId
+from ..core.messages import Message
+from ..wire import codec
+from ..wire.client import ClientMessage
+from ..wire.handshake import Hello, Local, Refusal, Welcome
+from .streams import Accepted, StreamEnd
+
+Client = Accepted
+"""A connected client process, as `LinkObserver.client_received` names it."""
+
+
+@dataclass(slots=True)
+class Counters:
+    """Events on the links since the start. sent_bytes, unsent: by peer. refused_clients: for lack of room."""
+
+    sent: int = 0
+    received: int = 0
+    sent_bytes: Counter[NodeId] = field(default_factory=Counter[NodeId])
+    unsent: Counter[NodeId] = field(default_factory=Counter[NodeId])
+    garbage: int = 0
+    refused: int = 0
+    dialled: int = 0
+    refused_clients: int = 0
+
+
+class LinkObserver(Protocol):
+    """The node, as its links see it. They call it on the event loop, never during a call to the links."""
+
+    def local(self) -> Local: ...
+
+    def admitted(self, hello: Hello) -> None:
+        """A peer may send messages to this node from now on."""
+        ...
+
+    def link_up(self, peer: NodeId, handshake: Hello | Welcome) -> None: ...
+
+    def link_lost(self, peer: NodeId) -> None: ...
+
+    def received(self, peer: NodeId, message: Message, /) -> None:
+        """Raises ProtocolError for a message that no correct peer sends."""
+        ...
+
+    def client_refusal(self, client: Client) -> str | None:
+        """Why the certificate of a client is refused; None: it is not."""
+        ...
+
+    def client_received(self, client: Client, message: codec.WireMessage) -> None: ...
+
+    def client_lost(self, client: Client) -> None: ...
+
+    def rolled_back(self, peer: NodeId, why: str) -> None:
+        """A peer runs with an old copy of its data directory. why: the evidence."""
+        ...
+
+    def refused(self, peer: NodeId, refusal: Refusal) -> None:
+        """A peer rejects this node."""
+        ...
+
+
+class PeerLinks(Protocol):
+    """The links of a node.
+
+    holding: the owner will call `flush`. Otherwise messages are sent in the next iteration of the event loop.
+    unflushed: the streams with messages that wait for `flush`.
+    """
+
+    counters: Counters
+    holding: bool
+    unflushed: list[StreamEnd]
+
+    async def start(self, bind: Address) -> Address: ...
+
+    def set_peers(self, addresses: Mapping[NodeId, Address]) -> None: ...
+
+    def send(self, peer: NodeId, message: Message) -> bool: ...
+
+    def send_client(self, client: Client, message: Message | ClientMessage) -> None: ...
+
+    def flush(self) -> None:
+        """Send the messages, joined in one write for each stream."""
+        ...
+
+    def recheck(self) -> None: ...
+
+    def recheck_types(self) -> None: ...
+
+    def disconnect(self) -> None:
+        """Forget all peers and close all connections, but continue to listen."""
+        ...
+
+    def received_bytes(self) -> dict[NodeId, int]: ...
+
+    def close(self) -> None: ...

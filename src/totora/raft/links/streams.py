@@ -1,0 +1,302 @@
+"""One side of a stream: frames, the handshake, and joined writes. `tcp` decides what the streams are for."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final, Protocol
+
+from ...errors import ProtocolError
+from ...ports import Clock, Stream, Timer
+from ...types import Address, NodeId
+from ..core.messages import Message, Propose
+from ..core.rules import Rule
+from ..schema.interface import Interface
+from ..wire import codec
+from ..wire.client import Receiving
+from ..wire.frames import FRAME_BYTES_MAX, HANDSHAKE_BYTES_MAX, FrameReader
+from ..wire.handshake import (
+    Hello,
+    Refusal,
+    Welcome,
+    decode_answer,
+    decode_hello,
+    encode_handshake,
+)
+
+BUFFERED_BYTES_MAX: Final = 64 << 20
+"""The connection to a receiver with more unread data than this is closed. The data is sent again after it reconnects."""
+
+TRANSFER_NS: Final = 100_000_000
+"""A frame between a client and a node that takes longer to arrive counts as progress, once in this time."""
+
+
+def read_answer(header: memoryview) -> Welcome | Refusal:
+    """Raises ProtocolError for an invalid answer, and for text that could control a terminal."""
+    answer = decode_answer(header)
+    if isinstance(answer, Refusal) and not answer.text.isprintable():
+        raise ProtocolError("handshake", "control characters in a refusal")
+    return answer
+
+
+class StreamOwner(Protocol):
+    """Receives the events of a stream."""
+
+    def flush_soon(self, end: StreamEnd) -> None: ...
+
+    def failed(self, end: StreamEnd, error: ProtocolError) -> None: ...
+
+    def lost(self, end: StreamEnd) -> None: ...
+
+
+class StreamEnd:
+    """A `ports.StreamHandler` that reads frames, and joins what is written in one iteration of the event loop.
+
+    error: why the stream was lost; None: it is open, or the other side closed it.
+    """
+
+    _decode: Callable[[memoryview, memoryview], codec.WireMessage]
+    """Set when the handshake is complete."""
+
+    def __init__(self, owner: StreamOwner, clock: Clock, handshake_timeout_ns: int) -> None:
+        self._owner = owner
+        self._reader = FrameReader(HANDSHAKE_BYTES_MAX)
+        self._out: list[bytes] = []
+        self._deadline: Timer | None = clock.call_at(clock.now_ns() + handshake_timeout_ns, self.abort)
+        self.stream: Stream | None = None
+        self.closed = False
+        self.error: Exception | None = None
+        self._received_bytes = 0
+        self._incomplete_ns: int | None = None
+
+    # -- ports.StreamHandler
+
+    def connected(self, stream: Stream) -> None:
+        self.stream = stream
+        if self.closed:
+            stream.abort()
+
+    def received(self, data: bytes | memoryview) -> None:
+        try:
+            for header, blob in self._reader.feed(data):
+                if self.closed:
+                    return
+                self._incomplete_ns = None
+                self.frame(header, blob)
+        except ProtocolError as error:
+            self._owner.failed(self, error)
+            self.abort()
+
+    def _is_transferring(self, now: int) -> bool:
+        """After data has left a frame incomplete: whether that is progress, see `TRANSFER_NS`."""
+        if self._incomplete_ns is not None and now < self._incomplete_ns + TRANSFER_NS:
+            return False
+        is_same_frame, self._incomplete_ns = self._incomplete_ns is not None, now
+        return is_same_frame
+
+    @property
+    def received_bytes(self) -> int:
+        """The number of bytes that have arrived over this connection. A port that does not count them has 0."""
+        return self._received_bytes if self.stream is None else getattr(self.stream, "received_bytes", 0)
+
+    def lost(self, error: Exception | None) -> None:
+        self.closed, self.error = True, error
+        self._received_bytes = self.received_bytes
+        self.stream = None
+        self._out.clear()
+        self._reader = FrameReader(0)  # Pending requests can refer to this stream for long.
+        self._handshake_over()
+        self._owner.lost(self)
+
+    def frame(self, header: memoryview, blob: memoryview) -> None:
+        raise NotImplementedError
+
+    def _handshake_over(self) -> None:
+        if self._deadline is not None:
+            self._deadline.cancel()
+            self._deadline = None
+
+    def identified(self) -> None:
+        """The other side has introduced itself and was accepted. Messages of any size may follow."""
+        self._handshake_over()
+        self._reader.limit = FRAME_BYTES_MAX
+        self._decode = codec.Decoder().decode
+
+    # -- writing
+
+    def write(self, parts: list[bytes]) -> None:
+        """Write a frame. All frames of one iteration of the event loop are sent in one write."""
+        if self.closed:
+            return
+        if not self._out:
+            self._owner.flush_soon(self)
+        self._out += parts
+
+    def flush(self) -> None:
+        parts, self._out = self._out, []
+        stream = self.stream
+        if stream is None or not parts:
+            return
+        stream.write(parts)
+        if stream.buffered_bytes > BUFFERED_BYTES_MAX:
+            self.abort()
+
+    def close(self) -> None:
+        """Send everything that was written, then close."""
+        self.flush()
+        self.closed = True
+        if self.stream is not None:
+            self.stream.close()
+
+    def abort(self) -> None:
+        self.closed = True
+        self._out.clear()
+        self._handshake_over()
+        if self.stream is not None:
+            self.stream.abort()
+
+    def drop_rest(self) -> None:
+        """After `close`: drop what the other side has not received yet."""
+        if self.stream is not None and self.stream.buffered_bytes:
+            self.stream.abort()
+
+    @property
+    def peer_names(self) -> frozenset[str] | None:
+        return None if self.stream is None else self.stream.peer_names
+
+    @property
+    def peer_common_name(self) -> str:
+        """The common name in the peer's certificate; empty: there is none. Only networks with TLS provide it."""
+        return getattr(self.stream, "peer_common_name", "")
+
+    @property
+    def peer_address(self) -> str:
+        return "?" if self.stream is None else self.stream.peer
+
+
+class Dialled(StreamEnd):
+    """A stream that this node opened, to send over it."""
+
+    def __init__(
+        self,
+        owner: StreamOwner,
+        clock: Clock,
+        handshake_timeout_ns: int,
+        peer: NodeId,
+        address: Address,
+        hello: Callable[[], Hello],
+        answered: Callable[[Dialled, Welcome | Refusal], None],
+    ) -> None:
+        super().__init__(owner, clock, handshake_timeout_ns)
+        self.peer = peer
+        self.address = address
+        self.opened = self.answered = self.welcomed = False
+        self._hello = hello
+        self._answered = answered
+        self._held_bytes = 0
+
+    def hold(self, parts: list[bytes]) -> None:
+        """Keep a frame until the owner has checked the answer to the handshake, and calls `flush`."""
+        self._out += parts
+        self._held_bytes += sum(map(len, parts))
+        if self._held_bytes > BUFFERED_BYTES_MAX:
+            self.abort()
+
+    def connected(self, stream: Stream) -> None:
+        super().connected(stream)
+        if not self.closed:
+            self.opened = True
+            stream.write(encode_handshake(self._hello()))
+
+    def received(self, data: bytes | memoryview) -> None:
+        self.answered = True
+        super().received(data)
+
+    def frame(self, header: memoryview, blob: memoryview) -> None:
+        if self.welcomed:
+            raise ProtocolError(self.peer, "sent something over a stream on which it only receives")
+        answer = read_answer(header)
+        if isinstance(answer, Welcome):
+            self.welcomed = True
+            self._handshake_over()
+        self._answered(self, answer)
+
+
+class Accepted(StreamEnd):
+    """A stream that another node or a client process opened, to receive from it.
+
+    wants_results: a client that wants the results of its commands.
+    interface: its calls; None: they are those of this node.
+    waits_until_ns: until then, it may wait for one of those results.
+    result_index: the last committed entry whose result it has waited for.
+    renewals: the request IDs of its latest renewals of leases.
+    delivered: called with each message after the handshake.
+    on_traffic: called with the size of received and written data. Only clients have it.
+    """
+
+    def __init__(
+        self,
+        owner: StreamOwner,
+        clock: Clock,
+        handshake_timeout_ns: int,
+        on_hello: Callable[[Accepted, Hello], None],
+        delivered: Callable[[Accepted, codec.WireMessage], None],
+    ) -> None:
+        super().__init__(owner, clock, handshake_timeout_ns)
+        self.hello: Hello | None = None
+        self.wants_results = False
+        self.interface: Interface | None = None
+        self.renewals: tuple[int, ...] = ()
+        self.waits_until_ns = self.result_index = self._last_command_id = 0
+        self._clock = clock
+        self._out_bytes = 0
+        self._on_hello = on_hello
+        self.delivered = delivered
+        self.on_traffic: Callable[[int], None] | None = None
+
+    @property
+    def buffered_bytes(self) -> int:
+        """The size of the incomplete frame, and of the data that the other side has not read."""
+        unread_bytes = 0 if self.stream is None else self.stream.buffered_bytes
+        return self._reader.buffered_bytes + self._out_bytes + unread_bytes
+
+    def received(self, data: bytes | memoryview) -> None:
+        super().received(data)
+        if self.on_traffic is not None:
+            self.on_traffic(len(data))
+            if self._reader.buffered_bytes:
+                self._report_transfer()
+
+    def _report_transfer(self) -> None:
+        """The client cannot ask whether this node lives, because its question would wait behind the request."""
+        understands = self.hello is not None and self.hello.rules >= Rule.PROGRESS_REPORTS
+        if understands and self._is_transferring(self._clock.now_ns()):
+            self.send(Receiving(self._last_command_id))
+
+    def frame(self, header: memoryview, blob: memoryview) -> None:
+        if self.hello is None:
+            self.hello = decode_hello(header)
+            self._on_hello(self, self.hello)
+        elif self._deadline is not None:
+            raise ProtocolError("handshake", "sent a message before it was accepted")
+        else:
+            message = self._decode(header, blob)
+            if type(message) is Propose:
+                self._last_command_id = message.request_id
+            self.delivered(self, message)
+
+    def write(self, parts: list[bytes]) -> None:
+        """A few bytes of an unknown sender may request many, so nothing is queued beyond the limit."""
+        super().write(parts)
+        size_bytes = sum(map(len, parts))
+        self._out_bytes += size_bytes
+        if self._out_bytes > BUFFERED_BYTES_MAX:
+            self.abort()
+        elif self.on_traffic is not None:
+            self.on_traffic(size_bytes)
+
+    def flush(self) -> None:
+        self._out_bytes = 0
+        super().flush()
+
+    def send(self, message: Message | codec.WireMessage) -> None:
+        self.write(codec.encode(message))

@@ -1,0 +1,598 @@
+"""Permanent connections between all nodes over TCP.
+
+Each node opens two streams to every peer, and sends only over its own: batches over *bulk*, everything else over *control*, so
+that a large batch never delays a heartbeat. Client processes connect to the same address.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Hashable, Mapping
+from typing import Any, Final
+
+from msgspec.structs import replace
+
+from ...config import Settings
+from ...errors import ProtocolError
+from ...ports import Clock, Listener, Network, Ports, StreamHandler, Timer
+from ...types import Address, NodeId
+from ..core.messages import AppendEntries, ChunkAccepted, Message
+from ..system.rate_limit import RateLimiter
+from ..system.tls import TlsFailed
+from ..wire import codec
+from ..wire.client import CLIENT_MESSAGES, ClientMessage
+from ..wire.handshake import (
+    Hello,
+    Refusal,
+    Welcome,
+    check_hello,
+    check_welcome,
+    duplicate_refusal,
+    encode_handshake,
+    has_other_types,
+    is_same_process,
+)
+from ..wire.presence import encode_presence, present_of
+from .client_buffers import ClientBuffers
+from .interface import Client, Counters, LinkObserver
+from .probe import Probe
+from .streams import Accepted, Dialled, StreamEnd
+
+UNIDENTIFIED_MAX: Final = 128
+"""Streams that have not said who they are; beyond that the oldest is dropped."""
+
+UNIDENTIFIED_FEW: Final = 4
+"""The same while no file descriptors are left."""
+
+CLIENTS_MAX: Final = 1_024
+INVITED_MAX: Final = CLIENTS_MAX // 2
+"""Clients move to the leader only while it has fewer. The rest is for tools, and for clients that have no other node."""
+
+BACKOFF_MIN_NS: Final = 20_000_000
+BACKOFF_MAX_NS: Final = 1_000_000_000
+
+UNANSWERED_MAX: Final = 4
+"""After this many connections in a row were lost without an answer, the problem is logged. A stopping peer causes fewer."""
+
+WARN_EVERY_NS: Final = 60_000_000_000
+
+
+class _Peer:
+    """The link to one peer: two streams to it, and what is known about its two streams to this node.
+
+    listed: its address in the list of members.
+    address: the address for the next attempt: the listed one, or the one that the peer has announced.
+    is_unlisted: it is not in the list, and knows later members. The link to it lasts as long as its own connection.
+    hello: the latest introduction on its control stream.
+    inbound: for each role of which it has opened a stream, whether that is still open.
+    """
+
+    def __init__(self, id: NodeId, address: Address, *, is_unlisted: bool = False) -> None:
+        self.id = id
+        self.listed = self.address = address
+        self.is_unlisted = is_unlisted
+        self.control: Dialled | None = None
+        self.bulk: Dialled | None = None
+        self.welcome: Welcome | None = None
+        self.hello: Hello | None = None
+        self.inbound: dict[str, bool] = {}
+        self.up = False
+        self.unanswered = 0
+        self.backoff_ns = 0
+        self.retry: Timer | None = None
+
+    @property
+    def reachable(self) -> bool:
+        return all(end is not None and end.welcomed and not end.closed for end in (self.control, self.bulk))
+
+    def is_outdated_by(self, hello: Hello) -> bool:
+        """Whether the streams of this node lead to an earlier process of the peer, or to the address that it has left."""
+        if self.reachable and self.welcome is not None:
+            return not is_same_process(self.welcome, hello)
+        return self.hello is not None and (self.hello.host, self.hello.port) != (hello.host, hello.port)
+
+    def attempt_failed(self, address: Address) -> None:
+        """Try the listed and the announced address in turn, while the peer is connected to this node."""
+        if address == self.listed and self.hello is not None and self.inbound["control"]:
+            self.address = self.hello.host, self.hello.port
+        else:
+            self.address = self.listed
+
+
+class Links:
+    """The links of one node over TCP.
+
+    The node is told `link_up` and `link_lost` for a peer in turns. Messages may be lost only together with a stream,
+    and nothing is queued for a peer that is not connected. The engine relies on that: it sends pending requests again
+    at `link_up`, so a stream that was replaced silently would leave them waiting until their deadlines. Responses use
+    the two streams of the peer. So the loss of either is reported, and each new one is reported as a new link, and carries
+    everything that the peer sends after its introduction.
+
+    No message is passed on before the handshake has checked the cluster, the member and its data directory, and a
+    second process under the same ID is refused while the first one runs. Raft counts votes and acknowledgements by ID,
+    so two processes with one ID could vote twice in a term.
+    """
+
+    def __init__(self, ports: Ports, settings: Settings, observer: LinkObserver) -> None:
+        self._network: Network = ports.network
+        self._clock: Clock = ports.clock
+        self._random = ports.random
+        self._settings = settings
+        self._observer = observer
+        self._log = ports.log
+        self._has_room, self._may_invite = ports.has_room, ports.may_invite
+        self._listener: Listener | None = None
+        self._peers: dict[NodeId, _Peer] = {}
+        self._unidentified: dict[Accepted, None] = {}
+        self._accepted: dict[Accepted, Hello] = {}
+        self._client_buffers = ClientBuffers(self._clock, self._client_evicted)
+        self._probes: dict[Accepted, Probe] = {}
+        """For unidentified streams that wait until it is known whether another process with their ID still runs."""
+        self._received_bytes: Counter[NodeId] = Counter()
+        """Over connections that are closed."""
+        self.unflushed: list[StreamEnd] = []
+        self.holding = False
+        self._encoded: tuple[Message | None, list[bytes]] = None, []
+        """The last message that was sent, and its parts: several peers may get the same one."""
+        self._logged = RateLimiter(WARN_EVERY_NS)
+        self._closed = False
+        self.counters = Counters()
+
+    async def start(self, bind: Address) -> Address:
+        """Listen. Returns the bound address. Raises OSError."""
+        self._listener = await self._network.listen(bind, self._accept)
+        return self._listener.address
+
+    def set_peers(self, addresses: Mapping[NodeId, Address]) -> None:
+        """The members to connect to, and their latest known addresses."""
+        for id in [id for id, peer in self._peers.items() if id not in addresses and not peer.is_unlisted]:
+            self._forget(id)
+        for id, address in addresses.items():
+            known = self._peers.get(id)
+            if known is None:
+                self._dial(self._add_peer(id, address))
+                continue
+            known.is_unlisted = False
+            if known.listed != address:
+                known.listed = known.address = address
+                self._dial_soon(known)
+
+    def _add_peer(self, id: NodeId, address: Address, *, is_unlisted: bool = False) -> _Peer:
+        peer = self._peers[id] = _Peer(id, address, is_unlisted=is_unlisted)
+        # The bulk stream of an unlisted peer can arrive before its control stream.
+        peer.inbound = {known.role: True for known in self._streams_of(id).values()}
+        return peer
+
+    def _forget(self, id: NodeId) -> None:
+        """Close all streams. The peer must introduce itself again if it wants a link."""
+        self._drop(self._peers.pop(id))
+        for end in [end for end, hello in self._accepted.items() if hello.node_id == id]:
+            end.abort()
+
+    def send(self, peer: NodeId, message: Message) -> bool:
+        """Send to a peer. False: it is not connected, and the message is dropped, as on any network."""
+        if peer in self._peers:
+            link = self._peers[peer]
+            # Large messages have a separate connection, so that heartbeats and responses do not wait behind them.
+            if isinstance(message, AppendEntries):
+                end = link.bulk if message.batches else link.control
+            else:
+                end = link.bulk if isinstance(message, ChunkAccepted) else link.control
+            if end is not None and end.opened and not end.closed:
+                if message is not self._encoded[0]:
+                    self._encoded = message, codec.encode(message)
+                if end.welcomed:
+                    end.write(self._encoded[1])
+                else:  # The peer may have accepted the stream already, and repeated its requests for the last time.
+                    end.hold(self._encoded[1])
+                self.counters.sent += 1
+                self.counters.sent_bytes[peer] += sum(map(len, self._encoded[1]))
+                return True
+        self.counters.unsent[peer] += 1
+        return False
+
+    def send_client(self, client: Client, message: Message | ClientMessage) -> None:
+        client.write(codec.encode(message))
+
+    def recheck(self) -> None:
+        """The members have changed. Close the streams of former members."""
+        local = self._observer.local()
+        for end, hello in list(self._accepted.items()):
+            if hello.role != "client" and isinstance(check_hello(hello, local, end.peer_names), Refusal):
+                end.abort()
+        for peer in self._peers.values():
+            if peer.up and peer.welcome is not None and peer.control is not None:
+                refusal = check_welcome(peer.welcome, peer.id, local, peer.control.peer_names)
+                if refusal is not None:
+                    self._drop(peer)
+                    self._report_refusal(peer, refusal)
+                    self._dial_soon(peer)
+
+    def recheck_types(self) -> None:
+        """Another version is in force. Close the streams of peers and clients that have other types in it."""
+        local = self._observer.local()
+        for end, hello in list(self._accepted.items()):
+            if has_other_types(hello, local):
+                end.abort()
+
+    def close(self) -> None:
+        self._closed = True
+        if self._listener is not None:
+            self._listener.close()
+        self.disconnect()
+
+    def disconnect(self) -> None:
+        for id in list(self._peers):
+            self._drop(self._peers.pop(id))
+        for probe in self._probes.values():
+            probe.cancel()
+        ends = [*self._unidentified, *self._accepted]
+        for end in ends:
+            end.close()
+
+        def drop_rest() -> None:
+            for end in ends:
+                end.drop_rest()
+
+        # Last words leave within a turn of the loop; who does not even take those shall not keep a stream open.
+        self._clock.call_soon(drop_rest)
+
+    # -- dialling
+
+    def _dial(self, peer: _Peer) -> None:
+        peer.retry = None
+        if self._closed:
+            return
+        self.counters.dialled += 1
+        if peer.control is None:
+            peer.control = self._open(peer, "control")
+        if peer.bulk is None:
+            peer.bulk = self._open(peer, "bulk")
+
+    def _open(self, peer: _Peer, role: Any) -> Dialled:
+        end = Dialled(
+            self,
+            self._clock,
+            self._settings.handshake_timeout_ns,
+            peer.id,
+            peer.address,
+            lambda: self._observer.local().hello(role, peer.id),
+            self._answered,
+        )
+        self._network.connect(peer.address, end)
+        return end
+
+    def _answered(self, end: Dialled, answer: Welcome | Refusal) -> None:
+        peer = self._peers.get(end.peer)
+        if peer is None:
+            end.abort()
+            return
+        peer.unanswered = 0
+        if isinstance(answer, Refusal):
+            self.counters.refused += 1
+            self._observer.refused(peer.id, answer)
+            self._log_limited((answer.code, peer.id), f"node {peer.id}", f"refused this node: {answer.text}")
+            peer.backoff_ns = BACKOFF_MAX_NS
+            end.abort()
+            return
+        refusal = check_welcome(answer, peer.id, self._observer.local(), end.peer_names)
+        if refusal is not None:
+            self._report_refusal(peer, refusal)
+            end.abort()
+            return
+        end.flush()
+        peer.welcome = answer
+        self._update(peer)
+
+    def _report_refusal(self, peer: _Peer, refusal: Refusal, cause: str | None = None) -> None:
+        """There will be no link until an operator corrects something. Report the reason, and try less often."""
+        self._observer.refused(peer.id, refusal)
+        self._log_limited((cause or refusal.code, peer.id), f"node {peer.id}", refusal.text)
+        peer.backoff_ns = BACKOFF_MAX_NS
+
+    def _update(self, peer: _Peer) -> None:
+        """Tell the node if the link was established or broken."""
+        up = peer.reachable and all(peer.inbound.values())
+        if up and not peer.up and peer.welcome is not None:
+            peer.up, peer.backoff_ns = True, 0
+            self._observer.link_up(peer.id, peer.welcome)
+        elif peer.up and not up:
+            peer.up = False
+            self._observer.link_lost(peer.id)
+
+    def _drop(self, peer: _Peer) -> None:
+        if peer.retry is not None:
+            peer.retry.cancel()
+            peer.retry = None
+        ends, peer.control, peer.bulk = (peer.control, peer.bulk), None, None
+        for end in ends:
+            if end is not None:
+                end.abort()
+        if not self._closed:
+            self._update(peer)
+
+    def _dial_soon(self, peer: _Peer) -> None:
+        if self._closed:
+            return
+        if peer.retry is not None:
+            peer.retry.cancel()
+        base_ns = max(peer.backoff_ns, BACKOFF_MIN_NS)
+        delay_ns = int(base_ns * self._random.random()) if peer.backoff_ns < BACKOFF_MAX_NS else base_ns
+        peer.backoff_ns = min(2 * base_ns, BACKOFF_MAX_NS)
+        peer.retry = self._clock.call_at(self._clock.now_ns() + delay_ns, lambda: self._dial(peer))
+
+    # -- accepting
+
+    def _accept(self) -> StreamHandler:
+        end = Accepted(
+            self, self._clock, self._settings.handshake_timeout_ns, self._on_hello, self._client_sent
+        )
+        if self._closed:
+            end.abort()  # It was on its way when the listener was closed.
+            return end
+        self._unidentified[end] = None
+        if len(self._unidentified) > (UNIDENTIFIED_MAX if self._has_room() else UNIDENTIFIED_FEW):
+            oldest = next(iter(self._unidentified))
+            del self._unidentified[oldest]
+            oldest.abort()
+        return end
+
+    def _on_hello(self, end: Accepted, hello: Hello) -> None:
+        self._unidentified.pop(end, None)
+        local = self._observer.local()
+        if hello.role == "discover":
+            end.write(encode_presence(present_of(local, hello, end.peer_names)))
+            end.close()
+            return
+        answer = check_hello(hello, local, end.peer_names)
+        if isinstance(answer, Welcome) and hello.role == "client":
+            clients = sum(known.role == "client" for known in self._accepted.values())
+            if (why := self._observer.client_refusal(end)) is not None:
+                answer = Refusal("certificate", why)
+            elif clients >= CLIENTS_MAX:
+                answer = Refusal(
+                    "full", f"node {local.node_id} serves {CLIENTS_MAX} clients already: ask another"
+                )
+            elif not self._has_room():
+                answer = Refusal(
+                    "full",
+                    f"node {local.node_id} has no file descriptors for more clients: ask another, or allow it more open "
+                    "files (ulimit -n)",
+                )
+            elif clients < INVITED_MAX and self._may_invite():
+                answer = replace(
+                    answer, invites=INVITED_MAX - clients, election_min_ns=self._settings.election_min_ns
+                )
+        elif isinstance(answer, Welcome) and self._has_duplicate(hello):
+            answer = Refusal(
+                "store", f"a second node uses the id {hello.node_id}: give every node its own id"
+            )
+        elif isinstance(answer, Welcome) and (other := self._other_process(hello)) is not None:
+            self._probe(end, hello, other)
+            return
+        if isinstance(answer, Refusal):
+            self._refuse_stream(end, hello, answer)
+            return
+        end.write(encode_handshake(answer))
+        end.identified()
+        self._accepted[end] = hello
+        if hello.role == "client":
+            self._client_buffers.add(end)
+            return
+        end.delivered = self._peer_sent
+        self._observer.admitted(hello)
+        if hello.role == "control":
+            self._connect_back(hello)
+            self._close_replaced(end, hello)
+        elif (peer := self._peers.get(hello.node_id)) is not None:
+            self._inbound_opened(peer, hello.role)
+            self._update(peer)
+
+    def _inbound_opened(self, peer: _Peer, role: str) -> None:
+        """The peer's former stream of this role has ended, even if this node has not noticed that. Call `_update` after this."""
+        if role in peer.inbound:
+            peer.inbound[role] = False
+            self._update(peer)
+        peer.inbound[role] = True
+
+    def _close_replaced(self, end: Accepted, hello: Hello) -> None:
+        """Close earlier control streams of a peer. One that only looks open would hide the loss of the new one.
+
+        Bulk streams stay, because a `Probe` also has this role, and replaces nothing.
+        """
+        for other, known in self._streams_of(hello.node_id).items():
+            if other is not end and known.role == "control":
+                self.lost(other)
+                other.abort()
+
+    def _refuse_stream(self, end: Accepted, hello: Hello, refusal: Refusal) -> None:
+        end.write(encode_handshake(refusal))
+        self.counters.refused += 1
+        if hello.role == "client" and refusal.code == "full":
+            self.counters.refused_clients += 1
+        sender = "a client" if hello.role == "client" else f"node {hello.node_id}"
+        who = f"{sender} at {end.peer_address}"
+        self._log_limited((refusal.code, _host(end)), who, f"was refused: {refusal.text}")
+        end.close()
+
+    def _connect_back(self, hello: Hello) -> None:
+        """A peer has opened its control stream. Complete the link without waiting for the next attempt."""
+        announced = hello.host, hello.port
+        peer = self._peers.get(hello.node_id)
+        if peer is None:
+            peer = self._add_peer(hello.node_id, announced, is_unlisted=True)
+        if peer.is_outdated_by(hello):
+            self._drop(peer)
+        if peer.hello is not None and _repeats_start(peer.hello, hello):
+            why = f"start {hello.incarnation} of the directory follows start {peer.hello.incarnation}"
+            self._observer.rolled_back(peer.id, why)
+        self._inbound_opened(peer, hello.role)
+        peer.hello = hello
+        if peer.reachable:
+            self._update(peer)
+            return
+        peer.address, peer.backoff_ns = announced, 0
+        if peer.control is None or peer.bulk is None:
+            if peer.retry is not None:
+                peer.retry.cancel()
+            self._dial(peer)
+
+    def _other_process(self, hello: Hello) -> Hello | None:
+        """The introduction of another process that is connected as the same member."""
+        known = self._streams_of(hello.node_id).values()
+        return next((each for each in known if not is_same_process(each, hello)), None)
+
+    def _streams_of(self, id: NodeId) -> dict[Accepted, Hello]:
+        return {
+            e: known for e, known in self._accepted.items() if known.role != "client" and known.node_id == id
+        }
+
+    def _probe(self, end: Accepted, hello: Hello, other: Hello) -> None:
+        """Refuse a stream if the `other` process still runs. Its open streams prove nothing: its host may have lost power."""
+
+        def probed(welcome: Welcome | None) -> None:
+            del self._probes[end]
+            if end.closed:
+                return
+            if welcome is not None and is_same_process(welcome, other):
+                self._refuse_stream(end, hello, duplicate_refusal(hello))
+                return
+            for stale, known in self._streams_of(other.node_id).items():
+                if is_same_process(known, other):
+                    self.lost(stale)
+                    stale.abort()
+            self._on_hello(end, hello)
+
+        peer = self._peers.get(other.node_id)
+        control = peer.control if peer is not None and peer.reachable else None
+        address = (other.host, other.port) if control is None else control.address
+        own, timeout_ns = (
+            self._observer.local().hello("bulk", other.node_id),
+            self._settings.handshake_timeout_ns // 2,
+        )
+        self._unidentified[end] = None
+        self._probes[end] = Probe(self._network, self._clock, address, own, timeout_ns, probed)
+
+    def _has_duplicate(self, hello: Hello) -> bool:
+        """Whether another data directory is connected as the same node."""
+        return any(known.store_id != hello.store_id for known in self._streams_of(hello.node_id).values())
+
+    def _client_evicted(self, end: Accepted) -> None:
+        why = "was disconnected: clients have too many incomplete requests and unread responses"
+        self._log_limited(("buffers", _host(end)), f"a client at {end.peer_address}", why)
+
+    def _client_sent(self, end: Accepted, message: codec.WireMessage) -> None:
+        self.counters.received += 1
+        self._observer.client_received(end, message)
+
+    def _peer_sent(self, end: Accepted, message: Any) -> None:
+        assert end.hello is not None, "a peer introduces itself first"
+        peer = end.hello.node_id
+        self.counters.received += 1
+        if type(message) in CLIENT_MESSAGES:
+            raise ProtocolError(peer, f"sent {type(message).__name__}, which only clients and nodes exchange")
+        self._observer.received(peer, message)
+
+    # -- StreamOwner
+
+    def flush_soon(self, end: StreamEnd) -> None:
+        if not self.unflushed and not self.holding:
+            self._clock.call_soon(self.flush)
+        self.unflushed.append(end)
+
+    def flush(self) -> None:
+        ends, self.unflushed = self.unflushed, []
+        self._encoded = None, []
+        for end in ends:
+            end.flush()
+
+    def failed(self, end: StreamEnd, error: ProtocolError) -> None:
+        self.counters.garbage += 1
+        if isinstance(end, Dialled) and not end.welcomed and (peer := self._peers.get(end.peer)) is not None:
+            self._report_refusal(
+                peer, Refusal("address", f"node {peer.id} does not answer as a node: {error}"), "garbage"
+            )
+            return
+        # The text may be anything, and each connection has another port, so limit the log to one line per host.
+        who = f"node {end.peer}" if isinstance(end, Dialled) else _host(end)
+        self._log_limited(("garbage", who), who, f"sent an invalid message: {error}")
+
+    def lost(self, end: StreamEnd) -> None:
+        if isinstance(end, Dialled):
+            self._dialled_lost(end)
+        elif isinstance(end, Accepted):
+            self._unidentified.pop(end, None)
+            self._client_buffers.remove(end)
+            if end in self._probes:
+                self._probes.pop(end).cancel()
+            hello = self._accepted.pop(end, None)
+            if isinstance(end.error, TlsFailed) and not self._closed:
+                self.counters.refused += 1
+                host = end.error.peer.rpartition(":")[0]
+                self._log_limited(("tls", host), end.error.peer, f"was refused: it {end.error}")
+            if hello is not None and not self._closed:
+                self._accepted_lost(end, hello)
+
+    def _dialled_lost(self, end: Dialled) -> None:
+        peer = self._peers.get(end.peer)
+        if peer is None or self._closed:
+            return
+        if peer.control is end:
+            peer.control = None
+        elif peer.bulk is end:
+            peer.bulk = None
+        else:
+            return
+        self._update(peer)
+        if not end.welcomed:
+            peer.attempt_failed(end.address)
+        if isinstance(end.error, TlsFailed) and not end.welcomed:
+            self._report_refusal(peer, Refusal("certificate", f"node {peer.id} {end.error}"))
+        elif end.opened and not end.answered:
+            peer.unanswered += 1
+            if peer.unanswered >= UNANSWERED_MAX:
+                self._report_refusal(
+                    peer,
+                    Refusal(
+                        "address",
+                        f"node {peer.id} accepts connections but does not answer: does it use tls, or is it another program?",
+                    ),
+                )
+        if peer.retry is None:
+            self._dial_soon(peer)
+
+    def _accepted_lost(self, end: Accepted, hello: Hello) -> None:
+        if hello.role == "client":
+            self._observer.client_lost(end)
+            return
+        self._received_bytes[hello.node_id] += end.received_bytes
+        peer = self._peers.get(hello.node_id)
+        if peer is not None and all(known.role != hello.role for known in self._streams_of(peer.id).values()):
+            peer.inbound[hello.role] = False
+            self._update(peer)
+            if peer.is_unlisted and hello.role == "control":
+                self._forget(peer.id)
+
+    def received_bytes(self) -> dict[NodeId, int]:
+        """The number of bytes that each peer has sent over TCP since the start."""
+        total = Counter(self._received_bytes)
+        for end, hello in self._accepted.copy().items():  # A collector calls this from another thread.
+            if hello.role != "client":
+                total[hello.node_id] += end.received_bytes
+        return dict(total)
+
+    def _log_limited(self, cause: Hashable, who: str, why: str) -> None:
+        """Log this at most once per peer, cause and minute."""
+        if self._logged.allows(cause, self._clock.now_ns()):
+            fields = {"node": self._observer.local().node_id, "peer": who, "why": why}
+            self._log("warning", "peer_trouble", fields)
+
+
+def _repeats_start(before: Hello, hello: Hello) -> bool:
+    """Whether a directory has forgotten an earlier start, which it had counted."""
+    is_restarted = hello.store_id == before.store_id and not is_same_process(before, hello)
+    return is_restarted and hello.incarnation <= before.incarnation
+
+
+def _host(end: StreamEnd) -> str:
+    return end.peer_address.rpartition(":")[0]

@@ -1,0 +1,326 @@
+"""Links between all nodes over UDP: each message is JSON in one datagram. Clients connect over TCP.
+
+There is no connection, so each datagram introduces its sender and is checked like a handshake. A link is up while both sides hear
+each other: a datagram tells whether its sender hears the receiver. A node without messages sends a keepalive at each heartbeat.
+"""
+
+from __future__ import annotations
+
+import ipaddress
+from collections.abc import Mapping
+from functools import lru_cache
+from typing import Final
+
+from ...config import Settings
+from ...errors import ProtocolError
+from ...ports import Datagrams, Ports, Timer
+from ...types import Address, NodeId, format_address
+from ..core.batch import HEADER_BYTES
+from ..core.messages import Message, Propose, ProposeRejected
+from ..system.rate_limit import RateLimiter
+from ..system.resolving import is_name
+from ..wire.codec import WireMessage
+from ..wire.handshake import Hello, Local, Refusal, Welcome, check_hello, encode_handshake, has_other_types
+from ..wire.json_datagrams import DATAGRAM_BYTES_MAX, Datagram, decode_datagram, encode_datagram
+from .interface import LinkObserver
+from .streams import Accepted
+from .tcp import Links
+
+REFUSE_EVERY_NS: Final = 500_000_000
+
+HOSTS_MAX: Final = 256
+"""Number of hosts whose normalized address is cached: each datagram needs two of them."""
+
+LOOK_UP_NS: Final = 5_000_000_000
+"""During this time the name of a member may still be unresolved, so datagrams in its name are ignored and not rejected."""
+
+
+class _Member:
+    """What a node knows about the link to a peer.
+
+    known_ns: since when the address is known.
+    heard_ns: the time of the latest datagram; None: there was none, or none since the link was closed.
+    store_id, incarnation, hello: the values in that datagram. is_unlisted: as with streams.
+    """
+
+    def __init__(self, id: NodeId, address: Address, now: int, *, is_unlisted: bool = False) -> None:
+        self.id = id
+        self.address = address
+        self.is_unlisted = is_unlisted
+        self.known_ns = now
+        self.heard_ns: int | None = None
+        self.sent_ns = 0
+        self.store_id = b""
+        self.incarnation = 0
+        self.hello: Hello | None = None
+        self.up = False
+
+
+def _plain(address: Address) -> Address:
+    """One spelling for each address, because IPv6 has many."""
+    return _plain_host(address[0]), address[1]
+
+
+@lru_cache(maxsize=HOSTS_MAX)
+def _plain_host(host: str) -> str:
+    try:
+        return str(ipaddress.ip_address(host))
+    except ValueError:
+        return host
+
+
+def _is_replaying(local: Local, hello: Hello) -> bool:
+    """Whether this node is joining, and has only earlier configurations than the sender, whose addresses may be outdated."""
+    return local.cluster_id is None and local.configuration.version < hello.membership
+
+
+class UdpLinks(Links):
+    """The links of one node over UDP. It uses `Links` for the streams of client processes."""
+
+    def __init__(self, ports: Ports, settings: Settings, observer: LinkObserver) -> None:
+        super().__init__(ports, settings, observer)
+        self._datagrams: Datagrams | None = None
+        self._members: dict[NodeId, _Member] = {}
+        self._silence_ns = settings.election_max_ns
+        self._beat_timer: Timer | None = None
+        self._beat_ns = 0
+        self._refusals = RateLimiter(REFUSE_EVERY_NS)
+
+    async def start(self, bind: Address) -> Address:
+        """Listen for clients over TCP and for peers over UDP, on one port. Raises OSError."""
+        address = await super().start(bind)
+        self._datagrams = await self._network.datagrams((bind[0], address[1]), self._arrived)
+        self._schedule_heartbeat()
+        return address
+
+    def set_peers(self, addresses: Mapping[NodeId, Address]) -> None:
+        for id in [
+            id for id, member in self._members.items() if id not in addresses and not member.is_unlisted
+        ]:
+            self._timed_out(self._members.pop(id))
+        for id, address in addresses.items():
+            known = self._members.get(id)
+            if known is None:
+                known = self._members[id] = _Member(id, address, self._clock.now_ns())
+            known.address, known.is_unlisted = address, False
+            self._send_hello(known)
+
+    def send(self, peer: NodeId, message: Message) -> bool:
+        """Send to a peer. False: it does not hear this node, or the message is too large, and the message is dropped."""
+        member = self._members.get(peer)
+        if member is not None and member.up and self._send(member, message):
+            self.counters.sent += 1
+            return True
+        self.counters.unsent[peer] += 1
+        return False
+
+    def recheck(self) -> None:
+        """The members have changed. Close the links to former members."""
+        local = self._observer.local()
+        for member in self._members.values():
+            listed = local.member(member.id)
+            if not member.is_unlisted and (listed is None or listed.store_id not in (None, member.store_id)):
+                self._timed_out(member)
+
+    def recheck_types(self) -> None:
+        super().recheck_types()
+        local = self._observer.local()
+        for member in self._members.values():
+            if member.up and member.hello is not None and has_other_types(member.hello, local):
+                self._timed_out(member)
+
+    def disconnect(self) -> None:
+        for member in self._members.values():
+            # Tell the peers that this node no longer receives, so that its followers need not wait for a timeout.
+            member.heard_ns = None
+            if member.up:
+                self._send_hello(member)
+        self._members.clear()
+        super().disconnect()
+
+    def close(self) -> None:
+        super().close()
+        if self._beat_timer is not None:
+            self._beat_timer.cancel()
+        if self._datagrams is not None:
+            self._datagrams.close()
+
+    # -- sending
+
+    def _send(self, member: _Member, content: Message | None) -> bool:
+        hello = self._observer.local().hello("control", member.id)
+        data = encode_datagram(hello, member.heard_ns is not None, content)
+        if len(data) > DATAGRAM_BYTES_MAX:
+            why = f"a message of {len(data):,} bytes does not fit into a datagram: use transport 'tcp'"
+            self._log_limited(("size", member.id), f"node {member.id}", why)
+            return False
+        if self._datagrams is None:
+            return False
+        member.sent_ns = self._clock.now_ns()
+        self._datagrams.send(member.address, data)
+        return True
+
+    def _send_hello(self, member: _Member) -> None:
+        self._send(member, None)
+
+    def _schedule_heartbeat(self) -> None:
+        self._beat_ns = self._clock.now_ns() + self._settings.heartbeat_ns
+        self._beat_timer = self._clock.call_at(self._beat_ns, self._heartbeat)
+
+    def _heartbeat(self) -> None:
+        """Ping peers that got no message for a heartbeat, and close links that were silent for longer than an election takes."""
+        now = self._clock.now_ns()
+        late_ns = now - self._beat_ns
+        for member in list(self._members.values()):
+            if member.heard_ns is not None:
+                if late_ns > self._silence_ns // 2:
+                    member.heard_ns = now  # This process was held up, and so was its hearing.
+                elif now - member.heard_ns > self._silence_ns:
+                    self._timed_out(member)
+                    if member.is_unlisted:
+                        del self._members[member.id]
+                        continue
+            if now - member.sent_ns >= self._settings.heartbeat_ns:
+                self._send_hello(member)
+        self._schedule_heartbeat()
+
+    def _timed_out(self, member: _Member) -> None:
+        member.heard_ns = None
+        self._mark_down(member)
+
+    def _mark_down(self, member: _Member) -> None:
+        if member.up:
+            member.up = False
+            self._observer.link_lost(member.id)
+
+    # -- receiving
+
+    def _arrived(self, source: Address, data: bytes) -> None:
+        if self._closed:
+            return
+        try:
+            datagram = decode_datagram(data)
+            refusal = datagram.refusal()
+            if refusal is not None:
+                self._refused(_plain(source), datagram, refusal)
+            else:
+                self._check_datagram(_plain(source), datagram)
+        except ProtocolError as error:
+            self.counters.garbage += 1
+            # The text may be anything, so limit the log to one line per host.
+            who = source[0] if isinstance(error.peer, str) else f"node {error.peer} at {source[0]}"
+            self._log_limited(("garbage", who), who, f"sent an invalid message: {error}")
+
+    def _check_datagram(self, source: Address, datagram: Datagram) -> None:
+        hello, local = datagram.hello(source), self._observer.local()
+        answer = check_hello(hello, local, None)
+        member = self._members.get(hello.node_id)
+        if member is None and isinstance(answer, Welcome):
+            # The peer was accepted, so it knows a later list of members than this node.
+            member = _Member(hello.node_id, source, self._clock.now_ns(), is_unlisted=True)
+            self._members[hello.node_id] = member
+        elif member is not None and isinstance(answer, Welcome) and _is_replaying(local, hello):
+            member.address = source
+        refusal = answer if isinstance(answer, Refusal) else self._check_source(source, hello, member, local)
+        if refusal is not None and refusal is not answer and self._may_be_looked_up(member):
+            self.counters.refused += 1
+            return
+        if refusal is not None or member is None:
+            self._refuse(source, hello, refusal or Refusal("member", "is not a peer of this node"), local)
+            return
+        message = datagram.message()
+        self._observer.admitted(hello)
+        self.counters.received += 1
+        self._heard(member, hello, datagram.hears)
+        if message is not None:
+            self._observer.received(member.id, message)
+
+    def _may_be_looked_up(self, member: _Member | None) -> bool:
+        return (
+            member is not None
+            and member.heard_ns is None
+            and is_name(member.address[0])
+            and self._clock.now_ns() < member.known_ns + LOOK_UP_NS
+        )
+
+    def _check_source(
+        self, source: Address, hello: Hello, member: _Member | None, local: Local
+    ) -> Refusal | None:
+        """Without connections, two senders cannot be told apart. So the address must be that of the member, and only one data
+        directory may use it.
+        """
+        id = hello.node_id
+        if member is None or source != _plain(member.address):
+            known = "at no address" if member is None else f"at {format_address(member.address)}"
+            return Refusal(
+                "address",
+                f"speaks as node {id} from {format_address(source)}, node {local.node_id} knows node {id} {known}: "
+                "correct the addresses in nodes",
+            )
+        if not member.up or (hello.store_id == member.store_id and hello.incarnation >= member.incarnation):
+            return None
+        return Refusal("store", f"a second node uses the id {id}: give every node its own id")
+
+    def _heard(self, member: _Member, hello: Hello, hears: bool) -> None:
+        news = member.heard_ns is None
+        member.heard_ns = self._clock.now_ns()
+        if member.up and hello.incarnation != member.incarnation:
+            self._mark_down(member)  # The peer was restarted, so messages to it are lost.
+        member.store_id, member.incarnation, member.hello = hello.store_id, hello.incarnation, hello
+        if not hears:
+            self._mark_down(member)
+        elif not member.up:
+            member.up = True
+            self._observer.link_up(member.id, hello)
+        if news or not hears:
+            self._send_hello(member)
+
+    # -- refusing and being refused
+
+    def _refuse(self, source: Address, hello: Hello, refusal: Refusal, local: Local) -> None:
+        self.counters.refused += 1
+        who = f"node {hello.node_id} at {format_address(source)}"
+        self._log_limited((refusal.code, source[0]), who, f"was refused: {refusal.text}")
+        if self._datagrams is not None and self._refusals.allows(
+            (source, refusal.code), self._clock.now_ns()
+        ):
+            answer = encode_datagram(local.hello("control", hello.node_id), False, refusal)
+            self._datagrams.send(source, answer)
+
+    def _refused(self, source: Address, datagram: Datagram, refusal: Refusal) -> None:
+        """A peer rejects this node. This is only reported, because the sender may belong to another cluster."""
+        member = self._members.get(datagram.sender)
+        if member is None or source != _plain(member.address):
+            self.counters.refused += 1
+            self._log_limited(("refusal", source[0]), format_address(source), "refuses, but is no peer")
+        elif not member.up:
+            self._observer.refused(member.id, refusal)
+            self._log_limited(
+                (refusal.code, member.id), f"node {member.id}", f"refused this node: {refusal.text}"
+            )
+
+    def _on_hello(self, end: Accepted, hello: Hello) -> None:
+        """Only streams of clients are accepted."""
+        local = self._observer.local()
+        refusal = check_hello(hello, local, end.peer_names)
+        if hello.role == "client" or isinstance(refusal, Refusal):
+            super()._on_hello(end, hello)
+            return
+        self._unidentified.pop(end, None)
+        self.counters.refused += 1
+        why = f"uses transport 'tcp', node {local.node_id} uses 'udp': give all nodes the same transport"
+        end.write(encode_handshake(Refusal("transport", why)))
+        end.close()
+        self._log_limited(("transport", hello.node_id), f"node {hello.node_id}", f"was refused: it {why}")
+        member = self._members.get(hello.node_id)
+        if member is not None and not member.up:
+            self._observer.refused(hello.node_id, Refusal("transport", f"it {why}"))
+
+    def _client_sent(self, end: Accepted, message: WireMessage) -> None:
+        """A request of a client may have to be forwarded to the leader in one datagram."""
+        limit_bytes = self._settings.batch_limit_bytes
+        if isinstance(message, Propose) and HEADER_BYTES + len(message.body) > limit_bytes:
+            self.counters.received += 1
+            end.send(ProposeRejected(0, None, message.request_id, "too_large", last_index=limit_bytes))
+        else:
+            super()._client_sent(end, message)

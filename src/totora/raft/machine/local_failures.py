@@ -1,0 +1,45 @@
+"""Errors of a state machine that are caused by its host. Other replicas do not get them, so they are never a result."""
+
+from __future__ import annotations
+
+import errno
+from collections.abc import Iterator
+from typing import Final
+
+from ...errors import LocalFailure
+from ..core.rules import Rule
+
+CAUSES_MAX: Final = 8
+
+_CODES: Final = (errno.ENOSPC, errno.EDQUOT, errno.EIO, errno.EROFS, errno.EMFILE, errno.ENFILE, errno.ENOMEM)
+_SQLITE: Final = ("SQLITE_FULL", "SQLITE_IOERR", "SQLITE_CORRUPT", "SQLITE_CANTOPEN")
+
+
+def is_local(error: BaseException, rules: int, outer: BaseException | None = None) -> bool:
+    """Whether this error, or one that led to it, must stop the node.
+
+    outer: the error that the thread was handling before the command began, which does not count.
+    """
+    if rules < Rule.LOCAL_FAILURES:
+        return isinstance(error, MemoryError | LocalFailure)
+    return any(
+        isinstance(each, MemoryError | LocalFailure) or is_of_the_disk(each)
+        for each in causes_of(error, outer)
+    )
+
+
+def is_of_the_disk(error: BaseException) -> bool:
+    """Whether this very error says that a disk is full or damaged, or that the system lacks resources."""
+    if isinstance(error, OSError) and error.errno in _CODES:
+        return True
+    return str(vars(error).get("sqlite_errorname")).startswith(_SQLITE)
+
+
+def causes_of(error: BaseException, outer: BaseException | None = None) -> Iterator[BaseException]:
+    """This error, and those that led to it. outer: see `is_local`."""
+    for _ in range(CAUSES_MAX):
+        yield error
+        cause = error.__cause__ if error.__suppress_context__ else error.__context__
+        if cause is None or cause is outer:
+            return
+        error = cause

@@ -1,0 +1,19 @@
+"""`MigrationFailed`: why a version has not come into force."""
+
+from __future__ import annotations
+
+from ...class_names import encoded_as
+from ...errors import ConfigurationError
+
+
+@encoded_as(
+    "totora.machines.classes.migrations:MigrationFailed", "totora.machines.migrations:MigrationFailed"
+)
+class MigrationFailed(ConfigurationError):
+    """what: names the object, the method and its error."""
+
+    def __init__(self, what: str) -> None:
+        super().__init__(
+            f"{what}; the stored state is unchanged, so correct the migration and start the node again"
+        )
+        self.what = what

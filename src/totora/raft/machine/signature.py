@@ -1,0 +1,155 @@
+"""The types of a state machine: its commands, queries and results. Clients and nodes use them to encode and decode messages."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from inspect import Parameter, getattr_static, isfunction, signature
+from typing import Any, Protocol, get_args, get_type_hints, runtime_checkable
+
+import msgspec
+
+from ...errors import ConfigurationError
+from ..deferred import require_synchronous
+from ..schema.catalog import ObjectTypes
+from ..schema.interface import Interface
+from ..schema.schema_reader import schema_of
+from ..schema.type_info import classes_in
+from ..schema.value_forms import Form
+from .checksums import fingerprint
+
+
+class Signature(msgspec.Struct, frozen=True):
+    """The types of a state machine. Any: the type is unknown.
+
+    command: the type of its commands.
+    query: the type of its queries.
+    result_of, answer_of: return the result type of a command or query.
+    packages: the packages whose errors a process may create again when it receives them from a node.
+    has_objects: the state machine consists of replicated objects. Then callers get its errors unchanged, not within
+        `CommandFailed` or `QueryFailed`, and states have checksums.
+    version: the latest version that it knows.
+    since: the version that added a command, by type, if it is later than 1.
+    sent_since: the version from which callers send a command, by type, if its promises depend on rules of totora.
+    problems: reasons why a snapshot may not restore some of the state, as far as they are known before the start.
+    values: the encoded form of the values, by object, for objects that store values as bytes.
+    classes: the classes whose code executes the commands.
+    result_types: a fingerprint of the result type, by command. Results are comparable while none differs.
+    removed: the version that removed a command, by type.
+    builtin: the names of the commands that belong to totora.
+    objects: the types of the replicated objects, by name.
+    baseline: the earliest version that it can execute.
+    needs_marks: see `Catalog`.
+    saves_since: the last version that removed an attribute or a field. Before it, there are no snapshots.
+    with_key: makes the command for a call with an idempotency key, from the key, the call, and its encoding.
+    interface: the calls of the replicated objects.
+    is_stored: it keeps its own data on disk (`stored.StoredMachine`).
+    """
+
+    command: Any
+    query: Any
+    result_of: Callable[[Any], Any]
+    answer_of: Callable[[Any], Any]
+    packages: frozenset[str]
+    has_objects: bool = False
+    version: int = 1
+    since: Mapping[type, int] = {}
+    sent_since: Mapping[type, int] = {}
+    problems: Sequence[str] = ()
+    values: Mapping[str, Form] = {}
+    result_types: Mapping[str, int] = {}
+    classes: Sequence[type] = ()
+    removed: Mapping[type, int] = {}
+    builtin: frozenset[str] = frozenset()
+    objects: Mapping[str, ObjectTypes] = {}
+    baseline: int = 1
+    saves_since: int = 1
+    with_key: Callable[[str, Any, bytes], Any] | None = None
+    needs_marks: bool = True
+    interface: Interface | None = None
+    is_stored: bool = False
+
+
+@runtime_checkable
+class Described(Protocol):
+    """A state machine that provides its own signature, because its result types depend on the command."""
+
+    @property
+    def signature(self) -> Signature: ...
+
+
+def signature_of(machine: object) -> Signature:
+    """The signature of a state machine or its class, from the annotations of `apply` and `query`."""
+    if isinstance(machine, Described) and not isinstance(machine, type):
+        return machine.signature
+    kind = machine if isinstance(machine, type) else type(machine)
+    index = index_parameter(machine) if callable(getattr(kind, "applied_index", None)) else None
+    command, result = _annotated(kind, "apply", without=index)
+    query, answer = _annotated(kind, "query")
+    since, changed = versions_of(command, "since"), versions_of(command, "changed")
+    # The migrations of a `SqliteMachine` can add a version without a command.
+    own_version: int = getattr(kind, "__totora_version__", 1)
+    return Signature(
+        command,
+        query,
+        lambda command: result,
+        lambda query: answer,
+        frozenset((kind.__module__.partition(".")[0],)),
+        version=max([own_version, _declared_version(command), *since.values(), *changed.values()]),
+        since=since,
+        classes=(kind, *classes_in(command)),
+        result_types={"apply": fingerprint(result)},
+        is_stored=index is not None,
+    )
+
+
+def index_parameter(machine: Any, *, follow_wrapped: bool = True) -> Parameter | None:
+    """The parameter of `apply` that takes the index of a command, in a state machine or its class. None: there is none.
+
+    An optional parameter may serve another purpose, so its name must say that it is an index.
+    follow_wrapped: see `inspect.signature`.
+    """
+    try:
+        parameters = signature(machine.apply, follow_wrapped=follow_wrapped).parameters.values()
+    except (AttributeError, TypeError, ValueError):  # It is missing, or it is not written in Python.
+        return None
+    has_self = isinstance(machine, type) and isfunction(getattr_static(machine, "apply"))
+    position = 2 if has_self else 1
+    positional = [each for each in parameters if each.kind <= Parameter.POSITIONAL_OR_KEYWORD]
+    if len(positional) <= position:
+        return None
+    second = positional[position]
+    return second if second.default is Parameter.empty or "index" in second.name else None
+
+
+def _declared_version(command: Any) -> int:
+    """The latest version that `evolved` names in the type of the commands."""
+    try:
+        return max(schema_of(command).versions)
+    except ConfigurationError:  # The codec reports it, unless `entry_type` replaces the annotation.
+        return 1
+
+
+def versions_of(command: Any, name: str) -> dict[type, int]:
+    """The command types that declare a later version than 1, for example with `since: ClassVar[int] = 2`, and these versions.
+
+    name: the name of the class variable.
+    """
+    declared = {kind: getattr(kind, name, 1) for kind in get_args(command) or (command,)}
+    return {kind: version for kind, version in declared.items() if isinstance(version, int) and version > 1}
+
+
+def _annotated(kind: type, name: str, without: Parameter | None = None) -> tuple[Any, Any]:
+    """The types of the argument and the result of a method. without: a parameter that is not that argument."""
+    method = getattr(kind, name, None)
+    if method is None:
+        raise ConfigurationError(f"{kind.__name__} is not a state machine: it has no {name}()")
+    require_synchronous(f"{kind.__name__}.{name}", method)
+    try:
+        hints = get_type_hints(method, include_extras=True)
+    except (NameError, TypeError):
+        # An annotation contains a name that exists only for type checkers or within a function.
+        return Any, Any
+    returned = hints.pop("return", Any)
+    if without is not None:
+        hints.pop(without.name, None)
+    return next(iter(hints.values()), Any), returned

@@ -1,0 +1,155 @@
+"""`Delays`: finds out whether the event loop, the disk or a call of a node is slow, and keeps a short history."""
+
+from __future__ import annotations
+
+from collections import Counter, deque
+from collections.abc import Callable
+from typing import Final, NamedTuple
+
+from ....ports import Timer
+from ....types import NUMBER_MAX, LogIndex
+from ...state.replica.node_context import NodeContext
+from .measures import Measures
+
+PROBE_NS: Final = 100_000_000
+SECOND_NS: Final = 1_000_000_000
+HISTORY_MAX: Final = 120
+
+SLOW_NS: Final = 150_000_000
+WINDOW: Final = 10
+SLOW_SECONDS: Final = 5
+"""A part is slow after a delay of `SLOW_NS` in this many of `WINDOW` seconds, and until none of them has one."""
+
+OUTLIERS: Final = 2
+
+CALL_SHOWN_NS: Final = 60 * SECOND_NS
+"""For this time, a slow call stays in the status, and calls with the same name are not logged."""
+
+CALL_NAMES_MAX: Final = 64
+
+PARTS: Final = {"event_loop": "event loop", "disk": "disk"}
+"""What can be slow: its name in metrics and in sentences."""
+
+
+class Second(NamedTuple):
+    """The time since the previous record. Durations are the longest ones; None: there was none."""
+
+    time_s: float
+    entries_per_s: float
+    unapplied_entries: int
+    commit_s: float | None
+    write_s: float | None
+    event_loop_s: float
+
+
+class Delays:
+    """Probes a node with a timer. A single pause, however long, counts as one second.
+
+    slow: the usual delay of each slow part, in nanoseconds. slow_calls: the number of slow calls, by name.
+    """
+
+    def __init__(
+        self,
+        node: NodeContext,
+        measures: Measures,
+        applied_index: Callable[[], LogIndex],
+        probed: Callable[[], None],
+    ) -> None:
+        self._raft, self._clock, self._log = node.engine.raft, node.ports.clock, node.log
+        self._measures, self._applied_index, self._probed = measures, applied_index, probed
+        self._timer: Timer | None = None
+        self._due_ns = self._recorded_ns = self._clock.now_ns()
+        self._commit_index = self._raft.commit_index
+        self._recent = {part: deque([0] * WINDOW, WINDOW) for part in PARTS}
+        self._calls: dict[str, tuple[int, int]] = {}
+        """By name: until when a slow call is shown, and its duration."""
+        self.history: deque[Second] = deque(maxlen=HISTORY_MAX)
+        self.slow: dict[str, int] = {}
+        self.slow_calls: Counter[str] = Counter()
+
+    def start(self) -> None:
+        """Probes are due at fixed times, so that they do not fall into step with a program that blocks regularly."""
+        self._due_ns += PROBE_NS * (max(0, self._clock.now_ns() - self._due_ns) // PROBE_NS + 1)
+        self._timer = self._clock.call_at(self._due_ns, self._probe)
+
+    def stop(self) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+
+    @property
+    def sustained_ns(self) -> int:
+        """The delay that occurred in `SLOW_SECONDS` of the last seconds. 0: it is too short to count."""
+        delay_ns = max(sorted(delays)[-SLOW_SECONDS] for delays in self._recent.values())
+        return delay_ns if delay_ns >= SLOW_NS else 0
+
+    @property
+    def worst_ns(self) -> int:
+        """The longest delay of the last seconds, apart from outliers. Very long if too little was measured."""
+        if len(self.history) < SLOW_SECONDS:
+            return NUMBER_MAX
+        return max(sorted(delays)[-1 - OUTLIERS] for delays in self._recent.values())
+
+    def describe_parts(self) -> list[str]:
+        """A sentence for each slow part. Like `describe_calls`, it may be called from any thread."""
+        return [
+            f"node {self._raft.id} has a slow {PARTS[part]}, with repeated delays of {delay_ns / 1e9:.2f} s"
+            for part, delay_ns in sorted(self.slow.items())
+        ]
+
+    def describe_calls(self) -> list[str]:
+        return [
+            f"node {self._raft.id} took {duration_ns / 1e9:.2f} s to execute {name}"
+            for name, (until_ns, duration_ns) in sorted(self._calls.items())
+            if self._clock.now_ns() < until_ns
+        ]
+
+    def add_call(self, name: str, duration_ns: int) -> None:
+        """A command or query has kept the state machine busy for this time."""
+        if duration_ns < SLOW_NS:
+            return
+        if name not in self._calls and len(self._calls) >= CALL_NAMES_MAX:
+            name = "other calls"
+        self.slow_calls[name] += 1
+        now_ns = self._clock.now_ns()
+        if name not in self._calls or now_ns >= self._calls[name][0]:
+            self._calls[name] = now_ns + CALL_SHOWN_NS, duration_ns
+            self._log("warning", "slow_call", call=name, duration_s=duration_ns / 1e9)
+
+    def _probe(self) -> None:
+        now_ns = self._clock.now_ns()
+        self._measures.lag.add(max(0, now_ns - self._due_ns) / 1e9)
+        if now_ns // SECOND_NS > self._recorded_ns // SECOND_NS:
+            self._record(now_ns)
+        self.start()
+        self._probed()
+
+    def _record(self, now_ns: int) -> None:
+        measures, commit_index = self._measures, self._raft.commit_index
+        second = Second(
+            time_s=self._clock.wall_ns() / 1e9,
+            entries_per_s=(commit_index - self._commit_index) * 1e9 / (now_ns - self._recorded_ns),
+            unapplied_entries=max(0, commit_index - self._applied_index()),
+            commit_s=measures.commits.take_longest(),
+            write_s=measures.writes.take_longest(),
+            event_loop_s=measures.lag.take_longest() or 0.0,
+        )
+        self.history.append(second)
+        self._recorded_ns, self._commit_index = now_ns, commit_index
+        loop_ns = round(second.event_loop_s * 1e9)
+        disk_ns = max(round((second.write_s or 0) * 1e9), self._raft.stalled_ns(now_ns))
+        self._update("event_loop", loop_ns)
+        # The result of a write takes several iterations of the event loop. That is not the fault of the disk.
+        self._update("disk", disk_ns if disk_ns > 4 * loop_ns else 0)
+
+    def _update(self, part: str, delay_ns: int) -> None:
+        recent = self._recent[part]
+        recent.append(delay_ns)
+        long_ns = sorted(each for each in recent if each >= SLOW_NS)
+        if len(long_ns) >= SLOW_SECONDS:
+            median_ns = long_ns[len(long_ns) // 2]
+            if part not in self.slow:
+                self._log("warning", "slow", part=PARTS[part], delay_s=median_ns / 1e9)
+            self.slow[part] = median_ns
+        elif part in self.slow and not long_ns:
+            del self.slow[part]
+            self._log("info", "slow_ended", part=PARTS[part])

@@ -1,0 +1,230 @@
+"""`Faults`: the conditions of a node that need an operator, although the node keeps running.
+
+The status and the metric `totora_fault` are both made from `Faults.found`. So `totora status --check` and the alerts agree.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from typing import Final, Literal, NamedTuple, TypeAlias, get_args
+
+from ...state.replica.node_context import NodeContext
+from ...state.replica.replica import Replica
+from ...state.replica.snapshots import Snapshots
+from ..plugin import Executing
+from .delays import SECOND_NS
+from .measures import Measures
+from .metrics import Metric, Sample, counter, gauge
+from .program import ProgramState
+from .recent import RecentCount
+
+Kind: TypeAlias = Literal[
+    "refusals",
+    "snapshot",
+    "checkpoint",
+    "disk_space",
+    "etcd_quota",
+    "elections",
+    "late_timers",
+    "waiting_job",
+    "taken_job",
+    "dead_letters",
+    "program_restarts",
+]
+"""The values of the label `fault`."""
+
+PortRefusal: TypeAlias = Literal["http_connection", "etcd_request"]
+"""The values of the label `reason` that the further ports of a node report."""
+
+REFUSALS_SHOWN_NS: Final = 60 * SECOND_NS
+"""A refusal is a fault for this time, so that a check which runs once a minute sees it."""
+
+REPEATS_NS: Final = 600 * SECOND_NS
+"""Changes of the leader and failures of the command are counted over this time."""
+
+PROGRAM_FAILURES_MAX: Final = 2
+TIMER_DELAY_NS_MAX: Final = 60 * SECOND_NS
+"""It is above the default time limit of a command, which delays timers without any fault of theirs."""
+
+_SHORT_OF_SPACE: Final = "lacks disk space or file descriptors for its log, and will stop"
+
+
+class Fault(NamedTuple):
+    """words: the end of a sentence that begins with the node."""
+
+    kind: Kind
+    words: str
+
+
+class Sources(NamedTuple):
+    """The parts of a node that know of faults. Those of a state machine are None if it has no such part.
+
+    refused_replies: returns the number of queries and other reads of clients that were answered with Overloaded.
+    refused_clients: returns the number of clients for whose connections there was no room.
+    sample: called once a second. It returns for how long the earliest timer has been due. Only the leader knows that.
+    is_short_of_space: see `LogMaintenance.is_short`.
+    """
+
+    measures: Measures
+    snapshots: Snapshots
+    refused_replies: Callable[[], int]
+    refused_clients: Callable[[], int]
+    sample: Callable[[], int]
+    is_short_of_space: Callable[[], bool]
+    replica: Replica | None
+    executor: Executing | None
+    of_machine: Callable[[], Iterable[Fault]]
+
+
+class Faults:
+    """Only `tick`, `count_refusal` and `note_stop` change anything, so any thread may call the other methods.
+
+    program: None: the node runs without a command of `totora run`.
+    has_quota_alarm: whether etcd's alarm NOSPACE is active.
+    """
+
+    def __init__(self, node: NodeContext, sources: Sources) -> None:
+        self._engine = node.engine
+        self._clock = node.ports.clock
+        self._settings = node.settings
+        self._sources = sources
+        self.program: ProgramState | None = None
+        self.has_quota_alarm: Callable[[], bool] = lambda: False
+        self._is_stopping = False
+        self._is_over_quota = False
+        self._port_refusals: Final[dict[str, int]] = dict.fromkeys(get_args(PortRefusal), 0)
+        self._refusals = RecentCount(REFUSALS_SHOWN_NS)
+        self._leader_changes = RecentCount(REPEATS_NS)
+        self._program_failures = RecentCount(REPEATS_NS)
+        self._timer_delay_ns = 0
+        self._next_sample_ns = 0
+
+    def tick(self) -> None:
+        """Sample what only the event loop may read, or what depends on the past. That happens once a second."""
+        now_ns = self._clock.now_ns()
+        if now_ns < self._next_sample_ns:
+            return
+        self._next_sample_ns = now_ns + SECOND_NS
+        self._refusals.note(sum(self._refusals_by_reason().values()), now_ns)
+        self._leader_changes.note(self._later_leaders(), now_ns)
+        if self.program is not None:
+            self._program_failures.note(self.program.failures, now_ns)
+        replica = self._sources.replica
+        if replica is not None and not replica.context.progress.is_restoring:
+            self._is_over_quota = self.has_quota_alarm()
+        self._timer_delay_ns = self._sources.sample()
+
+    def count_refusal(self, reason: PortRefusal) -> None:
+        self._port_refusals[reason] += 1
+
+    def note_stop(self) -> None:
+        """The process has begun to stop, and nothing can take that back."""
+        self._is_stopping = True
+
+    @property
+    def why_program_is_unready(self) -> str | None:
+        """Why the host should get no requests of users; None: its command is no reason for that."""
+        if self.program is None:
+            return None
+        return "its command is being stopped" if self._is_stopping else self.program.problem
+
+    @property
+    def program_problem(self) -> str | None:
+        """See `NodeStatus.program_problem`."""
+        if self.program is None:
+            return None
+        return self.why_program_is_unready or self.program.delay
+
+    @property
+    def program_is_slow(self) -> bool:
+        """See `NodeStatus.program_is_slow`."""
+        return self.program_problem is not None and self.why_program_is_unready is None
+
+    @property
+    def why_stopping(self) -> str | None:
+        """See `NodeStatus.stopping`."""
+        if self._is_stopping:
+            return "it is stopping"
+        return f"it {_SHORT_OF_SPACE}" if self._sources.is_short_of_space() else None
+
+    def found(self) -> Iterator[Fault]:
+        """The faults that exist now."""
+        yield from self._of_storage()
+        yield from self._of_load()
+        yield from self._sources.of_machine()
+        yield from self._of_repeated_ends()
+
+    def _of_storage(self) -> Iterator[Fault]:
+        sources = self._sources
+        if (why := sources.snapshots.failure) is not None:
+            remedy = "remove the cause, and run `totora snapshot`"
+            yield Fault("snapshot", f"could not take a snapshot, so its log grows: {why}; {remedy}")
+        if sources.replica is not None and (why := sources.replica.checkpoints.failure) is not None:
+            yield Fault("checkpoint", f"cannot save its state: {why}")
+        if sources.is_short_of_space():
+            yield Fault("disk_space", _SHORT_OF_SPACE)
+        if self._is_over_quota:
+            remedy = "delete keys and compact the history, or raise the quota"
+            yield Fault("etcd_quota", f"refuses writes of etcd's clients with the alarm NOSPACE: {remedy}")
+
+    def _of_load(self) -> Iterator[Fault]:
+        if self._refusals.rise(sum(self._refusals_by_reason().values())):
+            remedy = "the metric totora_refused_requests_total has the reason"
+            yield Fault("refusals", f"has refused requests or clients in the last minute: {remedy}")
+        if (delay_ns := self._timer_delay_ns) > TIMER_DELAY_NS_MAX:
+            yield Fault("late_timers", f"has a timer that has been due for {delay_ns / 1e9:,.0f} s")
+
+    def _of_repeated_ends(self) -> Iterator[Fault]:
+        # A rolling deploy may change the leader once for each member, and once more for the new release.
+        usual = len(self._engine.raft.configuration.members) + 1
+        if (changes := self._leader_changes.rise(self._later_leaders())) > usual:
+            yield Fault("elections", f"has seen {changes} changes of the leader in ten minutes")
+        if self.program is None:
+            return
+        if (failures := self._program_failures.rise(self.program.failures)) > PROGRAM_FAILURES_MAX:
+            yield Fault("program_restarts", f"has lost its command {failures} times in ten minutes")
+
+    def _later_leaders(self) -> int:
+        """The first leader after the start is no change."""
+        return max(0, self._sources.measures.leader_changes - 1)
+
+    def _refusals_by_reason(self) -> Mapping[str, int]:
+        engine = self._engine
+        sources = self._sources
+        gate = None if sources.replica is None else sources.replica.context.gate
+        return {
+            "deadline": 0 if sources.executor is None else sources.executor.late_calls,
+            "leader_queue": engine.refused_as_overloaded,
+            "results_queue": 0 if gate is None else gate.refused_calls,
+            "node_queue": engine.proposals.failures["Overloaded"] + engine.reads.failures["Overloaded"],
+            "client_read": sources.refused_replies(),
+            "client_connection": sources.refused_clients(),
+            **self._port_refusals,
+        }
+
+    def metrics(self) -> Iterator[Metric]:
+        kinds = {fault.kind for fault in self.found()}
+        yield Metric(
+            "totora_fault",
+            "gauge",
+            "Whether the node has this fault, which `totora status` describes.",
+            tuple(Sample(kind in kinds, {"fault": kind}) for kind in get_args(Kind)),
+        )
+        refusals = self._refusals_by_reason()
+        yield Metric(
+            "totora_refused_requests",
+            "counter",
+            "Requests of clients and of this process that were refused because of an overload or a limit.",
+            tuple(Sample(count, {"reason": reason}, "_total") for reason, count in refusals.items()),
+        )
+        yield gauge(
+            "totora_timer_delay_seconds",
+            "For how long the earliest timer has been due. Only the leader knows it.",
+            self._timer_delay_ns / 1e9,
+        )
+        if (program := self.program) is not None:
+            is_up = self.program_problem is None
+            yield gauge(
+                "totora_program_up", "Whether the command has stayed up, and answers its probe.", is_up
+            )
+            yield counter("totora_program_failures", "How often the command has ended.", program.failures)

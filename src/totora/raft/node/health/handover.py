@@ -1,0 +1,180 @@
+"""`Handover`: a leader that is slow, is quarantined or has an abandoned thread hands over (docs/design/transfer.md).
+
+the leader asks for each member's `HealthReport` -> one of them is clearly better -> `Engine.transfer`
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Final
+
+from ....types import NUMBER_MAX, NodeId
+from ...core.messages import HealthReport, Message
+from ...core.roles import Leader
+from ...core.rules import Rule
+from ...state.replica.divergence import Auditor
+from ...state.replica.node_context import NodeContext
+from ..plugin import Executing, Supervising
+from .delays import SECOND_NS, SLOW_NS, WINDOW, Delays
+
+SPEEDUP_MIN: Final = 4
+"""The delays of a successor must be shorter by this factor."""
+
+_LINGERING: Final = "running an abandoned call"
+
+
+@dataclass(slots=True)
+class _Backoff:
+    """A period that doubles, unless the previous one ended longer ago than it lasted."""
+
+    min_ns: int
+    max_ns: int
+    length_ns: int = 0
+    until_ns: int = 0
+
+    def begin(self, now_ns: int) -> None:
+        if now_ns >= self.until_ns:
+            is_repeated = now_ns < self.until_ns + self.length_ns
+            self.length_ns = min(2 * self.length_ns, self.max_ns) if is_repeated else self.min_ns
+        self.until_ns = now_ns + self.length_ns
+
+
+class Handover:
+    """Reports how well this node could lead, and looks for a successor if it leads badly.
+
+    auditor: None: the node has no state machine. executor: None: every node executes commands.
+    yields: see `Releases.yields`.
+    """
+
+    def __init__(
+        self,
+        node: NodeContext,
+        delays: Delays,
+        auditor: Auditor | None,
+        executor: Executing | None,
+        supervisor: Supervising | None,
+        send: Callable[[NodeId, Message], object],
+        yields: Callable[[], bool],
+    ) -> None:
+        self._yields = yields
+        self._engine, self._raft = node.engine, node.engine.raft
+        self._delays = delays
+        self._auditor, self._executor, self._supervisor = auditor, executor, supervisor
+        self._settings = settings = node.settings
+        self._clock = node.ports.clock
+        self._send = send
+        self._log = node.log
+        self._reports: dict[NodeId, HealthReport] = {}
+        """Those that have arrived since the last tick."""
+        self._retry = _Backoff(2 * settings.election_min_ns, 60 * settings.election_min_ns)
+        self._penalty = _Backoff(300 * SECOND_NS, 6 * 3_600 * SECOND_NS)
+        self._penalty_delay_ns = 0
+        """The delay of this node as a leader. It is reported during the penalty, because leading may be its cause."""
+        self._excused_until_ns = 0
+        """Until then, the recent delays include those during a long command. They would recur at any leader."""
+        self._reports_always = bool(settings.priority)
+        """Each leader must know its priority, and whether it is still unusable."""
+
+    def note_usability(self, is_unusable: bool) -> None:
+        self._engine.note_usability(self._raft.id, is_unusable=is_unusable)
+        self._reports_always = True
+        for peer in sorted(self._raft.state.linked):
+            self._report_to(peer)
+
+    def received(self, peer: NodeId, report: HealthReport) -> None:
+        self._reports[peer] = report
+        if report.wants_answer:
+            self._report_to(peer)
+
+    def tick(self) -> None:
+        role = self._raft.role
+        if self._executor is not None and self._executor.running_ns >= SECOND_NS:
+            self._excused_until_ns = self._clock.now_ns() + WINDOW * SECOND_NS
+        if not isinstance(role, Leader):
+            if self._reports_always and role.leader_id is not None:
+                self._report_to(role.leader_id)
+        elif (why := self._why(role)) and self._clock.now_ns() >= self._retry.until_ns:
+            for peer in role.progress:
+                self._report_to(peer, wants_answer=True)
+            if role.transfer is None and (successor := self._successor(role, why)) is not None:
+                self._transfer(successor, why)
+        self._reports.clear()
+        # Followers route queries by this too, and a report may have been lost.
+        unusable, linked = self._raft.state.unusable, self._raft.state.linked
+        for peer in sorted(linked if self._raft.id in unusable else linked & unusable):
+            self._report_to(peer, wants_answer=peer in unusable)
+
+    def _why(self, leader: Leader) -> str | None:
+        """What makes this node a bad leader; None: nothing does."""
+        if self._is_quarantined:
+            return "quarantined"
+        if (
+            self._supervisor is not None
+            and self._supervisor.lingering
+            and not self._has_long_work
+            and leader.upgrade is None
+        ):
+            return _LINGERING
+        return "slow" if self._is_too_slow else None
+
+    @property
+    def _has_long_work(self) -> bool:
+        """A command that began after a call was abandoned does not count, because it may wait for a lock of that call."""
+        if (executor := self._executor) is None or self._supervisor is None:
+            return False
+        return executor.is_appending or executor.running_ns > self._supervisor.abandoned_ns
+
+    @property
+    def _is_quarantined(self) -> bool:
+        return self._auditor is not None and self._auditor.refuses_calls
+
+    @property
+    def _is_too_slow(self) -> bool:
+        if self._settings.priority and self._raft.log.summary.rules < Rule.HEALTH_REPORTS:
+            return False  # A leader with an earlier release would return the leadership.
+        if self._executor is not None and self._executor.is_busy:
+            return False  # The long command may be the cause, and the next leader would begin it again.
+        if isinstance(leader := self._raft.role, Leader) and leader.upgrade is not None:
+            return False  # The same holds for migrations.
+        if self._clock.now_ns() < self._excused_until_ns:
+            return False
+        return self._delays.sustained_ns > self._settings.heartbeat_ns
+
+    def _report_to(self, peer: NodeId, *, wants_answer: bool = False) -> None:
+        if self._raft.rules_known.get(peer, 0) < Rule.HEALTH_REPORTS:
+            return
+        penalty_ns = self._penalty_delay_ns if self._clock.now_ns() < self._penalty.until_ns else 0
+        if (
+            self._supervisor is not None and self._supervisor.lingering
+        ):  # It may hold a lock that commands need, so any delay is possible.
+            penalty_ns = NUMBER_MAX
+        is_wrong = self._is_quarantined or (self._auditor is not None and self._auditor.is_wrong)
+        priority = (
+            0 if is_wrong or self._yields() or penalty_ns or self._delays.slow else self._settings.priority
+        )
+        delay_ns = max(self._delays.worst_ns, penalty_ns)
+        is_unusable = self._raft.id in self._raft.state.unusable
+        self._send(peer, HealthReport(priority, delay_ns, self._is_quarantined, wants_answer, is_unusable))
+
+    def _successor(self, leader: Leader, why: str) -> NodeId | None:
+        """Of the voters that would lead better, a fast one with the most entries."""
+        delay_ns_max = SLOW_NS if why == _LINGERING else self._delays.sustained_ns // SPEEDUP_MIN
+        ranks = {
+            peer: (report.delay_ns < SLOW_NS, leader.progress[peer].match_index)
+            for peer, report in self._reports.items()
+            if peer in leader.progress
+            and peer in self._raft.configuration.voters
+            and not report.is_quarantined
+            and (self._is_quarantined or report.delay_ns <= delay_ns_max)
+        }
+        return max(ranks, key=ranks.__getitem__, default=None)
+
+    def _transfer(self, successor: NodeId, why: str) -> None:
+        now_ns = self._clock.now_ns()
+        self._retry.begin(now_ns)
+        if self._is_too_slow:
+            self._penalty.begin(now_ns)
+            self._penalty_delay_ns = self._delays.worst_ns
+        self._log("warning", "handing_over", peer=successor, why=why)
+        self._engine.transfer(successor, now_ns + self._settings.election_max_ns, lambda _: None)

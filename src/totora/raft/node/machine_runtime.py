@@ -1,0 +1,173 @@
+"""`MachineRuntime`: the parts that a running node has only if it has a state machine."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from inspect import Parameter
+from typing import Any
+
+from ...errors import ConfigurationError
+from ...types import NodeStatus
+from ..api.backend import Backend, ResultQueue
+from ..api.plugin import node_side
+from ..machine.signature import Signature, index_parameter
+from ..state.apply.applier import Applier
+from ..state.apply.local_machine import LocalMachine
+from ..state.apply.progress import Surroundings
+from ..state.apply.timekeeping import Timekeeper
+from ..state.observers import Observer
+from ..state.replica.context import Context
+from ..state.replica.node_context import NodeContext
+from ..state.replica.replay import replay
+from ..state.replica.replica import Replica
+from ..state.replica.restoring import Restore
+from ..state.replica.saver import StateSaver
+from ..state.stored.applier import StoredApplier
+from ..state.stored.engines import EngineCheck
+from ..state.stored.failed_commands import FailureRecorder
+from ..state.stored.local import LocalStored
+from ..state.stored.saver import StoredSaver
+from ..state.stored.state import StoredState
+from ..wire.entries import EntryCodec
+from .health.faults import Fault
+from .health.metrics import Metric
+from .node_links import NodeLinks
+from .plugin import Admitting, Executing, Migrations, Supervising
+from .requests.requests import Requests
+
+
+class MachineRuntime:
+    """Applies the log to a custom state machine, and protects its state.
+
+    executor: None: every node executes the commands that this one appends.
+    """
+
+    applier_kind: type[Any] = Applier
+
+    def __init__(
+        self, local: LocalMachine, around: Surroundings, node: NodeContext, links: NodeLinks
+    ) -> None:
+        self._node = node
+        self.context = self._new_context(local, around)
+        self.applier = self.context.applier
+        self.replica = Replica(self.context, node.opened, links.links.send)
+        self.executor: Executing | None = None
+        self.admission: Admitting | None = None
+        self.migrations: Migrations | None = None
+        self.supervisor: Supervising | None = None
+
+    def _new_context(self, local: LocalMachine, around: Surroundings) -> Context:
+        applier = Applier(local, around, self._node.settings)
+        return Context(self._node, applier, StateSaver(self._node, applier))
+
+    def new_observers(self, requests: Requests) -> Iterable[Observer]:
+        context = self.context
+        yield Timekeeper(context.engine, context.local.time, context.clock, context.guard)
+        yield self.replica
+
+    async def prepare(self) -> None:
+        """Reach the saved state, before the node listens."""
+        opened, local, log = self._node.opened, self.context.local, self.context.log
+        is_new = opened.recovered.last_index == 0 and bool(opened.founders.voters) and not opened.volatile
+        local.state.require_restorable(log, is_new=is_new)
+        if opened.origin.replay is not None:
+            await replay(opened.origin.replay, local, self._node, self.applier_kind)
+
+    def start(self) -> None:
+        self.applier.long_calls.start(self._node.ports.calls, self.context.log)
+        self.applier.start(self._node.opened.start_index, self.replica)
+        self.applier.committed(self.context.raft.commit_index)
+
+    def tick(self) -> None:
+        """Called at each probe of the node's delays."""
+
+    def written(self) -> None:
+        """More of the log is on the disk of this node."""
+
+    def warning(self) -> str | None:
+        """A sentence for the status, if the node has nothing worse to report."""
+        return None
+
+    def describe(self, status: NodeStatus) -> NodeStatus:
+        return status
+
+    def sample(self) -> int:
+        """See `Sources`."""
+        return 0
+
+    def faults(self) -> Iterable[Fault]:
+        return ()
+
+    def local_decoders(self, backend: Callable[[], Backend]) -> tuple[ResultQueue | None, object]:
+        """What decodes results and stored values for callers in this process. None: they do it themselves."""
+        return None, None
+
+    def metrics(self) -> Iterable[Metric]:
+        return ()
+
+
+class StoredRuntime(MachineRuntime):
+    """A stored machine has a thread for all its work, and an engine that the members compare."""
+
+    def _new_context(self, local: LocalMachine, around: Surroundings) -> Context:
+        assert isinstance(local, LocalStored), "`runtime_of` has chosen by its type"
+        node = self._node
+        self._engines = EngineCheck(node, local.data.engine, local.data.scripts)
+        self._failures = FailureRecorder(node, local.stored_state)
+        self._applier = StoredApplier(local, around, node.settings, self._engines.passed)
+        return Context(node, self._applier, StoredSaver(node, self._applier, local))
+
+    def tick(self) -> None:
+        self._engines.tick()
+        self._failures.tick()
+        self.replica.checkpoints.remove_overtaken()
+
+    def written(self) -> None:
+        self._applier.written()
+
+    def warning(self) -> str | None:
+        return self._engines.difference
+
+
+def local_machine_of(
+    machine: object, codec: EntryCodec[Any], signature: Signature, *, is_dry_run: bool
+) -> LocalMachine:
+    """The implementation for this kind of state machine. Raises ConfigurationError."""
+    kind = LocalMachine
+    if signature.has_objects:
+        kind = node_side().LocalObjects
+    elif signature.is_stored:
+        kind = LocalStored
+    elif (index := _required_index(machine)) is not None:
+        raise ConfigurationError(
+            f"{type(machine).__name__}.apply needs `{index.name}`, but only a machine that keeps its data on disk gets "
+            "the index of a command: give it a method applied_index(), or remove the parameter"
+        )
+    return kind(machine, codec, signature, is_dry_run=is_dry_run)
+
+
+def _required_index(machine: object) -> Parameter | None:
+    """A decorator may supply further arguments itself, so only the parameters of the outermost function count."""
+    index = index_parameter(machine, follow_wrapped=False)
+    return index if index is not None and index.default is index.empty else None
+
+
+def restore_of(local: LocalMachine) -> Restore:
+    """What the opening of the data directory needs of this state machine."""
+    state = local.state
+    own_data = state if isinstance(state, StoredState) else None
+    return Restore(
+        state.restore, local.program, local.takes_snapshots, state.may_refuse, state.values, own_data
+    )
+
+
+def runtime_of(
+    local: LocalMachine, around: Surroundings, node: NodeContext, links: NodeLinks
+) -> MachineRuntime:
+    """The runtime that belongs to this implementation of `LocalMachine`."""
+    if local.signature.has_objects:
+        runtime: MachineRuntime = node_side().ObjectsRuntime(local, around, node, links)
+        return runtime
+    if isinstance(local, LocalStored):
+        return StoredRuntime(local, around, node, links)
+    return MachineRuntime(local, around, node, links)

@@ -1,0 +1,114 @@
+"""`NodeLinks`: opens the links of a node, and passes what they report to the engine, the peers and the clients."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import Final, Protocol
+
+from ...errors import ConfigurationError
+from ...types import NodeId
+from ..core.messages import Message
+from ..links.interface import Client, PeerLinks
+from ..links.tcp import Links
+from ..links.udp import UdpLinks
+from ..state.earlier_releases import types_taken_from
+from ..state.replica.node_context import NodeContext
+from ..wire.codec import WireMessage
+from ..wire.handshake import Hello, Local, Refusal, Welcome
+from .peers import Peers
+from .plugin import PeerReleases
+from .requests.client_access import ClientAccess
+from .requests.salvage import Salvage
+
+
+class LinkedNode(Protocol):
+    """The life of the node; see `Runtime`."""
+
+    is_open: bool
+
+    def identity_written(self, _: None, error: BaseException | None) -> None: ...
+
+    def rolled_back(self, peer: NodeId, why: str) -> None: ...
+
+
+class NodeLinks:
+    """The `LinkObserver` of one running node.
+
+    clients: serves the clients of an open node. It answers through the links, so it is built after them.
+    salvage: serves them after the data directory was deleted; None: it was not.
+    """
+
+    def __init__(
+        self,
+        node: LinkedNode,
+        context: NodeContext,
+        new_peers: Callable[[PeerLinks], Peers],
+        clients: Callable[[], ClientAccess],
+        salvage: Callable[[], Salvage | None],
+    ) -> None:
+        self._engine, self._opened, self._ports, settings, self._guard, self._fail, self._log = context
+        self._node, self._clients, self._salvage = node, clients, salvage
+        self.received: Callable[[NodeId, Message], None] = partial(self._guard, self._engine.message)
+        kind = UdpLinks if settings.transport == "udp" else Links
+        self.links: Final[PeerLinks] = kind(self._ports, settings, self)
+        self.peers: Final = new_peers(self.links)
+        self.releases: PeerReleases | None = None
+
+    def rolled_back(self, peer: NodeId, why: str) -> None:
+        self._node.rolled_back(peer, why)
+
+    def local(self) -> Local:
+        return self.peers.local(self._ports.clock.wall_ns())
+
+    def admitted(self, hello: Hello) -> None:
+        opened = self._opened
+        if self._node.is_open and (types := types_taken_from(hello, opened.types)) is not None:
+            opened.types, opened.must_decode = types, True
+            self._ports.writer.submit(
+                partial(opened.take_fingerprint, types.fingerprint), self._node.identity_written
+            )
+
+    def link_up(self, peer: NodeId, handshake: Hello | Welcome) -> None:
+        self.peers.refusals.pop(peer, None)
+        self.peers.stored_types[peer] = handshake.stored_types
+        self.peers.storage[peer] = handshake.storage
+        self.peers.note_start(peer, handshake.start_id)
+        self._log("info", "link_up", peer=peer)
+        if self.releases is not None:
+            self.releases.link_up(peer, handshake.interface)
+        self._guard(
+            self._engine.link_up,
+            peer,
+            handshake.store_id,
+            handshake.priority,
+            self.peers.shared_version(peer, handshake),
+            handshake.rules,
+            handshake.wall_ns,
+            handshake.held_version is not None,
+        )
+
+    def link_lost(self, peer: NodeId) -> None:
+        self.peers.handshakes.pop(peer, None)
+        self._log("info", "link_lost", peer=peer)
+        if self.releases is not None:
+            self.releases.link_lost(peer)
+        self._guard(self._engine.link_lost, peer)
+
+    def client_refusal(self, client: Client) -> str | None:
+        return self._clients().refusal(client)
+
+    def client_received(self, client: Client, message: WireMessage) -> None:
+        if self._node.is_open:
+            self._clients().receive(client, message)
+        elif (salvage := self._salvage()) is not None:
+            salvage.serve(client, message)
+
+    def client_lost(self, client: Client) -> None:
+        """A client has disconnected. Its requests continue, without anyone to answer."""
+
+    def refused(self, peer: NodeId, refusal: Refusal) -> None:
+        self.peers.refusals[peer] = refusal.text
+        # The process that works with the leader continues, even if its copy was the first to reach some follower.
+        if refusal.code == "duplicate" and self._engine.raft.leader_id in (None, peer):
+            self._fail(ConfigurationError(refusal.text))

@@ -1,0 +1,243 @@
+"""`Peers`: the members that a node connects to, what it tells them about itself, and what it rejects.
+
+the members in the log -> Peers -> addresses, connections to close -> PeerLinks
+"""
+
+from __future__ import annotations
+
+from collections.abc import Container, Mapping
+from typing import NamedTuple
+from zlib import crc32
+
+from ...types import SOURCE_CODE, Address, NodeId
+from ..core.configuration import Configuration
+from ..core.quorum import has_quorum
+from ..core.rules import Rule
+from ..core.version_numbers import program_of
+from ..core.versions import awaits_first_version
+from ..links.interface import PeerLinks
+from ..schema.catalog import Catalog
+from ..schema.entry_types import CommandDigests
+from ..state.apply.local_machine import LocalMachine
+from ..state.replica.node_context import NodeContext
+from ..wire.handshake import Hello, Local, Welcome, disputed_version, hash_of_list, version_of
+from ..wire.presence import digest_of
+
+
+class Dispute(NamedTuple):
+    """A member runs another release than this node, so this version must not come into force. part: what differs."""
+
+    version: int
+    part: str
+
+
+def _release_digest(version: int, stored_types: int, storage: int, commands: CommandDigests | None) -> int:
+    return (
+        crc32(ascii((program_of(version), stored_types, storage, commands and commands.latest)).encode()) | 1
+    )
+
+
+class Peers:
+    """The peers of one running node.
+
+    nodes: the addresses from the start of the node. refusals: why peers reject this node.
+    handshakes: those of the connected peers.
+    stored_types, storage: the digests that each peer has sent last (`Hello`).
+    release: a digest of this node's version, stored types and commands.
+    """
+
+    def __init__(
+        self,
+        node: NodeContext,
+        nodes: Mapping[NodeId, Address],
+        machine_version: int,
+        local: LocalMachine | None,
+        start_id: int,
+        links: PeerLinks,
+    ) -> None:
+        opened, raft = node.opened, node.engine.raft
+        self.refusals: dict[NodeId, str] = {}
+        self.handshakes: dict[NodeId, Hello | Welcome] = {}
+        self.stored_types: dict[NodeId, int] = {}
+        self.storage: dict[NodeId, int] = {}
+        self._storage = 0 if local is None else local.storage_digest(node.settings)
+        types = opened.types.program
+        self.release = _release_digest(machine_version, types.stored_digest, self._storage, types.summary)
+        self._releases: dict[NodeId, tuple[int, bool]] = {raft.id: (self.release, True)}
+        """The last `release` of each node, and whether it is that of this one."""
+        self._other_commands: dict[NodeId, int] = {}
+        """The `disputed_version` of each peer at its last handshake."""
+        self._declarations = None if local is None else local.declarations
+        self._history = (Catalog.decode(opened.types.schemas) or Catalog()).history
+        self._starts: dict[NodeId, int] = {}
+        """The start ID of each peer, in the order in which this node has first seen them."""
+        self._program = 0 if local is None else local.program
+        self._nodes, self._local = nodes, local
+        self._priority = node.settings.priority
+        self._machine_version = machine_version
+        self._start_id = start_id
+        self._directory_lost = False
+        self._opened = opened
+        self._raft = raft
+        self._links = links
+        self._log = node.log
+        self._list_hash = self._founders = b""
+        if founders := opened.founders.voters:
+            self._list_hash, self._founders = hash_of_list(founders), digest_of(opened.founders.members)
+        self._listed = {member.id: member.address for member in raft.link_peers}
+        self._logged: object = None
+        self._removed = False
+
+    def local(self, wall_ns: int) -> Local:
+        """What this node tells others about itself, and compares with what they say."""
+        raft = self._raft
+        return Local(
+            raft.id,
+            self._opened.store_id,
+            self._opened.incarnation,
+            self._opened.types,
+            self._list_hash,
+            self._nodes[raft.id],
+            raft.cluster_id,
+            raft.configuration,
+            raft.commit_index,
+            raft.link_peers,
+            self._priority,
+            self._founders,
+            self._machine_version,
+            raft.rules,
+            self._start_id,
+            self._directory_lost,
+            wall_ns,
+            raft.id in raft.state.holding,
+            self._program,
+            raft.log.summary.machine_version,
+            self._declarations,
+            checks_calls=raft.state.migrates_alone and raft.log.summary.rules >= Rule.CHECKED_CALLS,
+            storage=self._storage,
+            may_add=raft.state.migrates_alone and bool(self._storage),
+            has_catalog=self._local is not None
+            and (self._local.has_catalog or self._local.state.values.found_catalog),
+            history=self._history,
+            settled_version=raft.log.summary.settled_version,
+        )
+
+    def shared_version(self, peer: NodeId, handshake: Hello | Welcome) -> int:
+        """A peer has connected. Returns the version that counts for it.
+
+        That is an earlier one if they have other commands in a later one, so that nobody sends these.
+        """
+        self.handshakes[peer] = handshake
+        release = _release_digest(
+            version_of(handshake), handshake.stored_types, handshake.storage, handshake.commands
+        )
+        # That digest lacks the names of parameters. An interface has them, but also the defaults that a process computes.
+        interface = self._opened.types.program.interface_digest
+        has_same_names = handshake.interface == interface or handshake.program == self._program
+        self._releases[peer] = release, release == self.release and has_same_names
+        first = self._other_commands[peer] = disputed_version(handshake, self.local(0))
+        return first - 1 if first else version_of(handshake)
+
+    def disputes(self) -> dict[NodeId, Dispute]:
+        """The connected members whose release differs in what takes effect with a version that is not in force."""
+        found = ((member.id, self._dispute_with(member.id)) for member in self._raft.configuration.members)
+        return {id: dispute for id, dispute in found if dispute is not None}
+
+    def _dispute_with(self, id: NodeId) -> Dispute | None:
+        peer, state = self.handshakes.get(id), self._raft.state
+        if peer is None:
+            return None
+        if version := self._other_commands.get(id):
+            return Dispute(version, "commands")
+        if state.configuration.cluster_id is None or awaits_first_version(state):
+            return None  # A new cluster has no previous version to keep.
+        own, theirs = program_of(self._machine_version), program_of(version_of(peer))
+        first, last = (program_of(state.log.summary.machine_version) or 1) + 1, min(own, theirs)
+        if self._declarations is not None and peer.declarations is not None:
+            is_same = own == theirs
+            if version := self._declarations.first_difference(
+                peer.declarations, first, last, same_version=is_same
+            ):
+                return Dispute(version, "stored types or migrations")
+        # A migration may call any code of the program. Release 0.4.0 may compute another fingerprint for the same code.
+        if peer.rules >= Rule.FULL_COMPARISONS and peer.program != self._program:
+            for version in state.migration_versions:
+                if first <= version <= last:
+                    return Dispute(version, SOURCE_CODE)
+        return None
+
+    def note_start(self, peer: NodeId, start_id: int) -> None:
+        """A peer has connected, and has sent the number of its current start."""
+        if self._starts.get(peer) != start_id:
+            self._starts.pop(peer, None)
+            self._starts[peer] = start_id
+
+    def started_last(self) -> NodeId | None:
+        """The connected voter that has started last, as far as this node has seen; None: there is none."""
+        voters, linked = self._raft.configuration.voters, self._raft.state.linked
+        return next((peer for peer in reversed(self._starts) if peer in voters and peer in linked), None)
+
+    def have_same_types(self) -> bool | None:
+        """Whether all members were last seen with the stored types of this node. Any thread may ask.
+
+        None: none was seen with others, but some were not seen at all.
+        """
+        return self._all_have(self._opened.types.program.stored_digest, self.stored_types)
+
+    def have_same_storage(self) -> bool | None:
+        """The same, also for their tables and for who executes commands."""
+        found = self.have_same_types(), self._all_have(self._storage, self.storage)
+        return False if False in found else found[0] and found[1]
+
+    def has_rarer_types(self) -> bool:
+        """Whether more of the other members share some stored types than have those of this node."""
+        seen = [self.stored_types.get(each.id) for each in self._raft.configuration.members]
+        own = seen.count(self._opened.types.program.stored_digest)
+        return any(each and seen.count(each) > own for each in seen)
+
+    def is_outnumbered(self, known: Container[int]) -> bool:
+        """Whether no majority of the voters was last seen with this release or with known ones."""
+        usable = {id for id, (each, is_own) in self._releases.items() if is_own or each in known}
+        return not has_quorum(self._raft.configuration, usable.__contains__)
+
+    def _all_have(self, own: int, digests: Mapping[NodeId, int]) -> bool | None:
+        raft = self._raft
+        others = (member.id for member in raft.configuration.members if member.id != raft.id)
+        differing = {digests.get(id) or None for id in others} - {own or None}
+        return None if differing == {None} else not differing
+
+    def link(self) -> None:
+        """Keep connections to all members, at their current addresses."""
+        self._links.set_peers(self._addresses())
+
+    def leave(self) -> None:
+        """Close all connections and refuse peers from now on, because the data directory was deleted."""
+        self._directory_lost = True
+        self._links.disconnect()
+
+    def _addresses(self) -> dict[NodeId, Address]:
+        """The addresses from the start of the node, or from the log if they have changed since."""
+        addresses = {}
+        for member in self._raft.link_peers:
+            listed = self._nodes.get(member.id)
+            moved = self._listed.get(member.id) != member.address
+            addresses[member.id] = member.address if listed is None or moved else listed
+        return addresses
+
+    def log_members(self, configuration: Configuration) -> None:
+        """Log the members if they have changed."""
+        voters = sorted(configuration.voters | configuration.voters_old)
+        members = [member.id for member in configuration.members]
+        current = voters, sorted(member for member in members if member not in voters)
+        if current != self._logged:
+            self._logged = current
+            self._log("info", "members", voters=current[0], learners=current[1])
+
+    def recheck(self) -> None:
+        """Close connections that the log no longer allows, and connect to new members."""
+        removed = self._raft.is_removed
+        if removed and not self._removed:
+            self._log("warning", "removed", remedy="stop this node, or add it again")
+        self._removed = removed
+        self.link()
+        self._links.recheck()

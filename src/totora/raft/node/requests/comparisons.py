@@ -1,0 +1,103 @@
+"""`Comparisons`: the leader has all members compare their states, because an operator asks for it."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from functools import partial
+from typing import Final
+
+from ....errors import ConfigurationError, RaftError, Unavailable
+from ....types import FAR_NS, LogIndex, Term
+from ...state.replica.full_comparison import STEP_NS, FullComparison
+from ...state.replica.replica import Replica
+
+CONNECT_TIMEOUTS: Final = 2
+"""A comparison waits for this many election timeouts for a member that is not connected."""
+
+
+@dataclass(slots=True)
+class _Request:
+    """index: the end of the log when it arrived. absent_ns: the end of the wait for members to connect.
+
+    verdict_ns: when a difference that was found is reported.
+    """
+
+    comparison: FullComparison
+    term: Term
+    index: LogIndex
+    absent_ns: int
+    deadline_ns: int
+    resolve: Callable[[str | RaftError | None], None]
+    verdict_ns: int = FAR_NS
+
+
+class Comparisons:
+    """One at a time. A stop of the node needs no answer, because it closes the connection of the client."""
+
+    def __init__(self, replica: Replica) -> None:
+        self._replica, self._context, self._raft = replica, replica.context, replica.context.raft
+        self._is_busy = False
+
+    def request(self, deadline_ns: int, resolve: Callable[[str | RaftError | None], None]) -> None:
+        """resolve: gets a sentence about a difference; None: all members agree. Raises ConfigurationError, Unavailable."""
+        context, raft = self._context, self._raft
+        if not (context.local.state.is_canonical and context.local.takes_snapshots):
+            raise ConfigurationError(
+                "this state machine cannot be compared: that needs replicated objects, or a stored machine with "
+                "content(), snapshot() and restore()"
+            )
+        if raft.role_name != "leader":
+            raise Unavailable(f"node {raft.id} is not the leader")
+        if self._is_busy:
+            raise Unavailable("another comparison is in progress")
+        self._is_busy = True
+        absent_ns = context.clock.now_ns() + CONNECT_TIMEOUTS * context.settings.election_max_ns
+        comparison = FullComparison(self._replica)
+        self._step_later(
+            _Request(comparison, raft.current_term, raft.log.last_index, absent_ns, deadline_ns, resolve)
+        )
+
+    def _step_later(self, request: _Request) -> None:
+        clock = self._context.clock
+        clock.call_at(clock.now_ns() + STEP_NS, partial(self._context.guard, self._step, request))
+
+    def _step(self, request: _Request) -> None:
+        comparison = request.comparison
+        obstacle = self._obstacle(request)
+        if obstacle is None:
+            comparison.step()
+        if obstacle is None and not self._is_decided(request):
+            self._step_later(request)
+        else:
+            self._is_busy = False
+            request.resolve(obstacle or comparison.difference or self._failure(request))
+
+    def _is_decided(self, request: _Request) -> bool:
+        """Two members may differ before the third has reported. A moment later it is known which of them is wrong."""
+        if request.comparison.difference is None:
+            return request.comparison.is_confirmed
+        now = self._context.clock.now_ns()
+        request.verdict_ns = min(request.verdict_ns, now + self._context.settings.election_min_ns)
+        return now >= request.verdict_ns
+
+    def _obstacle(self, request: _Request) -> RaftError | None:
+        raft, now = self._raft, self._context.clock.now_ns()
+        if raft.role_name != "leader" or raft.current_term != request.term:
+            return Unavailable(f"node {raft.id} is no longer the leader")
+        absent = [
+            id for id in request.comparison.missing if id != raft.id and id not in self._context.engine.linked
+        ]
+        if absent and now >= request.absent_ns:
+            return ConfigurationError(
+                f"node {absent[0]} is not connected to the leader: start it, or remove it"
+            )
+        if now >= request.deadline_ns:
+            return Unavailable(f"node {request.comparison.missing[0]} has not compared its state in time")
+        return self._failure(request)
+
+    def _failure(self, request: _Request) -> RaftError | None:
+        """For an upgrade, equal results suffice if no member can read its state. Here they do not."""
+        if self._replica.auditor.comparer.failed_point_index > request.index:
+            return ConfigurationError(f"node {self._raft.id} cannot read its state: see its log")
+        return None

@@ -1,0 +1,61 @@
+"""`Flusher`: decides when the requests that a node has collected go to the engine.
+
+A round of heartbeats for reads, a write of the log and a change of thread each cost more than a small request. So a busy node
+first takes the requests that have arrived while it handled the previous ones, and all of them share those steps.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+from weakref import ref
+
+from ....ports import Clock
+from ...state.apply.reading import RangeReads
+
+COLLECT_NS_MAX: Final = 5_000_000
+"""Requests wait for no further iteration of the event loop after this time."""
+
+
+class Flusher:
+    """Flushes after the first iteration of the event loop that brings no request of another client.
+
+    It sets no timer, so no request waits while the node is idle. A single client groups its requests itself, so it causes no
+    further iteration.
+    """
+
+    def __init__(self, clock: Clock, reads: RangeReads, flush: Callable[[], None]) -> None:
+        self._clock, self._reads, self._flush = clock, reads, flush
+        self._last_client: Callable[[], object] = lambda: None
+        """A weak reference, so that the buffers of a closed connection are freed."""
+        self._is_scheduled = self._expects_more = False
+        self._until_ns = 0
+
+    def flush_soon(self) -> None:
+        """Flush after this iteration. A group of this process must end with it, because its requests share one deadline."""
+        self._until_ns = 0
+        if not self._is_scheduled:
+            self._is_scheduled, self._expects_more = True, False
+            self._clock.call_soon(self._end_iteration)
+
+    def collect(self) -> None:
+        """A request needs a flush, and may wait for those of further clients."""
+        if not self._is_scheduled:
+            self._is_scheduled, self._expects_more = True, False
+            self._until_ns = self._clock.now_ns() + COLLECT_NS_MAX
+            self._clock.call_soon(self._end_iteration)
+
+    def came_from(self, client: object) -> None:
+        """The request that was just collected belongs to this client."""
+        if client is not self._last_client():
+            self._last_client, self._expects_more = ref(client), True
+
+    def _end_iteration(self) -> None:
+        if self._expects_more and self._clock.now_ns() < self._until_ns:
+            self._expects_more = False
+            self._clock.call_soon(self._end_iteration)
+            return
+        if self._reads.opened:
+            self._reads.hand_over()
+        self._is_scheduled = False
+        self._flush()

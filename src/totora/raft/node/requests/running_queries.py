@@ -1,0 +1,168 @@
+"""`RunningQueries`: tells clients which of their queries this node is executing.
+
+A client waits for such a query until its timeout, and repeats it after the loss of this node only if it is routine.
+
+Invariant: a query of the user is reported before it begins, unless its code is provably short. Afterwards would be too late
+for one that ends or blocks the process.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final, Literal, NamedTuple, TypeAlias
+
+from ....errors import Unavailable
+from ....ports import Clock
+from ...links.interface import Client
+from ...state.apply.query_scheduler import QueryScheduler
+from ...wire.client import AskMachine, QueryState
+
+EARLIER_ATTEMPT_NS: Final = 1_000_000_000
+EARLIER_TIMEOUT_NS: Final = 30_000_000_000
+"""A client of an earlier release sends its timeout only if that is less than the first time. Otherwise the second is assumed."""
+
+_State: TypeAlias = Literal["waiting", "queued", "running"]
+
+
+class RunningQueries:
+    """The queries of all clients of a node.
+
+    running: those that have begun, and are neither parked nor answered.
+    """
+
+    def __init__(self, clock: Clock) -> None:
+        self.clock: Final = clock
+        self.running: Final[dict[ClientQuery, None]] = {}
+
+    def caller(
+        self, client: Client, message: AskMachine, query: object, scheduler: QueryScheduler
+    ) -> ClientQuery | EarlierQuery:
+        if not message.timeout_ns:
+            is_whole = message.remaining_ns < EARLIER_ATTEMPT_NS
+            timeout_ns = message.remaining_ns if is_whole else EARLIER_TIMEOUT_NS
+            return EarlierQuery(client, self.clock.now_ns() + timeout_ns)
+        return ClientQuery(self, client, message, query, scheduler)
+
+    def report(self, client: Client) -> None:
+        """A client asks for the status, because it misses an answer."""
+        for query in self.running:
+            if query.client is client:
+                query.explain()
+
+
+class EarlierQuery(NamedTuple):
+    """The `parked.Caller` for a client of an earlier release, which understands no reports."""
+
+    client: Client
+    ends_ns: int
+
+    @property
+    def is_gone(self) -> bool:
+        return self.client.closed
+
+    def started(self, *, in_group: bool = False) -> None:
+        pass
+
+    def queued(self) -> None:
+        pass
+
+    def parked(self) -> None:
+        pass
+
+    def flush(self) -> None:
+        pass
+
+    def finish(self, respond: Callable[[object], None], answer: object) -> None:
+        respond(answer)
+
+
+class ClientQuery:
+    """The `parked.Caller` of one query. It does not keep the encoding of the query in memory."""
+
+    __slots__ = (
+        "_all",
+        "_id",
+        "_in_group",
+        "_is_safe",
+        "_needs_report",
+        "_reported",
+        "_scheduler",
+        "client",
+        "ends_ns",
+    )
+
+    def __init__(
+        self,
+        queries: RunningQueries,
+        client: Client,
+        message: AskMachine,
+        query: object,
+        scheduler: QueryScheduler,
+    ) -> None:
+        self.client = client
+        self.ends_ns = queries.clock.now_ns() + message.timeout_ns
+        self._all = queries
+        self._id = message.request_id
+        self._scheduler = scheduler
+        self._is_safe, is_short = scheduler.judge(query)
+        # Even short code may ask for more memory than there is.
+        self._needs_report = not self._is_safe and (message.is_repeated or not is_short)
+        self._reported: _State = "waiting"
+        self._in_group = False
+
+    @property
+    def is_gone(self) -> bool:
+        return self.client.closed
+
+    def started(self, *, in_group: bool = False) -> None:
+        if self in self._all.running:
+            return
+        self._all.running[self] = None
+        self._in_group = in_group
+        if self._needs_report or in_group:
+            self._report("running", blocks_node=not in_group)
+            if not in_group:
+                self.client.flush()
+
+    def queued(self) -> None:
+        self._all.running.pop(self, None)
+        self._report("queued")
+
+    def parked(self) -> None:
+        self._all.running.pop(self, None)
+        if self._reported != "waiting":
+            self._report("waiting")
+            if not self._in_group:
+                self.client.flush()
+
+    def flush(self) -> None:
+        self.client.flush()
+
+    def explain(self) -> None:
+        """Tell the client why it has no answer to this query, and perhaps to later requests."""
+        if self._scheduler.do_commands_wait:
+            self._reported = "running"
+            self.client.send(QueryState(self._id, True, self._is_safe, do_commands_wait=True))
+        else:
+            self._report("running")
+
+    def _report(self, state: _State, *, blocks_node: bool = False) -> None:
+        if state != self._reported:
+            self._reported = state
+            is_running = state == "running"
+            is_queued = state == "queued"
+            self.client.send(
+                QueryState(self._id, is_running, self._is_safe, is_queued, blocks_node=blocks_node)
+            )
+
+    def finish(self, respond: Callable[[object], None], answer: object) -> None:
+        """Send the answer."""
+        if self in self._all.running:
+            del self._all.running[self]
+            if isinstance(answer, Unavailable):
+                # Otherwise the client would conclude that this node cannot begin queries.
+                self._report("running")
+        respond(answer)
+        # Until the answer is sent, a loss of this node would count against the query.
+        if self._reported == "running" and not self._in_group:
+            self.client.flush()

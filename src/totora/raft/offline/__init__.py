@@ -1,0 +1,1 @@
+"""Reads the data of a stopped node, or a backup."""

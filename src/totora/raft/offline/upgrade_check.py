@@ -1,0 +1,355 @@
+"""`check_upgrade`: tries a new release of a program on a copy of its data.
+
+The copy becomes a cluster of one member, and a real `Node` without a network starts on it. So the check
+refuses what a node refuses.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import random
+import shutil
+import time
+from collections.abc import Callable, Coroutine, Iterable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass, replace
+from os import PathLike
+from pathlib import Path
+from types import UnionType
+from typing import Any, Final, NoReturn, Self, TypeAlias
+
+from ...class_names import encoded_as
+from ...classes.declaring.listing import Handle
+from ...classes.declaring.marks import require_no_replaced_migrations
+from ...classes.declaring.replicated import Replicated
+from ...classes.effects.recorder import may_run_commands
+from ...classes.node.apply.local import LocalObjects
+from ...classes.offline.missing_declarations import find_conflicts
+from ...classes.store.effects import EffectsReader
+from ...classes.transactions.indexes.unique import problems_in
+from ...config import Settings
+from ...errors import ConfigurationError, NodeStopped, ReplayMismatch, SnapshotFailed, StorageError
+from ...ports import Ports, StateMachine, StreamHandler
+from ...stored import StoredMachine
+from ...types import Address, LogIndex, NodeId
+from ..core.batch import Batch, Kind
+from ..core.version_numbers import program_of
+from ..node.node import Node
+from ..service.service import Service
+from ..state.apply.checksum_entries import checksum_entry_in
+from ..state.apply.local_machine import LocalMachine
+from ..state.fingerprint.program import LIBRARY_ONLY
+from ..state.stored.local import LocalStored
+from ..storage.backup import open_backup
+from ..storage.frozen import Frozen, frozen
+from ..storage.identity import LOCK
+from ..storage.rescue import rescue
+from ..storage.restoring import plan, restore
+from ..system.disk import RealDisk
+from ..system.files import temporary_directory
+from ..system.machine_directory import MACHINE_DIRECTORY
+from ..system.real import real_ports
+
+POLL_S: Final = 0.01
+SNAPSHOT_TIMEOUT_S: Final = 3_600.0
+
+_ADDRESS: Final = ("check.invalid", 1)
+_SETTINGS: Final = Settings(segment_bytes=1 << 20, migration_timeout_s=3_600)
+"""The check does not know how much time the nodes give migrations."""
+
+_EXECUTED_AGAIN: Final = (
+    "it executes commands again, and no checksum of their effect was recorded: give the machine snapshot() and "
+    "restore(), and check a new backup"
+)
+
+_Node: TypeAlias = Node[Any, Any, Any, Any]
+
+
+class _DryRunNode(Node[Any, Any, Any, Any]):
+    """A node that tests a program on a copy of the data."""
+
+    _is_dry_run = True
+
+
+@encoded_as("totora.aio.upgrade_check:UpgradeReport")
+@dataclass(frozen=True, slots=True)
+class UpgradeReport:
+    """The program starts on the data.
+
+    index: the last entry of the data.
+    unchecked: why its state may differ from the acknowledged one; None: it is the same.
+    warnings: problems that do not prevent a start, such as a state that no snapshot can contain, a stored
+        value that `__post_init__` rejects, or duplicates in a unique index.
+    why_not_back: why the previous release may be unable to read what this one stores under a hold; None: it can.
+    back_unless: what the program must not do under a hold, because going back would then be impossible.
+    """
+
+    index: LogIndex
+    unchecked: str | None
+    warnings: tuple[str, ...]
+    why_not_back: str | None = None
+    back_unless: str | None = None
+
+
+def check_upgrade(
+    source: str | PathLike[str],
+    objects: Service | Iterable[Replicated | Handle] | None = None,
+    *,
+    machine: StateMachine[Any, Any, Any, Any] | StoredMachine[Any, Any, Any, Any] | None = None,
+    entry_type: type[Any] | UnionType | None = None,
+    allow_unchecked: bool = False,
+) -> UpgradeReport:
+    """Check that this program would start with the acknowledged state, and that its migrations succeed::
+
+        def test_release_keeps_the_data():
+            check_upgrade("production.backup", [Inventory()])
+
+    source: a backup, or the data directory of a stopped node. It is copied to a temporary directory.
+    objects, machine, entry_type: as in `Node`; `objects` may also be a `Service`. Afterwards they have the state that a
+        restored cluster has before it runs a timer. A stored machine must have `open`, with which it gets a copy of its files.
+    allow_unchecked: pass if the program starts, although the data lacks the checksums or schemas to compare.
+
+    Raises ConfigurationError, which lists all missing declarations as code, and StorageError, OSError.
+    """
+    execute_on = objects.settings.execute_on if isinstance(objects, Service) else None
+    with temporary_directory("totora-check-") as folder:
+        copy = Path(folder, "data")
+        id, index = _copy(Path(source), copy)
+        node: _Node = _DryRunNode(
+            id,
+            {id: _ADDRESS},
+            objects=objects.objects if isinstance(objects, Service) else objects,
+            machine=machine,
+            entry_type=entry_type,
+            settings=replace(_SETTINGS, execute_on=execute_on),
+            ports=lambda: _ports(copy),
+        )
+        if isinstance(stored := node._local_machine, LocalStored) and not stored.data.takes_directory:
+            raise ConfigurationError(
+                f"{type(machine).__name__} chooses its files itself, so the check could change the data of a node: "
+                "give it open(directory), and keep its files there"
+            )
+        if isinstance(node._local_machine, LocalObjects):
+            for replica in node._local_machine.objects.program.listed.values():
+                require_no_replaced_migrations(type(replica))
+        with frozen(RealDisk(str(copy), read_only=True), random.SystemRandom()) as found:
+            unchecked = _uncertain_migration(found, node) or _unchecked(found, node._local_machine)
+            why_not_back, back_unless = _way_back(found, node, execute_on)
+        try:
+            warnings = _run(_try_start(node))
+        except ConfigurationError as error:
+            if not isinstance(error, ReplayMismatch):  # A start reports only its first conflict.
+                with frozen(RealDisk(str(copy), read_only=True), random.SystemRandom()) as found:
+                    if conflicts := find_conflicts(str(source), found, node._codec, node._local_machine):
+                        raise conflicts from None
+            message = str(error).replace(str(copy), str(source))
+            if isinstance(error, ReplayMismatch):  # The log of the copy has skipped indexes.
+                message = message.replace(f"accept_replay={error.index}", f"accept_replay={index}")
+                error.index = index
+            error.args = (message,)
+            raise
+    if unchecked is _EXECUTED_AGAIN and isinstance(stored, LocalStored) and not stored.data.current_index:
+        unchecked = None
+    if unchecked is not None and not allow_unchecked:
+        raise ConfigurationError(f"the program starts, but {unchecked}")
+    if node._local_machine is not None:
+        warnings += (
+            node._local_machine.state.values.problems() + node._local_machine.state.unmarked_conversions
+        )
+        if isinstance(local := node._local_machine, LocalObjects):
+            for store in local.objects.program.stores.values():
+                warnings += tuple(problems_in(store.label, store.rows))
+    if why_not_back is not None:
+        warnings += (f"going back is not possible, even under a hold: {why_not_back}",)
+    elif back_unless is not None:
+        warnings += (f"going back is possible under a hold, unless {back_unless}",)
+    return UpgradeReport(index, unchecked, warnings, why_not_back, back_unless)
+
+
+def _way_back(found: Frozen, node: _Node, execute_on: str | None) -> tuple[str | None, str | None]:
+    """`why_not_back` and `back_unless` of the status under a hold. The node of the check puts its version in force instead."""
+    local = node._local_machine
+    if not isinstance(local, LocalObjects):
+        return None, None
+    objects = local.objects
+    summary = found.recovered.summary
+    version = program_of(summary.machine_version) or 1
+    catalog = node._codec.types.catalog.after(found.identity.catalog, version)
+    releases = local.state.values.completed(catalog.releases, summary, execute_on)
+    why = releases[version].obstacle if version < objects.versions.previous.latest else None
+    return why, None if why else objects.versions.previous.condition(version)
+
+
+def _copy(source: Path, copy: Path) -> tuple[NodeId, LogIndex]:
+    """Make a cluster of one member from the source. Returns that member, and the last entry of the source."""
+    disk, rng = RealDisk(str(copy)), random.SystemRandom()
+    if source.is_file():
+        with open_backup(RealDisk(str(source.parent), read_only=True), source.name) as backup:
+            planned = plan(backup, backup.details.node_id, _ADDRESS)
+            restore(backup, planned, disk, rng, _SETTINGS.segment_bytes, time.time_ns())
+            return planned.node_id, backup.details.index
+    if not source.is_dir():
+        raise ConfigurationError(f"{source} does not exist: give a data directory or a backup")
+    disk.prepare()
+    with frozen(RealDisk(str(source), read_only=True), rng):
+        for file in source.iterdir():
+            if file.is_file() and file.name != LOCK:
+                shutil.copyfile(file, copy / file.name)
+        if (source / MACHINE_DIRECTORY).is_dir():
+            shutil.copytree(source / MACHINE_DIRECTORY, copy / MACHINE_DIRECTORY)
+    recovery = rescue(disk, rng, _SETTINGS.segment_bytes, time.time_ns())
+    return recovery.node_id, recovery.last_index
+
+
+def _uncertain_migration(found: Frozen, node: _Node) -> str | None:
+    """A start must accept such a migration, because its release may be one from before the history."""
+    former = found.identity.catalog
+    if former is None or former.history is None:
+        return None
+    own = node._codec.types.catalog
+    in_force = program_of(found.recovered.summary.machine_version)
+    baseline = former.history.complete_after
+    for each in former.history.uncertain(own.migrations, own.version_range, in_force):
+        return (
+            f"the migration `{each.name}` of {each.owner} will not run, and the data, whose records begin with "
+            f"Baseline({baseline}), does not show that it has: if it is new, write @migration({in_force + 1}); if you go "
+            "back to an earlier release, allow an unchecked state"
+        )
+    return None
+
+
+def _unchecked(found: Frozen, local: LocalMachine | None) -> str | None:
+    """Why a start on this data cannot notice every change of the state; None: it can."""
+    if not found.identity.schemas:
+        return (
+            "an earlier release of totora wrote the data, without schemas to compare: run this release of "
+            "totora once with your unchanged program"
+        )
+    recovered = found.recovered
+    entries = [each for each in map(checksum_entry_in, recovered.tail) if each and each.program]
+    if local is None or local.program in (LIBRARY_ONLY, entries[-1].program if entries else None):
+        return None
+    if not local.is_in_memory:  # Only the start can tell whether its data lacks commands.
+        return _EXECUTED_AGAIN
+    if local.takes_snapshots and not local.signature.has_objects and not _restores_exactly(found, local):
+        return (
+            "after restore() its snapshot differs from the stored one: if you have changed the format, check "
+            "the restored values yourself, and allow an unchecked state"
+        )
+    if local.takes_snapshots:
+        covered = [entry.point_index for entry in entries]
+        covered += [*found.checkpoints(), recovered.snapshot.last_included_index if recovered.snapshot else 0]
+    else:
+        covered = [entry.first_index + len(entry.digests) - 1 for entry in entries]
+    later = found.batches(max(covered, default=0) + 1, recovered.last_index)
+    first = next(_executed_again(later, local), None)
+    if first is None:
+        return None
+    return (
+        f"it executes the commands from entry {first:,} on again, and no checksum of their effect was recorded: "
+        "run the previous program, and take a backup or stop it normally"
+    )
+
+
+def _executed_again(batches: Iterable[Batch], local: LocalMachine) -> Iterator[LogIndex]:
+    """The first index of each batch whose effect depends on the code of the program."""
+    reader = EffectsReader()
+    for batch in batches:
+        if reader.read(batch) is not None or batch.kind != Kind.ENTRIES:
+            continue
+        if (
+            not isinstance(local, LocalObjects)
+            or local.objects.program.plain_classes
+            or may_run_commands(local.objects.program, batch)
+        ):
+            yield batch.first_index
+
+
+def _restores_exactly(found: Frozen, local: LocalMachine) -> bool:
+    """Whether a custom state machine keeps the newest saved state. It has no schemas that a start compares."""
+    states = found.states()
+    try:
+        return not states or local.state.restores_exactly(states[max(states)])
+    except Exception:  # The start reports the errors of the state machine.
+        return False
+
+
+def _run(check: Coroutine[Any, Any, tuple[str, ...]]) -> tuple[str, ...]:
+    """Run on a new event loop, in another thread if this one has a loop already."""
+    if not _has_loop():
+        return asyncio.run(check)
+    with ThreadPoolExecutor(1) as thread:
+        return thread.submit(asyncio.run, check).result()
+
+
+def _has_loop() -> bool:
+    try:
+        return asyncio.get_running_loop().is_running()
+    except RuntimeError:
+        return False
+
+
+async def _try_start(node: _Node) -> tuple[str, ...]:
+    """Run the node until it has executed everything. Returns the warnings, or raises ConfigurationError."""
+    try:
+        async with node:
+            while not _is_settled(node):  # noqa: ASYNC110 - a node has no event for this
+                await asyncio.sleep(POLL_S)
+            if (diverged := node.status().diverged) is not None:
+                raise ConfigurationError(diverged)
+            return await _try_snapshot(node)
+    except NodeStopped as stopped:
+        error = await node.stopped() or stopped
+    if isinstance(error, ConfigurationError | StorageError):
+        raise error
+    raise ConfigurationError(str(error)) from error
+
+
+def _is_settled(node: _Node) -> bool:
+    """Whether it has applied its log, and the entry that raises the version after the migrations."""
+    status = node.status()
+    reached = status.commit_index if node._local_machine is None else status.applied_index
+    is_complete = status.role == "leader" and reached == status.last_index and not status.verifying
+    upgrade = status.upgrade
+    is_migrated = (
+        upgrade is None or upgrade.version_in_force >= upgrade.version or status.diverged is not None
+    )
+    return (is_complete and is_migrated) or status.quarantined
+
+
+async def _try_snapshot(node: _Node) -> tuple[str, ...]:
+    if node._local_machine is None or not node._local_machine.takes_snapshots:
+        return ()
+    try:
+        await node.snapshot(timeout_s=SNAPSHOT_TIMEOUT_S)
+    except SnapshotFailed as error:
+        return (error.why,)
+    status = node.status()
+    return () if status.why is None or status.why in status.slow else (status.why,)
+
+
+def _ports(directory: Path) -> Ports:
+    return replace(real_ports(directory, None), network=_NoNetwork(), log=lambda level, event, fields: None)
+
+
+class _NoNetwork:
+    """A network without other hosts, and its own listener. The copy must never reach the real cluster."""
+
+    address: Final = _ADDRESS
+
+    async def listen(self, address: Address, accept: Callable[[], StreamHandler]) -> Self:
+        return self
+
+    def connect(self, address: Address, handler: StreamHandler) -> None:
+        asyncio.get_running_loop().call_soon(handler.lost, _unreachable())
+
+    async def datagrams(self, address: Address, received: Callable[[Address, bytes], None]) -> NoReturn:
+        raise _unreachable()
+
+    def close(self) -> None:
+        """There is no socket."""
+
+
+def _unreachable() -> OSError:
+    return OSError(errno.ENETUNREACH, "a check has no network")

@@ -1,0 +1,1 @@
+"""`Service`: a client that connects at its first call."""

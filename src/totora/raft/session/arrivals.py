@@ -1,0 +1,87 @@
+"""`Arrivals`: the proposals of clients and other nodes that the leader will append together.
+
+A client with one call at a time sends proposals of one entry. Each would cost a step through all layers of all nodes. Those that
+arrive during a write of the leader could not be written yet anyway, so they wait for its end. They never wait for a commit,
+which would add a round trip.
+"""
+
+from __future__ import annotations
+
+from typing import Final, Protocol
+
+from ...types import FAR_NS
+from ..core.batch import HEADER_BYTES
+from ..core.events import Proposed
+from ..core.messages import Propose
+
+HOLD_NS: Final = 5_000_000
+"""Nothing waits for a write that has lasted this long. The followers can commit without the disk of the leader."""
+
+HELD_BYTES_MAX: Final = 64 << 10
+"""A group is complete at this size. A larger one would hardly cost less for each byte."""
+
+
+class Executes(Protocol):
+    """Executes calls before they are appended (`classes.node.execution`).
+
+    is_active: it must get all proposals. is_appending: it has begun to append effects, and another entry would void them.
+    """
+
+    @property
+    def is_active(self) -> bool: ...
+
+    @property
+    def is_appending(self) -> bool: ...
+
+    def add(self, proposals: list[Proposed]) -> None: ...
+
+    def unappended(self) -> list[Proposed]: ...
+
+    def abandon(self) -> None:
+        """This node no longer leads."""
+        ...
+
+
+class Admits(Protocol):
+    """Checks the calls of other releases (`classes.node.requests.admission`)."""
+
+    def for_leader(self, message: Propose) -> Propose: ...
+
+    def admit(self, message: Propose, proposal: Proposed) -> bool: ...
+
+
+class Arrivals:
+    """Proposals in the order of their arrival, which is the order within each session.
+
+    due_ns: when to append them although the write has not ended. FAR_NS: nothing waits for a write.
+    """
+
+    def __init__(self) -> None:
+        self.held: list[Proposed] = []
+        self.due_ns = FAR_NS
+        self._size_bytes = 0
+        self._last_session = 0
+
+    def add(self, proposal: Proposed, *, is_writing: bool) -> bool:
+        """Keep a proposal. Returns whether the group is complete.
+
+        A session that also sent the previous proposal is probably the only active one, so it does not wait for others.
+        """
+        is_alone = proposal.session == self._last_session and not self.held and not is_writing
+        self._last_session = proposal.session
+        self.held.append(proposal)
+        self._size_bytes += HEADER_BYTES + len(proposal.body)
+        return is_alone or self._size_bytes >= HELD_BYTES_MAX
+
+    def wait_for_write(self, began_ns: int, now: int) -> bool:
+        """Let the group wait for the write that began at this time. False: it has lasted too long."""
+        self.due_ns = began_ns + HOLD_NS
+        return now < self.due_ns
+
+    def take(self) -> list[Proposed]:
+        """Remove and return the group."""
+        held = self.held
+        self.held = []
+        self._size_bytes = 0
+        self.due_ns = FAR_NS
+        return held

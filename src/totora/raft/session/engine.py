@@ -1,0 +1,826 @@
+"""`Engine`: a node without I/O. It runs the core, orders its effects, and brings each request to the leader and its response
+back.
+
+    messages, completed writes, links, time, requests -> Engine -> EffectHandler
+
+The owner of an engine carries out what the `EffectHandler` receives, and reports what was completed. It calls `flush` after new
+requests, and `tick` at `deadline`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Final, assert_never
+
+from ...config import Settings
+from ...errors import Overloaded, RaftError, SnapshotFailed, Unavailable
+from ...ports import Clock, Observer
+from ...types import LogIndex, NodeId, Random, Term
+from ..core import effects as fx
+from ..core import events as ev
+from ..core import messages as m
+from ..core.batch import HEADER_BYTES, Batch
+from ..core.configuration import Change
+from ..core.effects import Persist, RequestKey, Send
+from ..core.events import Event
+from ..core.log import Recovered
+from ..core.quorum import has_quorum
+from ..core.raft import Raft
+from ..core.roles import Candidate, Leader
+from ..core.rules import Rule
+from ..core.summary import LogSummary, Snapshot
+from ..core.versions import known_rules
+from .arrivals import Admits, Arrivals, Executes
+from .clocks import TEST_LEAD_NS, TOLERANCE_NS, Clocks
+from .confirmations import CONFIRM_EVERY_NS
+from .effect_handler import EffectHandler
+from .explain import explain
+from .forwarded import (
+    FORWARD_TIMEOUT_NS,
+    ClientKey,
+    ClientRef,
+    ForwardedRequests,
+    check_shape,
+)
+from .pending import (
+    ChangeRequest,
+    ChangeRequests,
+    SnapshotRequest,
+    SnapshotRequests,
+    TransferRequest,
+    TransferRequests,
+)
+from .proposals import Proposals
+from .reads import ReadIndexes
+from .requests import LINEARIZABLE, Level
+from .responses import Responder
+from .scheduler import CommitTracker, Scheduler
+from .snapshots import SnapshotTransfers
+
+
+class Engine:
+    """One node. Not thread-safe: all calls are made on one event loop.
+
+    Every event reaches the core through `_step`, which carries out the effects in their order. A message that depends
+    on a write is held until that write is durable, and only one group is written at a time. The core assumes both. If a
+    vote or an acknowledgement left early, a crash could take back what another node has already counted.
+
+    Every request gets exactly one outcome, at the latest at its deadline or at `stop`. Pending requests are sent again
+    whenever the leader or the link to it changes, because no message is known to have arrived. The node treats itself
+    like any other leader, so that local and forwarded requests cannot behave differently.
+    """
+
+    def __init__(
+        self,
+        id: NodeId,
+        recovered: Recovered,
+        handler: EffectHandler,
+        *,
+        settings: Settings,
+        clock: Clock,
+        random: Random,
+        store_id: bytes,
+        observer: Observer | None = None,
+        machine_version: int = 0,
+        migration_versions: tuple[int, ...] = (),
+        conversion_versions: tuple[int, ...] = (),
+        migrates_alone: bool = False,
+        compares_replicas: bool = False,
+    ) -> None:
+        self.raft = Raft(
+            id,
+            recovered,
+            settings=settings,
+            random=random,
+            store_id=store_id,
+            now=clock.now_ns(),
+            machine_version=machine_version,
+            rules=known_rules(),
+            migration_versions=migration_versions,
+            conversion_versions=conversion_versions,
+            migrates_alone=migrates_alone,
+            compares_replicas=compares_replicas,
+        )
+        self._state = self.raft.state
+        self._id = id
+        self._batch_limit_bytes = settings.batch_limit_bytes
+        self._clock = clock
+        self.clocks: Final = Clocks(id, clock)
+        self._handler = handler
+        self._observer = observer
+        self._responses = Responder(self._state, handler, self._send, self._accepted)
+        self._scheduler = Scheduler()
+        self._arrivals = Arrivals()
+        self.executor: Executes | None = None
+        self.admission: Admits | None = None
+        self._tracker: CommitTracker[RequestKey] = CommitTracker()
+        # Numbers start at random: an answer to a former incarnation is never taken for one to this.
+        self._request_id = random.getrandbits(48)
+        retransmit_ns = settings.retransmit_ns
+        new_session = partial(
+            Proposals, random, self._next_request_id, settings.batch_limit_bytes, retransmit_ns=retransmit_ns
+        )
+        self.proposals = new_session(has_calls=migrates_alone)
+        self.renewals = new_session(are_renewals=True)
+        """A session keeps its order, so renewals of leases have their own. They must not wait for commands."""
+        self.timers = new_session()
+        """So do timers, because the leader lets them take turns with the calls of this process."""
+        self._sessions: Final = self.proposals, self.renewals, self.timers
+        self._reads = ReadIndexes(self._next_request_id, retransmit_ns=retransmit_ns)
+        self._transfers = TransferRequests(retransmit_ns=retransmit_ns)
+        self._changes = ChangeRequests(retransmit_ns=retransmit_ns)
+        self._snapshot_requests = SnapshotRequests()
+        self._pending: Final = (self._transfers, self._changes, self._snapshot_requests)
+        self._forwarded = ForwardedRequests(
+            self._next_request_id,
+            FORWARD_TIMEOUT_NS if retransmit_ns else settings.request_timeout_ns,
+            may_duplicate=retransmit_ns > 0,
+        )
+        self._made_room = False
+        """An answer may have made room in the window, or ended what others had to wait for."""
+        self.linked: set[NodeId] = set()
+        self.snapshots = SnapshotTransfers(
+            self.raft, handler, settings, clock, self.linked, self._next_request_id, self._fetched
+        )
+        self._stored_index = recovered.last_index
+        self._first_heard: tuple[Term, LogIndex] | None = None
+        """The term and the commit index in the first message of a leader."""
+        self.has_joined = False
+        """Whether its log was empty when it first heard a leader, and that had committed entries."""
+        self._target: tuple[Term, NodeId] | None = None
+        """The term and the leader that pending requests are sent to."""
+        if observer is not None:
+            observer.opened(self.raft)
+        self._flushing = self._commit_awaited = False
+
+    @property
+    def reads(self) -> ReadIndexes:
+        """The reads that wait for a read index."""
+        return self._reads
+
+    @property
+    def has_arrivals(self) -> bool:
+        """Whether this leader holds proposals of others, to append them together."""
+        return bool(self._arrivals.held)
+
+    def unappended(self) -> list[ev.Proposed]:
+        """The proposals that this leader has admitted, and that are not in its log yet, the oldest first."""
+        return ([] if self.executor is None else self.executor.unappended()) + self._arrivals.held
+
+    def _next_request_id(self) -> int:
+        self._request_id += 1
+        return self._request_id
+
+    # -- what happens
+
+    def message(self, sender: NodeId, message: m.Message) -> None:
+        """A message of a peer. Raises ProtocolError if it is invalid."""
+        if self._first_heard is None and isinstance(message, m.AppendEntries):
+            self._first_append_received(sender, message)
+        elif isinstance(message, (m.AppendEntries, m.AppendAccepted)):
+            # Most messages, and for the core alone.
+            self._step(ev.Received(sender, message))
+        else:
+            self._receive(sender, message)
+        if self._made_room:
+            self.flush()
+
+    def _first_append_received(self, sender: NodeId, message: m.AppendEntries) -> None:
+        self.has_joined = message.leader_commit > 0 and not self.raft.log.last_index
+        self._step(ev.Received(sender, message))
+        if message.term == self.raft.current_term:  # Otherwise the sender no longer leads.
+            self._first_heard = message.term, message.leader_commit
+
+    def _receive(self, sender: NodeId, message: m.Message) -> None:
+        """Requests and responses, from a peer or from this node itself."""
+        match message:
+            case m.Propose():
+                if sender != self._id:
+                    check_shape(sender, message)
+                self._propose(sender, message)
+                if self._arrivals.held:  # `flush` appends them, unless they wait for a write.
+                    self._made_room = True
+            case m.RequestRead():
+                self._step(ev.ReadRequested((sender, message.request_id), message.leased))
+            case m.ProposeAccepted():
+                if not self._pass_to_client(message):
+                    self._accepted(message.request_id, message.first_index, message.entry_term, message.count)
+                self._learn_commit(sender, message.term, message.first_index)
+            case m.ProposeRejected():
+                if not self._pass_to_client(message):
+                    self._rejected(message)
+            case m.ReadAccepted():
+                self._reads.accepted(message.request_id, message.read_index, self.raft.commit_index)
+                self._learn_commit(sender, message.term, message.read_index)
+            case m.ReadRejected():
+                self._reads.rejected(message.request_id, self._clock.now_ns())
+            case m.RequestTransfer():
+                self._step(ev.TransferRequested((sender, message.request_id), message.target))
+            case m.TransferRejected():
+                self._transfers.refused(message.request_id, message.term, message.why)
+            case m.RequestChange():
+                self._step(ev.ChangeRequested((sender, message.request_id), message.change))
+            case m.RequestChunk():
+                self._step(ev.ChunkRequested(sender, message))
+            case m.ChunkAccepted():
+                self.snapshots.accepted(message.request_id, message.data)
+            case m.ChunkRejected():
+                self.snapshots.rejected(message.request_id)
+            case m.StateReport() | m.InterfaceReport():
+                self._handler.reported(sender, message)
+            case m.ClockReport():
+                self.clocks.reported(sender, message.wall_ns)
+            case m.RequestClock():
+                self._handler.send(sender, m.ClockAnswer(message.asked_ns, self._clock.wall_ns()))
+            case m.ClockAnswer():
+                self.clocks.answered(sender, message)
+                self._correct_time()
+            case m.HealthReport():
+                if message.priority != self._state.priorities.get(sender):
+                    self._step(ev.PriorityChanged(sender, message.priority))
+                self.note_usability(sender, is_unusable=message.is_unusable)
+                self._handler.reported(sender, message)
+            case m.ChangeAccepted():
+                self._changes.accepted(message.request_id, message.index, self.raft.commit_index)
+                self._learn_commit(sender, message.term, message.index)
+            case m.ChangeRejected():
+                now = self._clock.now_ns()
+                self._changes.refused(message.request_id, message.why, again=message.again, now=now)
+            case _:
+                self._step(ev.Received(sender, message))
+
+    def _pass_to_client(self, response: m.ProposeAccepted | m.ProposeRejected) -> bool:
+        """Send the response to the client whose proposal this node has forwarded. False: no client waits for it."""
+        forwarded = self._forwarded.answered(response, self._clock.now_ns())
+        if forwarded is None:
+            return False
+        self._handler.send_client(*forwarded)
+        return True
+
+    def _send(self, to: NodeId, message: m.Message) -> None:
+        """Send a message to any member. One to this node itself is received at once: a node asks itself as it asks a peer."""
+        if to == self._id:
+            self._receive(to, message)
+        else:
+            self._handler.send(to, message)
+
+    def _learn_commit(self, leader_id: NodeId, term: Term, index: LogIndex) -> None:
+        """The leader's response shows that the entry at `index` is committed. Requests of this node may wait for that."""
+        if index > self.raft.commit_index:
+            self._step(ev.CommitLearned(leader_id, term, index))
+
+    def client_message(self, client: ClientKey, message: m.Propose) -> None:
+        """A client process wants to append. Every node accepts such requests, and forwards them to the leader. Raises
+        ProtocolError. Call `flush` after this if `has_arrivals`.
+        """
+        check_shape("client", message)
+        if self.clocks.is_of_test:
+            self.follow_test_clock()
+        origin = ClientRef(client)
+        target = self._reachable_leader()
+        if target is None:
+            self._responses.refuse((origin, message.request_id), "not_leader")
+        elif target == self._id:
+            self._propose(origin, message)
+        elif self._forwarded.full:
+            self._responses.refuse((origin, message.request_id), "overloaded")
+        else:
+            self._handler.send(target, self._forwarded.add(client, message, self._clock.now_ns()))
+
+    def link_up(
+        self,
+        peer: NodeId,
+        store_id: bytes,
+        priority: int = 0,
+        machine_version: int = 0,
+        rules: int = 0,
+        wall_ns: int = 0,
+        holds: bool = False,
+    ) -> None:
+        self.linked.add(peer)
+        self._step(ev.LinkUp(peer, store_id, priority, machine_version, rules, holds))
+        self.clocks.link_up(peer, wall_ns, rules)
+        if self._target is not None and self._target[1] == peer:
+            self._resend_pending()
+
+    def link_lost(self, peer: NodeId) -> None:
+        self.linked.discard(peer)
+        self.snapshots.link_lost(peer)
+        self.clocks.link_lost(peer)
+        self._step(ev.LinkLost(peer))
+        if self._target is not None and self._target[1] == peer:
+            self._resend_pending()
+
+    def written(self) -> None:
+        """The group that `EffectHandler.write` received is on stable storage."""
+        token, sends = self._scheduler.written()
+        if self._arrivals.held:
+            self._append_arrivals()  # First, so that they are part of the next write.
+        self._step(ev.Persisted(token))
+        for send in sends:
+            self._handler.send(send.to, send.message)
+        if self._made_room:
+            self.flush()
+
+    def last_write(self) -> list[Persist]:
+        """The write to make before the log is closed. It records the newest commit index.
+
+        Empty if earlier writes are in progress: then the log on disk may have other entries up to this index.
+        """
+        return [Persist(0, None, None, (), self._state.commit_index)] if self._scheduler.idle else []
+
+    def snapshotted(self, snapshot: Snapshot) -> None:
+        """The snapshot that `EffectHandler.take_snapshot` requested is on stable storage."""
+        self._step(ev.Snapshotted(snapshot))
+        self._reached(snapshot)
+
+    def snapshot_lost(self, snapshot: Snapshot) -> None:
+        """The file of this snapshot is damaged or missing."""
+        self._step(ev.SnapshotLost(snapshot))
+
+    def snapshot_failed(self, why: str) -> None:
+        """The snapshot that `EffectHandler.take_snapshot` requested failed."""
+        self._snapshot_requests.failed(why)
+
+    def _fetched(self, snapshot: Snapshot, summary: LogSummary) -> None:
+        self._step(ev.SnapshotFetched(snapshot, summary))
+        self._reached(snapshot)
+
+    def _reached(self, snapshot: Snapshot) -> None:
+        for request_id in self._snapshot_requests.taken(snapshot):
+            # Only one is taken at a time: this one started before these requests.
+            self._step(ev.SnapshotRequested((self._id, request_id)))
+
+    def entries_read(self, peer: NodeId, batches: tuple[Batch, ...]) -> None:
+        self._step(ev.EntriesRead(peer, batches))
+
+    def deadline(self) -> int:
+        """When to call `tick` next, in nanoseconds."""
+        when = self._state.role.deadline_ns
+        if self._arrivals.due_ns < when:
+            when = self._arrivals.due_ns
+        if self.proposals.due_ns < when:
+            when = min(when, self.proposals.deadline())
+        if self.renewals.due_ns < when:
+            when = min(when, self.renewals.deadline())
+        if self.timers.due_ns < when:
+            when = min(when, self.timers.deadline())
+        if self._reads.due_ns < when:
+            when = min(when, self._reads.deadline())
+        if self._forwarded.in_flight:
+            when = min(when, self._forwarded.deadline())
+        for pending in self._pending:
+            if pending.in_flight:
+                when = min(when, pending.deadline())
+        if self.snapshots.active:
+            when = min(when, self.snapshots.deadline())
+        return when
+
+    def tick(self) -> None:
+        now = self._clock.now_ns()
+        if now >= self.raft.deadline():
+            self._step(ev.Tick())
+        for session in self._sessions:
+            session.expire(now, self._why_waiting)
+        self._reads.expire(now, self._why_waiting)
+        if self._forwarded.in_flight:
+            self._responses.give_up(self._forwarded.expired(now))
+        for pending in self._pending:
+            if pending.in_flight:
+                pending.expire(now, self._why_waiting)
+        if self.snapshots.active:
+            self.snapshots.expire(now)
+        self.flush()
+
+    def keep_time(self, note: bytes = b"", machine_version: int = 0) -> None:
+        """Append an entry with the current age of the log if this node leads, because something may expire. Does nothing if such
+        an entry is not committed yet, or while large effects are being appended.
+
+        note: passed to the state machines of all nodes with this entry. machine_version: the version that they need from here on.
+        """
+        if self.executor is None or not self.executor.is_appending:
+            self._step(ev.AgeRequested(note, machine_version))
+
+    def upgrade(self, event: ev.UpgradeBegun | ev.UpgradeEnded | ev.MigrationProposed) -> None:
+        """Begin, continue or end an upgrade if this node leads, see `raft.core.upgrades`."""
+        self._step(event)
+
+    def await_commit(self) -> None:
+        """A request on this node waits for entries that others append. The leader should report the next commits at once. Call
+        `flush` after this.
+        """
+        self._commit_awaited = True
+
+    def watch_clocks(self) -> None:
+        """Ask for the clocks of the members and follow them, if that is due."""
+        if self._clock.now_ns() >= self.clocks.due_ns:
+            for peer, message in self.clocks.outgoing(self.raft.rules_known):
+                self._handler.send(peer, message)
+            self._correct_time()
+
+    def follow_test_clock(self) -> None:
+        """A call of a test must not wait for the next check of the clock that the test has set."""
+        if self.clocks.is_of_test:
+            self._correct_time()
+
+    def _correct_time(self) -> None:
+        """If this node leads or is about to, let the time of its next batches follow the clocks of the members."""
+        role = self.raft.role
+        utc_ns = self.clocks.utc_ns(self.raft.configuration.voters)
+        if self.clocks.is_of_test and isinstance(role, Leader):
+            utc_ns += TEST_LEAD_NS
+        if isinstance(role, Candidate) or (
+            isinstance(role, Leader) and abs(utc_ns - role.utc_ns(self._clock.now_ns())) > TOLERANCE_NS
+        ):
+            self._step(ev.ClockRead(utc_ns))
+
+    @property
+    def refused_as_overloaded(self) -> int:
+        """See `Responder.overloaded`."""
+        return self._responses.overloaded
+
+    def log_age_ns(self, now_ns: int) -> int | None:
+        """The age that the log would have if this node appended an entry now; None: it is not the leader.
+
+        now_ns: monotonic time. Only committed ages count; this one tells when to call `keep_time`.
+        """
+        return self.raft.log_age_ns(now_ns)
+
+    def is_old(self, batch: Batch) -> bool:
+        """Whether this committed batch was in the log before this node started, or before it first heard a leader."""
+        term, commit_index = self._first_heard or (0, 0)
+        return batch.term < term or batch.first_index <= max(commit_index, self._stored_index)
+
+    def applied(self, batches: Sequence[Batch]) -> None:
+        """The state machine of this node has reached these batches. Its requests learn their indexes before their results."""
+        for session in self._sessions:
+            if not session.in_flight:
+                continue
+            for batch in batches:
+                if session.settled(batch.session, batch.sequence, batch.first_index, batch.term, batch.count):
+                    self.flush()
+
+    # -- requests of this process
+
+    def read_index(
+        self,
+        deadline_ns: int,
+        resolve: Callable[[LogIndex | RaftError], None],
+        level: Level = LINEARIZABLE,
+    ) -> None:
+        """Confirm a read index with the leader. `resolve` is called once, when that index is committed here. Raises Overloaded.
+        Call `flush` after this.
+
+        level: allows an index that was confirmed earlier, which may resolve at once, or one that the leader gives by its lease.
+        """
+        self.follow_test_clock()
+        if level.max_age_ns:
+            since_ns = self._clock.now_ns() - level.max_age_ns
+            # That of a read comes first, because a stale read after `read_index` sees at least that index.
+            index = self._reads.proven(since_ns)
+            if index is None:
+                index = self._reads.background.proven(since_ns, self._state.commit_index)
+            if index is not None:
+                resolve(index)
+                return
+        self._reads.submit(deadline_ns, resolve, leased=level.leased)
+
+    def keep_confirmed(self, applied_index: LogIndex) -> None:
+        """Ask the leader for a read index if nothing has done so for a second, see `Confirmations`."""
+        reads = self._reads
+        now = self._clock.now_ns()
+        target = self._reachable_leader()
+        if (
+            target is not None
+            and reads.background.is_due(now)
+            and reads.proven(now - CONFIRM_EVERY_NS) is None
+        ):
+            request_id = self._next_request_id()
+            reads.background.asked(request_id, now, applied_index)
+            self._send(target, m.RequestRead(request_id, False))
+
+    def note_usability(self, node: NodeId, *, is_unusable: bool) -> None:
+        if is_unusable != (node in self._state.unusable):
+            self._step(ev.UsabilityChanged(node, is_unusable))
+
+    def transfer(
+        self, target: NodeId | None, deadline_ns: int, resolve: Callable[[NodeId | RaftError], None]
+    ) -> None:
+        """Transfer leadership to `target`; None: to the voter with the most entries. `resolve` is called once, possibly at once,
+        with the new leader or an error.
+        """
+        leader_id = self._reachable_leader()
+        if leader_id is None:
+            resolve(Unavailable(self._why_waiting()))
+            return
+        if target == leader_id:
+            resolve(leader_id)
+            return
+        request_id = self._next_request_id()
+        term = self.raft.current_term
+        asked = TransferRequest(
+            deadline_ns=deadline_ns, resolve=resolve, target=target, leader_id=leader_id, term=term
+        )
+        try:
+            self._transfers.add(request_id, asked)
+        except Overloaded as error:
+            resolve(error)
+        else:
+            self.flush()
+
+    def change(
+        self, change: Change, deadline_ns: int, resolve: Callable[[LogIndex | RaftError], None]
+    ) -> None:
+        """Change the members. `resolve` is called once, when the change is complete and committed here. Raises Overloaded. Call
+        `flush` after this.
+        """
+        asked = ChangeRequest(deadline_ns=deadline_ns, resolve=resolve, change=change)
+        self._changes.add(self._next_request_id(), asked)
+
+    def snapshot(self, deadline_ns: int, resolve: Callable[[Snapshot | RaftError], None]) -> None:
+        """Take a snapshot of the committed state. `resolve` is called once, possibly at once. After the deadline, the snapshot
+        continues.
+        """
+        request_id = self._next_request_id()
+        asked = SnapshotRequest(deadline_ns=deadline_ns, resolve=resolve, index=self.raft.commit_index)
+        try:
+            self._snapshot_requests.add(request_id, asked)
+        except Overloaded as error:
+            resolve(error)
+        else:
+            self._step(ev.SnapshotRequested((self._id, request_id)))
+
+    def outside(self) -> str | None:
+        """Why this node cannot answer requests: it is not a member, and knows no leader. None: it can."""
+        if self._reachable_leader() is None and self.raft.configuration.member(self._id) is None:
+            return self._why_waiting()
+        return None
+
+    @property
+    def may_hand_over(self) -> bool:
+        """Whether this node leads, and a majority would remain without it."""
+        raft = self.raft
+        return isinstance(raft.role, Leader) and has_quorum(raft.configuration, self.linked.__contains__)
+
+    def flush(self) -> None:
+        """Send waiting requests to the leader, if there is one that can be reached."""
+        self._made_room = True
+        if self._flushing:
+            return
+        self._flushing = True
+        try:
+            # This node may be the leader and answer at once. Then requests that waited for the answer are sent too.
+            while self._made_room:
+                self._made_room = False
+                target = self._reachable_leader()
+                if target is None:
+                    self.proposals.close_group()
+                else:
+                    self._flush_to(target)
+        finally:
+            self._flushing = False
+
+    def _flush_to(self, target: NodeId) -> None:
+        """Send what waits to this leader, which may be this node. Only the parts that have requests are called."""
+        now = self._clock.now_ns()
+        reads = self._reads
+        for session in self._sessions:
+            if session.waiting or session.in_flight:
+                send = self._propose if target == self._id else self._forward_own
+                for call in session.outgoing(now, self._state.commit_index):
+                    send(target, call)
+        if self._arrivals.held and not self._arrivals_wait(now):
+            self._append_arrivals()
+        if reads.waiting or reads.again:
+            for request in reads.outgoing(now):
+                self._send(target, request)
+        if self._transfers.in_flight or self._changes.in_flight:
+            self._send_transfers_and_changes(target, now)
+        if self._commit_awaited:
+            self._commit_awaited = False
+            if target != self._id:  # A leader learns of each commit first anyway.
+                self._step(ev.CommitAwaited())
+
+    def _send_transfers_and_changes(self, target: NodeId, now: int) -> None:
+        for pending in self._transfers, self._changes:
+            for message in pending.outgoing(now, target, self.raft.current_term):
+                self._send(target, message)
+
+    def _forward_own(self, leader: NodeId, call: m.Propose) -> None:
+        self._handler.send(leader, call if self.admission is None else self.admission.for_leader(call))
+
+    def _reachable_leader(self) -> NodeId | None:
+        leader_id = self._state.role.leader_id
+        return leader_id if leader_id == self._id or leader_id in self.linked else None
+
+    def _why_waiting(self) -> str:
+        return explain(self.raft, self.linked, self._clock.now_ns()) or "the leader did not answer in time"
+
+    # -- effects
+
+    def _step(self, event: Event) -> None:
+        now = self._clock.now_ns()
+        if now >= self.clocks.due_ns:  # After a pause, this step may append a batch before any timer runs.
+            self.watch_clocks()
+            now = self._clock.now_ns()
+        effects = self.raft.step(event, now)
+        if self._observer is not None:
+            self._observer.stepped(self.raft, event, effects)
+        scheduler = self._scheduler
+        for effect in effects:
+            if isinstance(effect, Send):
+                if effect.after is None or scheduler.may_leave(effect):
+                    self._handler.send(effect.to, effect.message)
+            elif isinstance(effect, Persist):
+                scheduler.queued.append(effect)
+            elif isinstance(effect, fx.Apply):
+                self._committed(effect.commit_index)
+            else:
+                self._handle_effect(effect)
+        if scheduler.queued and (group := scheduler.next_group()):
+            self._handler.write(group)
+
+    def _handle_effect(self, effect: fx.Notification) -> None:
+        match effect:
+            case fx.Append():
+                if effect.last_index <= self._state.commit_index:
+                    self._responses.accept(effect.key, effect.first_index, effect.last_index, effect.term)
+                else:
+                    self._tracker.appended(effect.key, effect.first_index, effect.last_index, effect.term)
+            case fx.Refused():
+                last = effect.last_index, effect.last_term
+                if effect.reason == "expired":
+                    # The client needs this commit index to open another session.
+                    last = self.raft.commit_index, 0
+                self._responses.refuse(effect.key, effect.reason, last=last)
+            case fx.ReadReady() | fx.ReadRefused() | fx.TransferRefused() | fx.Changed() | fx.ChangeRefused():
+                self._responses.respond_to(effect)
+            case fx.SnapshotDue():
+                self._handler.take_snapshot(effect)
+            case fx.SnapshotUpToDate():
+                self._snapshot_requests.end(effect.key[1], effect.snapshot)
+            case fx.SnapshotRefused():
+                self._snapshot_requests.end(effect.key[1], SnapshotFailed(effect.why))
+            case fx.Fetch():
+                self.snapshots.fetch(effect.peer, effect.snapshot)
+            case fx.SendChunk():
+                self.snapshots.asked(effect.peer, effect.call)
+            case fx.Install():
+                self._handler.install(effect.snapshot)
+            case fx.Compact():
+                self._handler.compact(effect.base_index)
+            case fx.ReadEntries():
+                self._handler.read_entries(effect)
+            case fx.RoleChanged():
+                self._role_changed(effect)
+            case fx.RolledBack():
+                self._handler.rolled_back(effect.peer, f"it has lost entry {effect.index:,}")
+            case fx.Reconfigured():
+                self._handler.reconfigured(effect.configuration, effect.link_peers)
+            case _:
+                assert_never(effect)
+
+    def _committed(self, commit_index: LogIndex) -> None:
+        self._handler.committed(commit_index)
+        if self._tracker.waiting:
+            for key, first_index, last_index, term in self._tracker.committed(commit_index):
+                if self._state.log.term_at(last_index) == term:
+                    self._responses.accept(key, first_index, last_index, term)
+                else:
+                    self._responses.refuse(key, "not_leader")
+        if self._reads.confirmed:
+            self._reads.committed(commit_index)
+        if self._changes.in_flight:
+            self._changes.committed(commit_index)
+
+    def _role_changed(self, effect: fx.RoleChanged) -> None:
+        if effect.role == "candidate":
+            self.clocks.begin_term()
+            self.watch_clocks()
+        self._correct_time()
+        if not isinstance(self.raft.role, Leader):
+            for key in self._tracker.abandon():
+                self._responses.refuse(key, "not_leader", appended=True)
+            self._abandon_unappended()
+        target = None if effect.leader_id is None else (effect.term, effect.leader_id)
+        if target != self._target:
+            self._target = target
+            self._resend_pending()
+        if effect.leader_id is not None:
+            self._transfers.led(effect.leader_id, effect.term)
+        self._handler.became(effect.role, effect.term, effect.leader_id)
+
+    def _resend_pending(self) -> None:
+        """There is another leader, or a new connection to it. Send pending requests again, because they may be lost."""
+        self._responses.give_up(self._forwarded.take_all())
+        for session in self._sessions:
+            session.leader_changed()
+        self._reads.leader_changed()
+        self._changes.leader_changed()
+        self._transfers.leader_changed()
+        self.flush()
+
+    # -- appends at a leader
+
+    def _propose(self, origin: object, call: m.Propose) -> None:
+        """Another node takes this one for the leader. The core decides."""
+        key = origin, call.request_id
+        if call.remaining_ns <= 0:
+            self._responses.refuse(key, "late")
+            return
+        if HEADER_BYTES + len(call.body) > self._batch_limit_bytes:
+            self._responses.refuse(key, "too_large", last=(self._batch_limit_bytes, 0))
+            return
+        condition = None
+        if call.prev_log_index is not None and call.prev_log_term is not None:
+            condition = call.prev_log_index, call.prev_log_term
+        proposal = ev.Proposed(
+            key,
+            call.session,
+            call.sequence,
+            call.count,
+            call.opened_at,
+            call.body,
+            condition,
+            call.is_divisible,
+            call.remaining_ns,
+            call.timeouts,
+        )
+        if self._state.role.leader_id != self._id:
+            self._append([proposal])  # The core refuses it.
+        elif self.admission is not None and not self.admission.admit(call, proposal):
+            self._responses.refuse(key, "transfer")  # The sender tries again in a moment.
+        elif origin == self._id:
+            self._append([proposal])  # `Proposals` has grouped the requests of this node already.
+        elif self._arrivals.add(proposal, is_writing=not self._scheduler.idle):
+            self._append_arrivals()
+
+    def _arrivals_wait(self, now: int) -> bool:
+        """Whether the proposals of others wait for the end of the current write."""
+        if self._scheduler.idle:
+            return False
+        return self._arrivals.wait_for_write(now - self._state.stalled_ns(now), now)
+
+    def _append_arrivals(self) -> None:
+        self._append(self._arrivals.take())
+
+    def _append(self, proposals: list[ev.Proposed]) -> None:
+        if self._clock.now_ns() >= self.clocks.due_ns:
+            self.watch_clocks()
+        if self.clocks.awaits_answers and self._leads_with_clock_requests():
+            # This node cannot tell the time until the members have answered.
+            for proposal in proposals:
+                self._responses.refuse(proposal.key, "transfer")  # The sender tries again in a moment.
+        elif self.executor is not None and self.executor.is_active:
+            self.executor.add(proposals)
+        else:
+            self._step(ev.ProposedTogether(proposals))
+
+    def append(self, event: ev.ProposedTogether | ev.EffectsProposed) -> None:
+        """For the executor: pass proposals on to the core."""
+        self._step(event)
+
+    def refuse(self, proposal: ev.Proposed, reason: m.RefusalReason) -> None:
+        """For the executor: this proposal is not appended."""
+        self._responses.refuse(proposal.key, reason)
+
+    def _abandon_unappended(self) -> None:
+        """Refuse the proposals that are not in the log. The executor also abandons the command that is running."""
+        for proposal in self._arrivals.take():
+            self._responses.refuse(proposal.key, "not_leader")
+        if self.executor is not None:
+            self.executor.abandon()
+
+    def _leads_with_clock_requests(self) -> bool:
+        """Before these rules, the members do not answer a request for their clocks."""
+        return isinstance(self.raft.role, Leader) and self.raft.log.summary.rules >= Rule.CLOCK_REQUESTS
+
+    def _accepted(self, request_id: int, first_index: LogIndex, term: Term, count: int) -> None:
+        """Requests of this node are committed."""
+        for session in self._sessions:
+            if session.in_flight:
+                session.accepted(request_id, first_index, term, count)
+                if session.waiting or (session.in_flight and not session.in_flight[0].is_sent):
+                    self._made_room = True
+
+    def _rejected(self, response: m.ProposeRejected) -> None:
+        """The leader has rejected requests of this node."""
+        self._made_room = True
+        for session in self._sessions:
+            session.rejected(response, self._clock.now_ns())
+
+    # -- the end
+
+    def stop(self, cause: BaseException | None) -> None:
+        """Give every request its outcome. The engine does nothing after that."""
+        for key in self._tracker.abandon():
+            if key[0] != self._id:
+                self._responses.refuse(key, "not_leader", appended=True)
+        self._abandon_unappended()
+        self._responses.give_up(self._forwarded.take_all())
+        for session in self._sessions:
+            session.stop(cause)
+        self._reads.stop(cause)
+        for pending in self._pending:
+            pending.stop(cause)

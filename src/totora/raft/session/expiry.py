@@ -1,0 +1,25 @@
+"""When to search for requests whose deadline has passed. Each search goes through all requests, so it is not done for each
+deadline.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+from ...types import FAR_NS
+
+FEW: Final = 64
+SCAN_NS: Final = 2_000
+"""The minimum time between two searches for each pending request. It is many times what the search takes, so that an overloaded
+node, where many requests are late, spends little of its time on them."""
+
+
+def next_scan_ns(deadlines: Sequence[int], now: int) -> int:
+    """The time of the next search, after one at `now` that left these deadlines: the earliest deadline, or a little later if
+    there are many.
+    """
+    if not deadlines:
+        return FAR_NS
+    earliest_ns = min(deadlines)
+    return earliest_ns if len(deadlines) <= FEW else max(earliest_ns, now + SCAN_NS * len(deadlines))

@@ -1,0 +1,112 @@
+"""Sentences for users: why there is no leader, or why nothing is committed."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from collections.abc import Set as AbstractSet
+from typing import Final
+
+from ...types import BEHIND, NodeId
+from ..core.quorum import has_quorum
+from ..core.raft import Raft
+from ..core.roles import Candidate, Leader, PreCandidate
+from ..core.version_numbers import program_of
+from ..core.versions import final_version, is_comparison_due, is_held, needs_migration
+
+LATE_S: Final = 1.0
+"""A write or an answer that takes longer than this is reported as a problem."""
+
+
+def explain(raft: Raft, linked: AbstractSet[NodeId], now: int) -> str | None:
+    """Why requests cannot be answered, as far as this node knows; None: no reason is known."""
+    why, disk = _explain_cluster(raft, linked, now), _stalled_disk(raft, now)
+    if why is None or disk is None or disk in why:
+        return why or disk
+    return f"{why}; {disk}"
+
+
+def _stalled_disk(raft: Raft, now: int) -> str | None:
+    stalled_s = raft.stalled_ns(now) / 1e9
+    if stalled_s <= LATE_S:
+        return None
+    return f"the disk of node {raft.id} has completed no write for {stalled_s:.1f} s"
+
+
+def _explain_cluster(raft: Raft, linked: AbstractSet[NodeId], now: int) -> str | None:
+    configuration = raft.configuration
+    if not configuration.voters or (raft.state.is_joining and configuration.member(raft.id) is None):
+        return f"node {raft.id} waits to be added to a cluster"
+    if configuration.member(raft.id) is None and raft.id in configuration.removed:
+        return f"node {raft.id} was removed from the cluster: stop it, or add it again"
+    voters = configuration.voters | configuration.voters_old
+    reachable = {voter for voter in voters if voter == raft.id or voter in linked}
+    missing = ", ".join(str(voter) for voter in sorted(voters - reachable))
+    if not has_quorum(configuration, reachable.__contains__):
+        verb = "node {} is" if len(voters - reachable) == 1 else "nodes {} are"
+        why = f"no quorum: {len(reachable)} of {len(voters)} voters reachable from node {raft.id}, {verb.format(missing)} not"
+        if configuration.voters_old:
+            old, new = (
+                ", ".join(map(str, sorted(ids))) for ids in (configuration.voters_old, configuration.voters)
+            )
+            why += (
+                f"; the voters are changing from {old} to {new}, and meanwhile a majority of each is needed"
+            )
+        return why
+    match raft.role:
+        case Leader() as leader if raft.commit_index < leader.first_index:
+            return f"node {raft.id} was just elected and has not committed an entry of term {raft.current_term} yet"
+        case Leader(transfer=transfer) if transfer is not None:
+            return f"node {raft.id} is handing over to node {transfer.target}"
+        case Leader(upgrade=batch, allows_reads=allows_reads) if batch is not None and needs_migration(
+            raft.state, batch.machine_version
+        ):
+            version = program_of(batch.machine_version)
+            waiting = "commands" if allows_reads else "calls"
+            return f"{waiting} wait while node {raft.id} tries the migrations to version {version}"
+        case Leader() as leader:
+            held_up = (
+                list(_commit_blockers(raft, leader, now)) if raft.commit_index < raft.log.last_index else []
+            )
+            return f"commit waits at {raft.commit_index}: {', '.join(held_up)}" if held_up else None
+        case PreCandidate() | Candidate():
+            return f"no leader: node {raft.id} is asking for votes in term {raft.current_term}"
+        case _ if raft.leader_id is None:
+            return f"no leader is known in term {raft.current_term}: an election is due"
+        case _ if raft.leader_id not in linked:
+            return f"node {raft.leader_id} leads but cannot be reached from node {raft.id}"
+        case _:
+            return None
+
+
+def explain_version(raft: Raft) -> str:
+    """Why no later version of the state machine is in use, as far as this node knows."""
+    ids = sorted(member.id for member in raft.configuration.members)
+    missing = [id for id in ids if id not in raft.machine_versions]
+    known = {id: raft.machine_versions[id] or 1 for id in ids if id not in missing}
+    latest = max(known.values(), default=1)
+    reasons = [f"node {id} knows version {version}" for id, version in known.items() if version < latest]
+    reasons = reasons or [
+        f"node {id} runs an older totora" for id in known if raft.rules_known[id] < raft.rules
+    ]
+    reasons += [f"node {id} cannot be reached" for id in missing]
+    if not reasons and is_held(raft.state):
+        return "the release is held until `totora finalize`"
+    if not reasons and needs_migration(raft.state, final_version(raft.state)):
+        return "its migrations have not succeeded yet, see `totora status`"
+    if not reasons and is_comparison_due(raft.state):
+        return "the members have not confirmed yet that their states agree, see `totora status`"
+    return ", ".join(reasons) or f"all members know version {latest}"
+
+
+def _commit_blockers(raft: Raft, leader: Leader, now: int) -> Iterator[str]:
+    if disk := _stalled_disk(raft, now):
+        yield disk
+    for peer, progress in sorted(leader.progress.items()):
+        silent_s = (now - progress.contact_ns) / 1e9
+        behind = raft.log.last_index - progress.match_index
+        if progress.snapshot is not None and silent_s <= LATE_S:
+            yield f"node {peer} is {behind:,} entries behind and receives a snapshot"
+        elif silent_s > LATE_S:
+            yield f"node {peer} has not answered for {silent_s:.1f} s"
+        elif behind > BEHIND:
+            yield f"node {peer} is {behind:,} entries behind"

@@ -1,0 +1,122 @@
+"""Requests of client processes that this node has forwarded to the leader, until they are answered."""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Callable
+from dataclasses import dataclass, replace
+from typing import Final, TypeAlias
+
+import msgspec
+
+from ...errors import ProtocolError
+from ...types import FAR_NS, NUMBER_MAX, NodeId
+from ..core.messages import Propose, ProposeAccepted, ProposeRejected
+from .groups import DEADLINES_MAX
+
+FORWARDED_MAX: Final = 65_536
+
+FORWARD_TIMEOUT_NS: Final = 1_000_000_000
+"""Over a transport that may lose messages, a forwarded request counts as lost after this time. The client then sends it again."""
+
+ClientKey: TypeAlias = object
+"""Identifies a connected client process. The owner of the engine chooses it."""
+
+
+class ClientRef:
+    """Wraps the key of a client, so that it cannot be confused with the ID of a node."""
+
+    __slots__ = ("key",)
+
+    def __init__(self, key: ClientKey) -> None:
+        self.key = key
+
+
+@dataclass(slots=True, frozen=True)
+class ForwardedRequest:
+    """A request of a client, with the client's own request ID. After `deadline_ns` it counts as lost."""
+
+    client: ClientKey
+    request_id: int
+    deadline_ns: int
+
+
+class ForwardedRequests:
+    """The requests by the IDs under which they were forwarded. All have the same timeout, so the first one is the oldest.
+
+    may_duplicate: the network may deliver a message twice.
+    """
+
+    def __init__(self, next_request_id: Callable[[], int], timeout_ns: int, *, may_duplicate: bool) -> None:
+        self._next_request_id = next_request_id
+        self._timeout_ns = timeout_ns
+        self._may_duplicate = may_duplicate
+        self.in_flight: dict[int, ForwardedRequest] = {}
+
+    @property
+    def full(self) -> bool:
+        return len(self.in_flight) >= FORWARDED_MAX
+
+    def __len__(self) -> int:
+        return len(self.in_flight)
+
+    def add(self, client: ClientKey, call: Propose, now: int) -> Propose:
+        """Return the message for the leader, which has a request ID of this node."""
+        request_id = self._next_request_id()
+        self.in_flight[request_id] = ForwardedRequest(client, call.request_id, now + self._timeout_ns)
+        return msgspec.structs.replace(call, request_id=request_id)
+
+    def answered(
+        self, answer: ProposeAccepted | ProposeRejected, now: int
+    ) -> tuple[ClientKey, ProposeAccepted | ProposeRejected] | None:
+        """Return the client and the response for it. None: the response is not for a client, or is no longer waited for."""
+        request = self.in_flight.pop(answer.request_id, None)
+        if request is None:
+            return None
+        if isinstance(answer, ProposeRejected) and answer.reason == "executing":
+            self.in_flight[answer.request_id] = replace(request, deadline_ns=now + self._timeout_ns)
+        answer = msgspec.structs.replace(answer, request_id=request.request_id)
+        if isinstance(answer, ProposeRejected) and self._may_duplicate:
+            # One copy of the request was rejected, the other may have been appended.
+            answer = msgspec.structs.replace(answer, appended=True)
+        return request.client, answer
+
+    def deadline(self) -> int:
+        """When the oldest one counts as lost."""
+        if not self.in_flight:
+            return FAR_NS
+        return next(iter(self.in_flight.values())).deadline_ns
+
+    def expired(self, now: int) -> list[ForwardedRequest]:
+        """Remove and return those that count as lost."""
+        lost = []
+        while self.in_flight:
+            passed_on_as, relay = next(iter(self.in_flight.items()))
+            if relay.deadline_ns > now:
+                break
+            del self.in_flight[passed_on_as]
+            lost.append(relay)
+        return lost
+
+    def take_all(self) -> list[ForwardedRequest]:
+        """Remove and return all, because their leader can no longer be reached."""
+        taken = list(self.in_flight.values())
+        self.in_flight.clear()
+        return taken
+
+
+def check_shape(sender: NodeId | str, call: Propose) -> None:
+    """Raise ProtocolError if the numbers of a proposal are out of range, because its batch could not be decoded."""
+    if not (0 < call.session <= NUMBER_MAX and 0 < call.sequence <= NUMBER_MAX and call.count > 0):
+        raise ProtocolError(
+            sender, f"session {call.session}, sequence {call.sequence} or count {call.count} is out of range"
+        )
+    if (call.prev_log_index is None) != (call.prev_log_term is None):
+        raise ProtocolError(sender, "a condition names an index and a term, or neither")
+    if len(call.timeouts) > DEADLINES_MAX:
+        raise ProtocolError(sender, f"{len(call.timeouts)} timeouts exceed the limit of {DEADLINES_MAX}")
+    lengths_bytes = 4 * call.count
+    if lengths_bytes > len(call.body) or (
+        lengths_bytes + sum(struct.unpack_from(f"<{call.count}I", call.body)) != len(call.body)
+    ):
+        raise ProtocolError(sender, f"a body of {len(call.body)} bytes does not hold {call.count} entries")

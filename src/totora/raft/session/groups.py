@@ -1,0 +1,177 @@
+"""Containers for requests to append: a request, a group of small requests, and a proposal, which becomes one batch of the log."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from functools import partial
+from typing import Final, TypeAlias
+
+import msgspec
+
+from ...errors import RaftError
+from ...types import LogIndex, Term
+from ..core.batch import join_payloads
+from ..core.messages import Propose, ProposeRejected
+
+LENGTH_BYTES: Final = 4
+"""The size of an entry in a batch without its payload."""
+
+
+DEADLINES_MAX: Final = 100
+"""The number of different deadlines in a proposal. They fit into a datagram beside the largest batch."""
+
+GIVEN_UP_MAX: Final = 8
+"""The number of earlier attempts of a proposal whose late responses still count."""
+
+
+class Appended(msgspec.Struct, frozen=True):
+    """The entries of a request are committed. The first is at `first_index`, and all are of `term`."""
+
+    first_index: LogIndex
+    term: Term
+
+
+Resolve: TypeAlias = Callable[[Appended | RaftError], None]
+
+ResolvePart: TypeAlias = Callable[[int, int, Appended | RaftError], None]
+"""Receives the outcome of the requests of a group from one position up to another one, which is excluded."""
+
+
+@dataclass(slots=True)
+class Request:
+    """Entries to append, all or none.
+
+    resolve: None after the outcome. count: the number of user requests that it contains. number: its position among all requests.
+    """
+
+    payloads: Sequence[bytes]
+    size_bytes: int
+    condition: tuple[LogIndex, Term] | None
+    deadline_ns: int
+    resolve: Resolve | None
+    count: int = 1
+    number: int = 0
+
+    def parts(self) -> list[Request]:
+        """The request itself; for a group, its single requests."""
+        return [self]
+
+
+class RequestGroup(Request):
+    """Requests with one entry each from one iteration of the event loop. They share a deadline and a callback, and need no
+    objects of their own.
+
+    taken: the entries. room_bytes: remaining size, with LENGTH_BYTES for each entry; 0: the group is closed. The code that
+        appends an entry to `taken` reduces it. This is all the work for an entry before it is part of a batch.
+    """
+
+    __slots__ = ("resolve_part", "room_bytes", "taken")
+
+    def __init__(self, room_bytes: int, deadline_ns: int, resolve_part: ResolvePart) -> None:
+        taken: list[bytes] = []
+
+        def resolve_all(outcome: Appended | RaftError) -> None:
+            resolve_part(0, len(taken), outcome)
+
+        # Nothing here refers to itself: what a group holds is to go with it, not with the next garbage collection.
+        super().__init__(taken, room_bytes, None, deadline_ns, resolve_all)
+        self.taken = taken
+        self.room_bytes = room_bytes
+        self.resolve_part = resolve_part
+
+    def parts(self) -> list[Request]:
+        return [
+            Request(
+                (payload,),
+                len(payload) + LENGTH_BYTES,
+                None,
+                self.deadline_ns,
+                None if self.resolve is None else partial(self.resolve_part, at, at + 1),
+                number=self.number,
+            )
+            for at, payload in enumerate(self.payloads)
+        ]
+
+
+class Proposal(msgspec.Struct):
+    """Requests that are sent together and become one batch of the log.
+
+    number: its position in the session. timeout_ns: the latest deadline of its requests.
+    request_id: of the latest attempt; 0: that was answered or given up, and the next one gets a new ID.
+    given_up: request IDs of attempts that were not answered before the next one.
+    unanswered: attempts that may have had an effect. refusal: the latest rejection.
+    is_sent: it was sent to the current leader at `last_sent_ns`, and not answered yet.
+    is_divisible: see `Propose`. deadlines: like its `timeouts`, as points in time.
+    is_rest: its first entries are committed, and no longer belong to it.
+    """
+
+    number: int
+    session: int
+    sequence: int
+    count: int
+    opened_at: LogIndex
+    body: bytes
+    condition: tuple[LogIndex, Term] | None
+    requests: list[Request] = []
+    timeout_ns: int = 0
+    is_divisible: bool = False
+    deadlines: Sequence[tuple[int, int]] = ()
+    is_rest: bool = False
+    request_id: int = 0
+    given_up: tuple[int, ...] = ()
+    unanswered: int = 0
+    refusal: ProposeRejected | None = None
+    is_sent: bool = False
+    last_sent_ns: int = 0
+
+    def mark_for_resend(self) -> None:
+        """The latest attempt may be lost, or was rejected. Send it again with a new request ID, and the same numbers."""
+        if self.request_id:
+            self.given_up = (*self.given_up[1 - GIVEN_UP_MAX :], self.request_id)
+        self.is_sent, self.request_id = False, 0
+
+    @property
+    def had_no_effect_before(self) -> bool:
+        """Whether all attempts before the latest one were rejected without an effect."""
+        latest = 1 if self.request_id else 0
+        return self.unanswered == latest
+
+    @property
+    def abandoned(self) -> bool:
+        """Whether no caller waits for it. It may still be committed."""
+        return all(request.resolve is None for request in self.requests)
+
+    def take_first(self, count: int) -> list[Request]:
+        """Remove the first entries, and return their requests. The others keep their numbers, and must be sent again."""
+        singles = [part for request in self.requests for part in request.parts()]
+        self.requests = singles[count:]
+        self.is_rest = True
+        self.sequence += count
+        self.count -= count
+        self.body = join_payloads([request.payloads[0] for request in self.requests])
+        self.mark_for_resend()
+        return singles[:count]
+
+    def call(self, remaining_ns: int, *, is_renewal: bool = False) -> Propose:
+        """The message of the latest attempt."""
+        timeouts: tuple[tuple[int, int], ...] = ()
+        if self.deadlines:
+            timeouts = tuple((stop, when_ns - self.last_sent_ns) for stop, when_ns in self.deadlines)
+        elif self.is_divisible and self.timeout_ns - self.last_sent_ns < remaining_ns:
+            timeouts = ((self.sequence + self.count, self.timeout_ns - self.last_sent_ns),)
+        index, term = self.condition or (None, None)
+        return Propose(
+            self.request_id,
+            self.session,
+            self.sequence,
+            self.count,
+            self.opened_at,
+            remaining_ns,
+            self.body,
+            index,
+            term,
+            self.is_divisible,
+            timeouts,
+            is_renewal,
+        )

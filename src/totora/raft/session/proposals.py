@@ -1,0 +1,624 @@
+"""`Proposals`: the requests to append of a session. Each gets exactly one outcome, whatever happens to leaders and connections.
+
+    submit -> waiting -> a numbered proposal -> sent to the leader -> accepted or rejected -> outcome
+                              ^-------- sent again, unchanged ---------'
+
+Requests that wait while others are in flight are joined into one proposal and encoded once. A sent proposal keeps its numbers and
+bytes, so the cluster recognises it in its session table, however often it arrives (section 8). Nodes and client processes use
+this same class.
+
+A proposal has three kinds of numbers. Its session and sequence number identify its entries to the cluster, and stay the same
+in every attempt. Its request ID only pairs one attempt with its response. Its `number` counts the batches of the session, to
+limit those in flight.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, deque
+from collections.abc import Callable, Sequence
+from typing import Final
+
+import msgspec
+
+from ...errors import (
+    EntryTooLarge,
+    LogMismatch,
+    NodeStopped,
+    NotLeader,
+    OutcomeUnknown,
+    Overloaded,
+    RaftError,
+    SessionExpired,
+    Unavailable,
+)
+from ...types import FAR_NS, LogIndex, Random, Term
+from ..core.batch import HEADER_BYTES, UNCOMMITTED_BYTES_MAX, join_payloads
+from ..core.messages import Propose, ProposeRejected
+from ..core.summary import EPOCHS_MAX, HOLDER_BITS, RUNS_MAX, SESSION_IDLE_NS, session_number
+from .expiry import next_scan_ns
+from .groups import (
+    DEADLINES_MAX,
+    LENGTH_BYTES,
+    Appended,
+    Proposal,
+    Request,
+    RequestGroup,
+    Resolve,
+    ResolvePart,
+)
+
+PENDING_PROPOSALS_MAX: Final = 65_536
+PENDING_BYTES_MAX: Final = 64 << 20
+PROPOSALS_IN_FLIGHT_MAX: Final = RUNS_MAX
+"""The cluster remembers only this many proposals of a session."""
+
+RENEW_NS: Final = SESSION_IDLE_NS // 2
+"""After this idle time a new session is opened, before the cluster removes the old one."""
+
+RETRY_NS: Final = 5_000_000
+"""A proposal that was rejected for a temporary reason is sent again after this time."""
+
+SAME_DEADLINE_NS: Final = 1_000_000
+"""The leader gets one deadline for successive calls whose deadlines rise by less than this."""
+
+
+class Position(msgspec.Struct, frozen=True, gc=False):
+    """The numbers of the next proposal of a session that has none in flight."""
+
+    session: int
+    sequence: int
+    opened_at: LogIndex
+    last_sent_ns: int
+    has_calls: bool = False
+
+    def call(self, request_id: int, payload: bytes, remaining_ns: int) -> Propose:
+        """The first attempt to append one entry here. `Proposals.adopt` makes all further attempts."""
+        body = join_payloads((payload,))
+        return Propose(
+            request_id,
+            self.session,
+            self.sequence,
+            1,
+            self.opened_at,
+            remaining_ns,
+            body,
+            None,
+            None,
+            self.has_calls,
+        )
+
+    def after(self, sent_ns: int) -> Position:
+        """The position after that entry is committed."""
+        return Position(self.session, self.sequence + 1, self.opened_at, sent_ns, self.has_calls)
+
+
+class Proposals:
+    """The requests of one node or client, in one session after another.
+
+    Proposals are numbered without gaps within a session, and one that was sent never changes. The cluster accepts each
+    number once and in order, so sending again after a lost response or an election can neither repeat nor reorder
+    entries. If a number were reused for other entries, the cluster would acknowledge them without storing them.
+
+    A request ends with `NotAppended` only if no attempt can still take effect, because callers repeat it then. In any
+    doubt its outcome is `OutcomeUnknown`.
+
+    batch_limit_bytes: the largest batch. The caller has checked that no single request is larger.
+    retransmit_ns: an unanswered proposal is sent again after this time with the same request ID, on networks that lose messages;
+        0: the network loses none. A response to any copy counts.
+    has_calls: the leader may execute the entries, so it needs the deadline of each, and may answer in parts.
+    are_renewals: see `Propose.is_renewal`.
+    """
+
+    def __init__(
+        self,
+        random: Random,
+        next_request_id: Callable[[], int],
+        batch_limit_bytes: int,
+        *,
+        retransmit_ns: int = 0,
+        has_calls: bool = False,
+        are_renewals: bool = False,
+    ) -> None:
+        self._has_calls = has_calls
+        self._are_renewals = are_renewals
+        self._random = random
+        self._next_request_id = next_request_id
+        self._body_limit_bytes = batch_limit_bytes - HEADER_BYTES
+        self._retransmit_ns = retransmit_ns
+        self.waiting: deque[Request] = deque()
+        """Requests that are in no proposal yet."""
+        self.in_flight: deque[Proposal] = deque()
+        """Proposals without an outcome."""
+        self._bytes = 0
+        self._pending = 0
+        self._number = 0
+        self._paused_until_ns = 0
+        self._holder = self._epoch = self._session = 0
+        self._next_sequence = 1
+        self._next_number = 1
+        self._opened_at: LogIndex = 0
+        self._known_commit_index: LogIndex = 0
+        self._renew = True
+        """Whether the next proposal opens a session. It then waits until none is in flight."""
+        self._last_sent_ns = 0
+        self._earliest_ns = FAR_NS
+        self.due_ns = FAR_NS
+        """`deadline` is not earlier than this."""
+        self._group: RequestGroup | None = None
+        self.failures: Counter[str] = Counter()
+        """The number of failed requests, by the type of the error."""
+
+    @property
+    def pending(self) -> int:
+        """The number of requests without an outcome."""
+        return self._pending + (len(self._group.taken) if self._group else 0)
+
+    def submit(
+        self,
+        payloads: Sequence[bytes],
+        condition: tuple[LogIndex, Term] | None,
+        deadline_ns: int,
+        resolve: Resolve,
+    ) -> None:
+        """Append these entries. `resolve` is called once, later, with the outcome. Raises Overloaded."""
+        if self._group is not None:
+            self.close_group()
+        size_bytes = sum(map(len, payloads)) + LENGTH_BYTES * len(payloads)
+        self._check_room(size_bytes)
+        self._bytes += size_bytes
+        self._pending += 1
+        self._take(Request(payloads, size_bytes, condition, deadline_ns, resolve))
+
+    def open_group(
+        self, need_bytes: int, limit_bytes: int, deadline_ns: int, resolve: ResolvePart
+    ) -> RequestGroup:
+        """A group for entries of this iteration of the event loop, with room for at least `need_bytes` and at most `limit_bytes`.
+
+        It is closed by `close_group`, by another request, and when it is sent. Raises Overloaded.
+        """
+        if self._group is not None:
+            self.close_group()
+        self._check_room(need_bytes)
+        # As full of empty entries as it can be, it is no more than may be pending.
+        room_bytes = LENGTH_BYTES * (PENDING_PROPOSALS_MAX - self._pending)
+        room_bytes = max(need_bytes, min(limit_bytes, room_bytes, PENDING_BYTES_MAX - self._bytes))
+        group = self._group = RequestGroup(room_bytes, deadline_ns, resolve)
+        self._take(group)
+        return group
+
+    def close_group(self) -> None:
+        """The iteration of the event loop has ended. Later entries need another group."""
+        group, self._group = self._group, None
+        if group is not None:
+            group.size_bytes -= group.room_bytes
+            group.room_bytes = 0
+            group.count = len(group.taken)
+            self._bytes += group.size_bytes
+            self._pending += group.count
+
+    def _check_room(self, need_bytes: int) -> None:
+        if self._pending >= PENDING_PROPOSALS_MAX:
+            self.failures["Overloaded"] += 1
+            raise Overloaded(PENDING_PROPOSALS_MAX)
+        if self._pending and self._bytes + need_bytes > PENDING_BYTES_MAX:
+            self.failures["Overloaded"] += 1
+            raise Overloaded(PENDING_BYTES_MAX, "bytes of requests")
+
+    def _take(self, request: Request) -> None:
+        self._number += 1
+        request.number = self._number
+        self.waiting.append(request)
+        if request.deadline_ns < self._earliest_ns:
+            self._earliest_ns = request.deadline_ns
+            self.due_ns = min(self.due_ns, request.deadline_ns)
+
+    # -- handing over
+
+    def outgoing(self, now: int, commit_index: LogIndex) -> list[Propose]:
+        """The messages to send to the leader now, in order: the repeated proposals, and then new ones."""
+        if self._group is not None:
+            self.close_group()
+        if now < self._paused_until_ns:
+            return []
+        if not self.in_flight and now - self._last_sent_ns > RENEW_NS:
+            self._renew = True
+        proposals = self._repeat_unsent(now) if self.in_flight else []
+        while self.waiting and (not self.in_flight or self._may_join()):
+            proposal = self._build_proposal(commit_index)
+            self.in_flight.append(proposal)
+            self._mark_sent(proposal, now)
+            proposals.append(proposal)
+        return self._calls_of(proposals, now) if proposals else []
+
+    def outgoing_rest(self, now: int) -> list[Propose]:
+        """Like `outgoing`, but only the rest of a proposal that was answered in part.
+
+        The leader pauses a sender that does not ask for it, so later proposals that are sent would get no outcome.
+        """
+        if not self.in_flight or now < self._paused_until_ns:
+            return []
+        first = self.in_flight[0]
+        if not first.is_rest or first.is_sent:
+            return []
+        self._mark_sent(first, now)
+        return self._calls_of([first], now)
+
+    def _calls_of(self, proposals: Sequence[Proposal], now: int) -> list[Propose]:
+        # A later proposal needs all earlier ones, so all may take as long as the last one that is waited for.
+        remaining_ns = 1
+        for proposal in self.in_flight:
+            remaining_ns = max(remaining_ns, proposal.timeout_ns - now)
+        return [proposal.call(remaining_ns, is_renewal=self._are_renewals) for proposal in proposals]
+
+    def _repeat_unsent(self, now: int) -> list[Proposal]:
+        """Begin another attempt, with the same numbers, for each proposal whose last one was rejected or may be lost."""
+        proposals = []
+        for proposal in self.in_flight:
+            # Each attempt of a rest may add a batch, which must not push an earlier proposal out of the session table.
+            must_wait = proposal.is_rest and proposal is not self.in_flight[0]
+            if not proposal.is_sent and not must_wait:
+                self._mark_sent(proposal, now)
+                proposals.append(proposal)
+        return proposals
+
+    def _mark_sent(self, proposal: Proposal, now: int) -> None:
+        if not proposal.request_id:  # A retransmission keeps its ID, so that a response to any copy counts.
+            proposal.request_id = self._next_request_id()
+            proposal.unanswered += 1
+        proposal.is_sent = True
+        proposal.last_sent_ns = now
+        self._last_sent_ns = now
+        if self._retransmit_ns:
+            self.due_ns = min(self.due_ns, now + self._retransmit_ns)
+
+    def _may_join(self) -> bool:
+        """Whether another proposal can be sent while earlier ones are in flight."""
+        if self._renew:
+            return False
+        # A condition may fail and leave its numbers free for others: nothing else may be in flight with it.
+        if self.waiting[0].condition is not None or self.in_flight[-1].condition is not None:
+            return False
+        # Answers may overtake each other: what counts is how far back the oldest proposal lies that is not answered.
+        behind = self._next_number - self.in_flight[0].number
+        # A proposal of calls may be answered in parts, and then becomes two batches.
+        spare = 1 if self._has_calls else 0
+        return behind + spare < PROPOSALS_IN_FLIGHT_MAX
+
+    def _open_session(self, commit_index: LogIndex) -> None:
+        if not self._holder or self._epoch == EPOCHS_MAX:
+            self._holder = self._random.getrandbits(HOLDER_BITS) or 1
+            self._epoch = 0
+        self._session = session_number(self._holder, self._epoch)
+        self._epoch += 1
+        self._opened_at = max(commit_index, self._known_commit_index)
+        self._next_sequence = 1
+        self._next_number = 1
+        self._renew = False
+
+    def _build_proposal(self, commit_index: LogIndex) -> Proposal:
+        """Join the first waiting requests, and give them the next numbers. Nothing else assigns a sequence number."""
+        if self._renew:
+            self._open_session(commit_index)
+        first = self.waiting.popleft()
+        requests = [first]
+        condition = first.condition
+        is_divisible = self._is_divisible(first)
+        deadlines: Sequence[tuple[int, int]] = ()
+        if self.waiting and condition is None:
+            deadlines = self._join(requests, is_divisible)
+        payloads = first.payloads
+        timeout_ns = first.deadline_ns
+        if len(requests) > 1:
+            payloads = [payload for request in requests for payload in request.payloads]
+            timeout_ns = max([request.deadline_ns for request in requests])
+        count = len(payloads)
+        proposal = Proposal(
+            self._next_number,
+            self._session,
+            self._next_sequence,
+            count,
+            self._opened_at,
+            join_payloads(payloads),
+            condition,
+            requests,
+            timeout_ns,
+            is_divisible,
+            deadlines,
+        )
+        self._next_sequence += count
+        self._next_number += 2 if is_divisible and count > 1 else 1  # The batches that it may become.
+        return proposal
+
+    def _is_divisible(self, request: Request) -> bool:
+        return self._has_calls and request.condition is None and request.count == len(request.payloads)
+
+    def _join(self, requests: list[Request], is_divisible: bool) -> list[tuple[int, int]]:
+        """Add the waiting requests that fit into one proposal with this first one. Returns its `deadlines`."""
+        size_bytes = requests[0].size_bytes
+        deadline_ns = requests[0].deadline_ns
+        stop = self._next_sequence + requests[0].count
+        deadlines: list[tuple[int, int]] = []
+        while self.waiting and (request := self.waiting[0]).condition is None:
+            size_bytes += request.size_bytes
+            if size_bytes > self._body_limit_bytes or self._is_divisible(request) != is_divisible:
+                break
+            if is_divisible and not 0 <= request.deadline_ns - deadline_ns < SAME_DEADLINE_NS:
+                if len(deadlines) + 1 == DEADLINES_MAX:
+                    break
+                deadlines.append((stop, deadline_ns))
+                deadline_ns = request.deadline_ns
+            stop += request.count
+            requests.append(self.waiting.popleft())
+        if deadlines:  # With only one deadline, `Proposal.timeout_ns` is enough.
+            deadlines.append((stop, deadline_ns))
+        return deadlines
+
+    def leader_changed(self) -> None:
+        """Everything in flight may be lost. Send it to the new leader with the same numbers, from the first proposal on."""
+        for proposal in self.in_flight:
+            proposal.mark_for_resend()
+        self._paused_until_ns = 0
+
+    # -- first attempts that a caller makes itself
+
+    def position(self, now: int) -> Position | None:
+        """None: the next proposal must wait for others, or open a session. Call `resume` before any other method."""
+        if self.pending or self.in_flight or self._renew or now - self._last_sent_ns > RENEW_NS:
+            return None
+        return Position(
+            self._session, self._next_sequence, self._opened_at, self._last_sent_ns, self._has_calls
+        )
+
+    def resume(self, position: Position) -> None:
+        """All entries before this position are committed."""
+        assert position.session == self._session, "a session does not end while its position is lent"
+        self._next_sequence = position.sequence
+        self._last_sent_ns = position.last_sent_ns
+
+    def adopt(self, payload: bytes, sent_ns: int, deadline_ns: int, resolve: Resolve) -> None:
+        """After `resume`: `Position.call` may have been sent for this entry, with the next request ID."""
+        self.submit((payload,), None, deadline_ns, resolve)
+        self.in_flight.append(proposal := self._build_proposal(self._opened_at))
+        self._mark_sent(proposal, sent_ns)
+
+    # -- being answered
+
+    def accepted(self, request_id: int, first_index: LogIndex, term: Term, count: int = 0) -> None:
+        """The leader has committed the proposal that was sent with this request ID. count: see `ProposeAccepted`."""
+        for proposal in self.in_flight:
+            if proposal.request_id == request_id:
+                self._appended(proposal, first_index, term, count)
+                return
+
+    def repeat(self, request_id: int, sent_before_ns: int) -> bool:
+        """Send the proposal with this request ID again, if it was sent before this time. Returns whether it was."""
+        for proposal in self.in_flight:
+            if proposal.request_id == request_id and proposal.last_sent_ns < sent_before_ns:
+                proposal.mark_for_resend()
+                return True
+        return False
+
+    def settled(self, session: int, sequence: int, first_index: LogIndex, term: Term, count: int = 0) -> bool:
+        """A batch with these numbers is committed here. This answers its proposal, even if the response of the leader is late or
+        lost.
+
+        False: no proposal in flight has these numbers.
+        """
+        if session != self._session:
+            return False
+        for proposal in self.in_flight:
+            if proposal.sequence == sequence:
+                self._appended(proposal, first_index, term, count)
+                return True
+        return False
+
+    def _appended(self, proposal: Proposal, first_index: LogIndex, term: Term, count: int) -> None:
+        requests = proposal.requests
+        if 0 < count < proposal.count and proposal.is_divisible:
+            requests = proposal.take_first(count)
+        else:
+            self.in_flight.remove(proposal)
+        for request in requests:
+            self._finish(request, Appended(first_index, term))
+            first_index += len(request.payloads)
+
+    def rejected(self, response: ProposeRejected, now: int) -> None:
+        if response.reason == "executing":  # The leader only reports that it still works on the proposal.
+            return
+        proposal = next((each for each in self.in_flight if each.request_id == response.request_id), None)
+        if proposal is None:
+            self._answered_late(response)
+            return
+        if response.reason == "mismatch":
+            self._mismatched(proposal, response)
+        elif response.reason == "expired":
+            self._expired(proposal, response, now)
+        elif response.reason == "too_large":
+            self._too_large(proposal, response)
+        else:
+            # A temporary rejection. Later proposals are rejected because of the gap, so all are sent again in order.
+            proposal.is_sent = False
+            proposal.request_id = 0
+            proposal.unanswered -= not response.appended
+            proposal.refusal = response
+            if response.reason == "gap":
+                self._fill_gap(response.last_index)
+            self._pause(now)
+
+    def _pause(self, now: int) -> None:
+        self._paused_until_ns = now + RETRY_NS
+        self.due_ns = min(self.due_ns, self._paused_until_ns)
+
+    def _answered_late(self, response: ProposeRejected) -> None:
+        """The proposal was sent again since. If this attempt had no effect, the outcome depends on the others."""
+        for proposal in self.in_flight:
+            if response.request_id in proposal.given_up:
+                proposal.given_up = tuple(id for id in proposal.given_up if id != response.request_id)
+                proposal.unanswered -= not response.appended
+                proposal.refusal = proposal.refusal or response
+
+    def _mismatched(self, proposal: Proposal, response: ProposeRejected) -> None:
+        self.in_flight.remove(proposal)
+        if proposal.condition is not None and proposal.condition[0] > response.last_index:
+            # It names an entry that may yet be appended: a late copy of it must not meet its numbers in other hands.
+            self._renew = True
+        else:
+            # Nothing of it is in the log and its condition can never hold again, so its numbers are free.
+            self._next_sequence = proposal.sequence
+            self._next_number = proposal.number
+        self._finish_all(proposal, LogMismatch(response.last_index, response.last_term))
+
+    def _fill_gap(self, expected_sequence: int) -> None:
+        """The leader misses this number, and rejects all later ones. Send everything from it on again."""
+        for proposal in self.in_flight:
+            if proposal.sequence >= expected_sequence:
+                proposal.mark_for_resend()
+
+    def _expired(self, proposal: Proposal, response: ProposeRejected, now: int) -> None:
+        """The cluster has removed the session. Proposals without any effect are sent again in another session. The outcome of
+        the others is unknown.
+        """
+        self._renew = True
+        # A session that is opened with less knowledge than this would be refused again.
+        self._known_commit_index = max(self._known_commit_index, response.last_index)
+        self._pause(now)
+        self.in_flight.remove(proposal)
+        if not proposal.had_no_effect_before or response.appended or self._retransmit_ns:
+            # Where messages may be lost they may be doubled too: one attempt can arrive twice.
+            self._finish_all(
+                proposal, SessionExpired("the session was forgotten before the outcome was known")
+            )
+        else:
+            self._requeue([proposal])
+
+    def _too_large(self, proposal: Proposal, response: ProposeRejected) -> None:
+        """The leader accepts only smaller batches, so this session has a gap that cannot be filled. Continue with smaller
+        proposals in another session.
+        """
+        self._renew = True
+        limit_bytes = response.last_index
+        self._body_limit_bytes = min(self._body_limit_bytes, limit_bytes - HEADER_BYTES)
+        following = [other for other in self.in_flight if other.sequence > proposal.sequence]
+        self.in_flight.remove(proposal)
+        for other in following:
+            self.in_flight.remove(other)
+        certain = proposal.had_no_effect_before and not response.appended
+        without_effect = []
+        for other in (proposal, *following):
+            # Where the gap is certain, so is it that nothing behind it was appended.
+            if certain and other.had_no_effect_before:
+                without_effect.append(other)
+            else:
+                self._finish_all(
+                    other, OutcomeUnknown("an entry before it, or it, is too large for the leader")
+                )
+        proposal.requests = [part for request in proposal.requests for part in self._parts(request)]
+        for request in proposal.requests:
+            if request.size_bytes > self._body_limit_bytes:
+                self._finish(request, EntryTooLarge(request.size_bytes, self._body_limit_bytes, "a request"))
+        self._requeue(without_effect)
+
+    def _parts(self, request: Request) -> list[Request]:
+        return [request] if request.size_bytes <= self._body_limit_bytes else request.parts()
+
+    def _requeue(self, proposals: Sequence[Proposal]) -> None:
+        """These proposals had no effect, and never will. Requests that are still waited for become waiting requests again."""
+        requests = [r for proposal in proposals for r in proposal.requests if r.resolve is not None]
+        self.waiting = deque(sorted((*requests, *self.waiting), key=lambda request: request.number))
+
+    def _finish_all(self, proposal: Proposal, error: RaftError) -> None:
+        for request in proposal.requests:
+            self._finish(request, error)
+
+    def _finish(self, request: Request, outcome: Appended | RaftError) -> None:
+        resolve, request.resolve = request.resolve, None
+        if resolve is not None:
+            self._bytes -= request.size_bytes
+            self._pending -= request.count
+            if not isinstance(outcome, Appended):
+                self.failures[type(outcome).__name__] += request.count
+            resolve(outcome)
+
+    # -- time
+
+    def deadline(self) -> int:
+        """When to call `expire` or `outgoing` next; FAR_NS: time alone requires nothing."""
+        when = self._earliest_ns
+        # The pause also counts if nothing waits, because a new request does not add it to `due_ns`.
+        if self._paused_until_ns:
+            when = min(when, self._paused_until_ns)
+        if self._retransmit_ns:
+            last_sent_ns = min(
+                (proposal.last_sent_ns for proposal in self.in_flight if proposal.is_sent), default=FAR_NS
+            )
+            when = min(when, last_sent_ns + self._retransmit_ns)
+        self.due_ns = when
+        return when
+
+    def expire(self, now: int, why: Callable[[], str]) -> None:
+        """End requests whose deadline has passed. why: returns the reason why there is no answer."""
+        if now >= self._paused_until_ns:
+            self._paused_until_ns = 0
+        if self._retransmit_ns:
+            for proposal in self.in_flight:
+                proposal.is_sent = proposal.is_sent and now < proposal.last_sent_ns + self._retransmit_ns
+        if now < self._earliest_ns:
+            return
+        self.close_group()
+        self._expire_waiting(now, why)
+        self._expire_in_flight(now, why)
+        requests = [*self.waiting, *(request for proposal in self.in_flight for request in proposal.requests)]
+        deadlines = [request.deadline_ns for request in requests if request.resolve is not None]
+        self._earliest_ns = next_scan_ns(deadlines, now)
+
+    def _expire_waiting(self, now: int, why: Callable[[], str]) -> None:
+        """These requests have no numbers, so they cannot take effect."""
+        late = [request for request in self.waiting if request.deadline_ns <= now]
+        if late:
+            self.waiting = deque(request for request in self.waiting if request.deadline_ns > now)
+        for request in late:
+            self._finish(request, Unavailable(why()))
+
+    def _expire_in_flight(self, now: int, why: Callable[[], str]) -> None:
+        """A late request stays in its proposal, which is still sent while any proposal of the session is waited for."""
+        has_no_effect = all(self._has_no_effect(proposal, now) for proposal in self.in_flight)
+        for proposal in tuple(self.in_flight):
+            for request in proposal.requests:
+                if request.resolve is not None and request.deadline_ns <= now:
+                    self._finish(request, _refused(proposal, why()) if has_no_effect else _unknown(why()))
+        if self.in_flight and all(proposal.abandoned for proposal in self.in_flight):
+            # No caller waits any more, so stop sending these proposals. Later requests use a new session, because this one may
+            # have a gap. Late responses of this session are ignored.
+            self.in_flight.clear()
+            self._renew = True
+
+    def _has_no_effect(self, proposal: Proposal, now: int) -> bool:
+        """Whether the proposal certainly has no effect if it ends now: all attempts were answered, and none of its requests is
+        waited for.
+        """
+        waited_for = any(
+            request.resolve is not None and request.deadline_ns > now for request in proposal.requests
+        )
+        # Where messages may be lost they may be doubled too: the copy of an attempt that was refused may yet be taken.
+        return not (waited_for or proposal.unanswered or self._retransmit_ns)
+
+    def stop(self, cause: BaseException | None) -> None:
+        """The node stops. The outcome of sent requests is unknown; the others were never sent."""
+        self.close_group()
+        proposals, self.in_flight = self.in_flight, deque()
+        waiting, self.waiting = self.waiting, deque()
+        for proposal in proposals:
+            self._finish_all(proposal, OutcomeUnknown("the node stopped before the outcome was known"))
+        for request in waiting:
+            self._finish(request, NodeStopped(cause))
+
+
+def _unknown(why: str) -> OutcomeUnknown:
+    return OutcomeUnknown(f"no answer in time: {why}; it may still take effect")
+
+
+def _refused(proposal: Proposal, why: str) -> RaftError:
+    assert proposal.refusal is not None, "all of its attempts were answered"
+    if proposal.refusal.reason == "overloaded":
+        return Overloaded(UNCOMMITTED_BYTES_MAX, "uncommitted bytes")
+    return NotLeader(proposal.refusal.current_leader, why)

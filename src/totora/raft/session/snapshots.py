@@ -1,0 +1,344 @@
+"""Transfer of snapshots between nodes: in chunks, a few at a time, and with a limited rate.
+
+    Fetch -> RequestChunk -> ChunkAccepted -> written -> RequestChunk ... -> the whole file is written and verified
+    SendChunk -> its time comes -> read -> ChunkAccepted
+
+The receiver requests only what it can write, so no queue grows. After a broken connection it continues where it was, also with
+another node that has the same file.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Set
+from dataclasses import dataclass
+from typing import Final, Protocol
+
+from ...config import Settings
+from ...ports import Clock
+from ...types import FAR_NS, NodeId
+from ..core.messages import ChunkAccepted, ChunkRejected, Message, RequestChunk
+from ..core.raft import Raft
+from ..core.summary import LogSummary, Snapshot
+
+CHUNK_WINDOW: Final = 4
+"""The maximum number of chunks that are requested, or received and not yet written. It limits the memory of a download."""
+
+STUCK_TIMEOUTS: Final = 10
+"""After this many election timeouts without a chunk, the file may be downloaded from another node, or another file instead."""
+
+CHUNKS_WAITING_MAX: Final = 256
+"""The maximum number of chunks that wait to be sent. All members together request fewer."""
+
+
+@dataclass(slots=True)
+class _RequestedChunk:
+    """A chunk that was requested. asked_ns: when, the last time; -1: it must be requested again."""
+
+    offset: int
+    asked_ns: int = -1
+
+
+class Download:
+    """The download of one file from a peer.
+
+    chunk_bytes: size of a chunk. stuck_ns: the transfer is stuck if nothing arrives for this time.
+    retransmit_ns: an unanswered request is sent again after this time, on networks that lose messages; 0: the network loses none.
+    kept_bytes: how much of the file is written, from its beginning.
+    """
+
+    def __init__(
+        self,
+        next_request_id: Callable[[], int],
+        chunk_bytes: int,
+        stuck_ns: int,
+        *,
+        retransmit_ns: int = 0,
+    ) -> None:
+        self._next_request_id = next_request_id
+        self._chunk_bytes = chunk_bytes
+        self._stuck_ns = stuck_ns
+        self._retransmit_ns = retransmit_ns
+        self.snapshot: Snapshot | None = None
+        self.peer: NodeId | None = None
+        self.kept_bytes = 0
+        self._asked: dict[int, _RequestedChunk] = {}
+        self._arrived: dict[int, bytes] = {}
+        self._keeping = False
+        self._moved_ns = 0
+        self._corrupt: tuple[Snapshot, int] | None = None
+
+    def begin(self, peer: NodeId, snapshot: Snapshot, now: int) -> None:
+        """Download this file from this peer, or continue the download. Another file that is being received or verified is
+        finished first.
+        """
+        if self.is_working(now) or (
+            self._corrupt is not None and self._corrupt[0] == snapshot and now < self._corrupt[1]
+        ):
+            return
+        if snapshot != self.snapshot:
+            self.end()
+        if peer != self.peer:
+            self._asked.clear()
+        for asked in self._asked.values():
+            asked.asked_ns = -1  # To be asked again.
+        self.snapshot, self.peer, self._moved_ns = snapshot, peer, now
+
+    def is_working(self, now: int) -> bool:
+        """Whether a file is arriving, however slowly, or is complete and being verified."""
+        if self.snapshot is None:
+            return False
+        is_whole = self.kept_bytes == self.snapshot.size_bytes
+        return is_whole or (self.peer is not None and now - self._moved_ns < self._stuck_ns)
+
+    def end(self) -> None:
+        """The download has ended, successfully or not."""
+        self.snapshot = self.peer = None
+        self.kept_bytes = 0
+        self._asked.clear()
+        self._arrived.clear()
+        self._keeping = False
+
+    def mark_corrupt(self, snapshot: Snapshot, now: int) -> None:
+        """The file is damaged, because the peer has a damaged one. It is not downloaded again for a while."""
+        self._corrupt = snapshot, now + self._stuck_ns
+        self.end()
+
+    def link_lost(self, peer: NodeId) -> None:
+        """Requested chunks are lost. They are requested from the next peer that offers the same file."""
+        if peer == self.peer:
+            self.peer = None
+            self._asked.clear()
+
+    def outgoing(self, now: int) -> list[RequestChunk]:
+        """The requests to send to the peer now.
+
+        On a network that loses nothing, each chunk is requested once. Otherwise a slow connection would carry everything twice.
+        On a network that loses messages, a repeated request has the same ID, so a response to any copy counts.
+        """
+        snapshot = self.snapshot
+        if snapshot is None:
+            return []
+        in_flight = {asked.offset for asked in self._asked.values()} | self._arrived.keys()
+        if self._keeping:
+            in_flight.add(self.kept_bytes)
+        end = min(snapshot.size_bytes, self.kept_bytes + CHUNK_WINDOW * self._chunk_bytes)
+        for offset in range(self.kept_bytes, end, self._chunk_bytes):
+            if offset not in in_flight:
+                self._asked[self._next_request_id()] = _RequestedChunk(offset)
+        calls = []
+        for request_id, asked in self._asked.items():
+            if asked.asked_ns < 0 or (self._retransmit_ns and now >= asked.asked_ns + self._retransmit_ns):
+                asked.asked_ns = now
+                size_bytes = min(self._chunk_bytes, snapshot.size_bytes - asked.offset)
+                calls.append(RequestChunk(request_id, snapshot, asked.offset, size_bytes))
+        return calls
+
+    def accepted(self, request_id: int, data: bytes, now: int) -> None:
+        """A chunk has arrived."""
+        asked = self._asked.pop(request_id, None)
+        if asked is not None and self.snapshot is not None:
+            size_bytes = min(self._chunk_bytes, self.snapshot.size_bytes - asked.offset)
+            if len(data) == size_bytes:
+                self._arrived[asked.offset] = data
+                self._moved_ns = now
+
+    def rejected(self, request_id: int) -> bool:
+        """The peer no longer has the file. Returns whether this request was made here."""
+        if self._asked.pop(request_id, None) is None:
+            return False
+        self.end()
+        return True
+
+    def to_keep(self) -> tuple[Snapshot, int, bytes] | None:
+        """The next chunk to write, with its offset. Only one is written at a time."""
+        if self.snapshot is None or self._keeping or self.kept_bytes not in self._arrived:
+            return None
+        self._keeping = True
+        return self.snapshot, self.kept_bytes, self._arrived.pop(self.kept_bytes)
+
+    def kept(self, snapshot: Snapshot, end: int, now: int) -> bool:
+        """The file is written up to `end`. Returns whether it is complete."""
+        if snapshot != self.snapshot:
+            return False
+        self.kept_bytes, self._keeping, self._moved_ns = end, False, now
+        return end == snapshot.size_bytes
+
+    def deadline(self) -> int:
+        """When `outgoing` has requests to repeat."""
+        if not self._retransmit_ns:
+            return FAR_NS
+        return min((asked.asked_ns + self._retransmit_ns for asked in self._asked.values()), default=FAR_NS)
+
+
+class ChunkQueue:
+    """Chunks that peers have requested, in their order. All together are limited to `bytes_per_s`."""
+
+    def __init__(self, bytes_per_s: int) -> None:
+        self._bytes_per_s = bytes_per_s
+        self._waiting: deque[tuple[NodeId, RequestChunk]] = deque()
+        self._free_ns = 0
+
+    def ask(self, peer: NodeId, call: RequestChunk) -> None:
+        """A peer requests a chunk. If the same request is waiting already, it is answered once."""
+        if len(self._waiting) < CHUNKS_WAITING_MAX and (peer, call) not in self._waiting:
+            self._waiting.append((peer, call))
+
+    def link_lost(self, peer: NodeId) -> None:
+        self._waiting = deque((to, call) for to, call in self._waiting if to != peer)
+
+    def deadline(self) -> int:
+        """When `due` has the next chunk."""
+        return self._free_ns if self._waiting else FAR_NS
+
+    def due(self, now: int) -> list[tuple[NodeId, RequestChunk]]:
+        """The chunks that can be sent now."""
+        due = []
+        while self._waiting and now >= self._free_ns:
+            peer, call = self._waiting.popleft()
+            self._free_ns = max(now, self._free_ns) + call.size_bytes * 1_000_000_000 // self._bytes_per_s
+            due.append((peer, call))
+        return due
+
+
+class SnapshotHandler(Protocol):
+    """Reads and writes snapshot files for `SnapshotTransfers`. Its methods must not call back."""
+
+    def send(self, peer: NodeId, message: Message, /) -> object: ...
+
+    def read_chunk(self, peer: NodeId, call: RequestChunk) -> None:
+        """Read a chunk of a snapshot, then call `SnapshotTransfers.chunk_read`."""
+        ...
+
+    def keep_chunk(self, snapshot: Snapshot, offset: int, data: bytes) -> None:
+        """Write a chunk of a download; offset 0 begins a new file. Then call `SnapshotTransfers.chunk_kept`."""
+        ...
+
+    def keep_snapshot(self, snapshot: Snapshot) -> None:
+        """The file is complete. Verify it and make it durable, then call `SnapshotTransfers.snapshot_kept`."""
+        ...
+
+
+class SnapshotTransfers:
+    """Downloads and sends the snapshots of one node.
+
+    linked: the peers that can be reached. fetched: called with a complete snapshot, and its summary of the log.
+    """
+
+    def __init__(
+        self,
+        raft: Raft,
+        handler: SnapshotHandler,
+        settings: Settings,
+        clock: Clock,
+        linked: Set[NodeId],
+        next_request_id: Callable[[], int],
+        fetched: Callable[[Snapshot, LogSummary], None],
+    ) -> None:
+        self._raft = raft
+        self._handler = handler
+        self._clock = clock
+        self._linked = linked
+        self._fetched = fetched
+        self._next_request_id = next_request_id
+        self._fetching = Download(
+            next_request_id,
+            settings.chunk_bytes,
+            STUCK_TIMEOUTS * settings.election_max_ns,
+            retransmit_ns=settings.retransmit_ns,
+        )
+        self._sending = ChunkQueue(settings.snapshot_rate_bytes)
+        self.active = False
+        """Whether a transfer may be in progress. If not, `deadline` and `expire` need not be called."""
+
+    # -- coming
+
+    @property
+    def fetching(self) -> tuple[Snapshot, int] | None:
+        """The file that is being downloaded, and how much of it is written."""
+        snapshot = self._fetching.snapshot
+        return None if snapshot is None else (snapshot, self._fetching.kept_bytes)
+
+    def fetch(self, peer: NodeId, snapshot: Snapshot) -> None:
+        """A leader offers this file, and repeats the offer until it is installed.
+
+        While this node is busy with a file, it answers each offer by requesting nothing. So the leader knows that it has to wait.
+        """
+        if peer not in self._linked:
+            return  # The offer may be the last one of a dead leader. Waiting for it would keep out the next leader's file.
+        self.active = True
+        now = self._clock.now_ns()
+        self._fetching.begin(peer, snapshot, now)
+        self._advance()
+        if self._fetching.is_working(now):
+            self._handler.send(peer, RequestChunk(self._next_request_id(), snapshot, 0, 0))
+
+    def accepted(self, request_id: int, data: bytes) -> None:
+        self._fetching.accepted(request_id, data, self._clock.now_ns())
+        self._advance()
+
+    def rejected(self, request_id: int) -> None:
+        """The peer no longer has the file. The leader will offer another one."""
+        self._fetching.rejected(request_id)
+
+    def chunk_kept(self, snapshot: Snapshot, end: int) -> None:
+        """The chunk from `SnapshotHandler.keep_chunk` is written, up to `end`."""
+        if self._fetching.kept(snapshot, end, self._clock.now_ns()):
+            self._handler.keep_snapshot(snapshot)
+        else:
+            self._advance()
+
+    def snapshot_kept(self, snapshot: Snapshot, summary: LogSummary | None) -> None:
+        """The file from `SnapshotHandler.keep_snapshot` is verified and durable; None: it is damaged."""
+        if summary is None:
+            self._fetching.mark_corrupt(snapshot, self._clock.now_ns())
+        else:
+            self._fetching.end()
+            self._fetched(snapshot, summary)
+
+    def finish(self) -> None:
+        """The file from `SnapshotHandler.keep_snapshot` is verified and durable, but replaces no part of the log."""
+        self._fetching.end()
+
+    def _advance(self) -> None:
+        fetching = self._fetching
+        if (chunk := fetching.to_keep()) is not None:
+            self._handler.keep_chunk(*chunk)
+        if fetching.peer is not None and fetching.peer in self._linked:
+            for call in fetching.outgoing(self._clock.now_ns()):
+                self._handler.send(fetching.peer, call)
+
+    # -- going
+
+    def asked(self, peer: NodeId, call: RequestChunk) -> None:
+        self.active = True
+        self._sending.ask(peer, call)
+        self._send_due()
+
+    def chunk_read(self, peer: NodeId, call: RequestChunk, data: bytes | None) -> None:
+        """The chunk that `SnapshotHandler.read_chunk` has read; None: this node does not have the file."""
+        term, leader_id = self._raft.current_term, self._raft.leader_id
+        if data is None:
+            self._handler.send(peer, ChunkRejected(term, leader_id, call.request_id))
+        else:
+            self._handler.send(peer, ChunkAccepted(term, leader_id, call.request_id, data))
+
+    def _send_due(self) -> None:
+        for peer, call in self._sending.due(self._clock.now_ns()):
+            self._handler.read_chunk(peer, call)
+
+    # -- links and time
+
+    def link_lost(self, peer: NodeId) -> None:
+        self._fetching.link_lost(peer)
+        self._sending.link_lost(peer)
+
+    def deadline(self) -> int:
+        """When to call `expire` next."""
+        when = min(self._fetching.deadline(), self._sending.deadline())
+        self.active = when < FAR_NS or self._fetching.snapshot is not None
+        return when
+
+    def expire(self, now: int) -> None:
+        self._advance()
+        self._send_due()

@@ -1,0 +1,1 @@
+"""Keeps the state machine of a node in step with its log."""

@@ -1,0 +1,66 @@
+"""What a node does only for peers and data directories of the first release.
+
+That release identifies the entry type by a fingerprint that differs between versions of Python and msgspec. So a new node
+takes over the fingerprint of its cluster, and checks the type by decoding the entries instead.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any, Final
+
+from ...errors import ConfigurationError
+from ...ports import Ports
+from ...types import Address, LogIndex
+from ..client.client_stream import ClientIdentity, probe
+from ..core.batch import Batch, Kind
+from ..core.log import Recovered
+from ..schema.entry_types import EntryTypes, NodeTypes
+from ..storage.wal import WriteAheadLog
+from ..wire.client import BackupStarted, BeginBackup
+from ..wire.entries import EntryCodec
+from ..wire.handshake import Hello
+
+READ_BYTES: Final = 1 << 20
+"""How much of the log is read at once when its entries are checked."""
+
+
+def types_taken_from(hello: Hello, own: NodeTypes) -> NodeTypes | None:
+    """The types of a new node after it has admitted this peer. None: they stay as they are."""
+    if hello.commands is not None or not own.takes_fingerprint or hello.fingerprint == own.fingerprint:
+        return None
+    return NodeTypes(hello.fingerprint, own.program)
+
+
+async def ask_fingerprint(ports: Ports, address: Address, types: EntryTypes, timeout_ns: int) -> bytes | None:
+    """The fingerprint of a node that rejects ours. None: it does not answer, or it cannot have these types."""
+    question = BeginBackup(1, timeout_ns * 7 // 8)
+    answer = await probe(ports, timeout_ns, address, ClientIdentity(b""), question)
+    if isinstance(answer, BackupStarted) and types.may_have(answer.fingerprint):
+        return answer.fingerprint
+    return None
+
+
+def require_decodable(
+    path: str, store: WriteAheadLog, recovered: Recovered, entries: EntryCodec[Any]
+) -> None:
+    """Raises ConfigurationError if an entry has another type."""
+    for batch in batches_after(store, recovered.base_index, recovered):
+        for index, payload in enumerate(
+            batch.each_payload() if batch.kind == Kind.ENTRIES else (), batch.first_index
+        ):
+            try:
+                entries.decode(payload)
+            except ValueError as error:
+                raise ConfigurationError(
+                    f"{path} holds entries of another type: entry {index}: "
+                    f"{entries.explain_payload(payload, error)}: {entries.types.remedy}"
+                ) from error
+
+
+def batches_after(store: WriteAheadLog, index: LogIndex, recovered: Recovered) -> Iterator[Batch]:
+    """The rest of a log that was just opened."""
+    while index < recovered.last_index:
+        for batch in store.read(index + 1, recovered.last_index, READ_BYTES):
+            index = batch.last_index
+            yield batch

@@ -1,0 +1,137 @@
+"""`FullComparison`: lets a leader find out that every member has its results and its state, before a version rises.
+
+    the digests of all results so far -> a comparison point -> ask the members, until each has agreed at one after the beginning
+
+See docs/design/divergence.md.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final
+
+from ....types import LogIndex, NodeId
+from ...core.messages import StateReport
+from ...core.rules import Rule
+from .replica import BUSY_TICK_NS, TICK_NS, Replica
+from .reports import VIEWS_MAX
+
+PAUSE_NS: Final = 2_000_000_000
+"""Calls after an election, and new commands, wait this long for a comparison. Then they get the previous version."""
+
+STEP_NS: Final = BUSY_TICK_NS
+"""The time between two questions to the members."""
+
+
+class FullComparison:
+    """One comparison, during one term. Only what follows the present end of the log counts.
+
+    difference: a sentence about a difference that a member has reported. The comparison then begins again.
+    missing: the members that have not confirmed yet.
+    due_ns: the time for the next `step`.
+    """
+
+    def __init__(self, replica: Replica) -> None:
+        self._context, self._auditor, self._writer = replica.context, replica.auditor, replica.writer
+        self._checkpoints = replica.checkpoints
+        self.difference: str | None = None
+        self.missing = self._members
+        self.due_ns = 0
+        self._begin()
+        self._auditor.forget_answers()
+
+    def _begin(self) -> None:
+        self._index: LogIndex = self._context.raft.log.last_index
+        self.began_ns = self._context.clock.now_ns()
+        self._results_index: LogIndex | None = None
+        """The entry up to which the log has the digests of all results before the beginning. None: it lacks some."""
+        self._entries: list[LogIndex] = []
+        """The entries with the checksums of this node at comparison points after the beginning."""
+        self._point_ns = self._wait_ns = 0
+
+    @property
+    def _members(self) -> list[NodeId]:
+        """All members, except those with a release of totora that cannot be asked."""
+        raft = self._context.raft
+        ids = (member.id for member in raft.configuration.members)
+        return sorted(id for id in ids if id == raft.id or raft.rules_known.get(id, Rule.MARKS) >= Rule.MARKS)
+
+    @property
+    def is_confirmed(self) -> bool:
+        return not self.missing
+
+    @property
+    def _has_points(self) -> bool:
+        raft = self._context.raft
+        has_rules = raft.log.summary.rules >= Rule.MARKS
+        return has_rules and self._context.local.takes_snapshots and len(self._members) > 1
+
+    def step(self) -> None:
+        """Call this until `is_confirmed`."""
+        now = self._context.clock.now_ns()
+        if now < self.due_ns:
+            return
+        polled = self._auditor.polled()
+        reports = {id: polled.get(id) for id in self._members}
+        is_complete = None not in reports.values()
+        if (difference := _first_difference(reports)) or (is_complete and self.difference):
+            self.difference = difference
+            self._begin()
+        if self.difference is None:
+            self._write_checksums(now)
+        self.missing = [id for id, report in reports.items() if not self._confirms(id, report)]
+        if is_complete:  # Earlier answers may be outdated, so the last ones must all confirm.
+            self._auditor.forget_answers()
+        if self.missing:
+            self._auditor.ask_members()
+        self.due_ns = now + (STEP_NS if self.difference is None else TICK_NS)
+
+    def _write_checksums(self, now: int) -> None:
+        context, progress = self._context, self._context.progress
+        if progress.applied_index < self._index:
+            return
+        if self._results_index is None:
+            if len(self._members) > 1 and progress.digests and progress.digests.first_index <= self._index:
+                self._writer.request_results()
+            else:
+                self._results_index = progress.applied_index
+        point_index, checksums_index = self._auditor.last_comparison
+        if point_index > self._index and checksums_index not in self._entries:
+            self._entries = [*self._entries[1 - VIEWS_MAX :], checksums_index]
+        if self._has_points and now >= self._point_ns:
+            # A member that is saving its state skips a comparison point. Each wait is longer, so that a slow one gets its turn.
+            longest_ns = ATTEMPT_INTERVALS * self._checkpoints.interval_ns
+            self._wait_ns = max(context.settings.election_min_ns, min(2 * self._wait_ns, longest_ns))
+            self._point_ns = now + self._wait_ns
+            self._writer.request_new_point()
+        elif context.saver.is_busy and not self._entries:
+            self._point_ns = now + self._wait_ns
+
+    def _confirms(self, id: NodeId, report: StateReport | None) -> bool:
+        if report is None or self.difference or self._results_index is None:
+            return False
+        if not report.is_trusted or report.difference:
+            return False
+        is_earlier = self._context.raft.rules_known.get(id, 0) < Rule.FULL_COMPARISONS
+        if not is_earlier and report.applied_index < self._results_index:
+            return False
+        if not self._has_points or any(
+            view.index in self._entries and not view.checksum for view in report.views
+        ):
+            return True
+        # If no member can encode its state, the new version may be the correction. Then the results must suffice.
+        has_failed = is_earlier or report.failed_mark_index > self._index
+        return has_failed and self._auditor.comparer.failed_point_index > self._index
+
+
+def _first_difference(reports: Mapping[NodeId, StateReport | None]) -> str | None:
+    for id, report in reports.items():
+        if report is not None and (found := report.diverged or report.unacknowledged):
+            return f"node {id} reports a difference: {found}"
+        if report is not None and report.is_quarantined:  # Release 0.3.0 sends no sentence.
+            return f"node {id} differs from a majority"
+    return None
+
+
+ATTEMPT_INTERVALS: Final = 2
+"""A member that saves its state skips a comparison point. So another is requested after this many intervals of checkpoints."""

@@ -1,0 +1,141 @@
+"""`Reports`: what the members know about their states. They are only sent while one is in doubt, and before a version rises."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Container
+from functools import partial
+from typing import Final
+
+import msgspec
+
+from ....types import LogIndex, NodeId
+from ...core.messages import Message, StateReport, StateView
+from ...core.quorum import has_quorum
+from ...core.rules import Rule
+from ...core.summary import Snapshot
+from .checkpoints import Checkpoints
+from .context import Context
+from .repair import Repair
+
+VIEWS_MAX: Final = 32
+
+
+class Reports:
+    """views: of the latest checksum entries on this node. The one at `disputed_index` is kept in any case."""
+
+    def __init__(
+        self,
+        context: Context,
+        checkpoints: Checkpoints,
+        repair: Repair,
+        send: Callable[[NodeId, Message], object],
+    ) -> None:
+        self._context = context
+        self._checkpoints = checkpoints
+        self._repair = repair
+        self._send = send
+        self._received: dict[NodeId, StateReport] = {}
+        self._wanted: dict[NodeId, LogIndex] = {}
+        self._offers: dict[NodeId, Snapshot | None] = {}
+        """The checkpoint for each member that wants one. None: it could not be taken."""
+        self.views: dict[LogIndex, StateView] = {}
+        self.disputed_index: LogIndex = 0
+        self.polled: dict[NodeId, StateReport] = {}
+        """The reports that have arrived since `Auditor.forget_answers`."""
+
+    def add_view(self, view: StateView) -> None:
+        self.views[view.index] = view
+        if len(self.views) > VIEWS_MAX:
+            del self.views[min(self.views.keys() - {self.disputed_index})]
+
+    @property
+    def peers(self) -> list[NodeId]:
+        """The other members that are connected, and understand reports."""
+        raft = self._context.raft
+        return [each.id for each in raft.link_peers if raft.rules_known.get(each.id, 0) >= Rule.MARKS]
+
+    @property
+    def latest(self) -> dict[NodeId, StateReport]:
+        """The last report of each other member."""
+        members = self._context.raft.link_peers
+        return {each.id: self._received[each.id] for each in members if each.id in self._received}
+
+    def view_of(self, peer: NodeId, index: LogIndex) -> StateView | None:
+        views = self._received[peer].views if peer in self._received else ()
+        return next((view for view in views if view.index == index), None)
+
+    def best_source(self, without: Container[NodeId] = ()) -> NodeId | None:
+        """The member whose state should replace that of this node. Those that agree with the log come first."""
+
+        def rank(peer: NodeId) -> tuple[bool, int]:
+            view = self.view_of(peer, self.disputed_index)
+            return (False, 1) if view is None else (view.is_replayed, view.checksum)
+
+        trusted = [
+            peer for peer, report in self.latest.items() if report.is_trusted and self.can_supply(peer)
+        ]
+        return min((peer for peer in trusted if peer not in without), key=rank, default=None)
+
+    @property
+    def in_service(self) -> dict[NodeId, StateReport]:
+        """The last reports of the other members that are connected and not quarantined."""
+        peers = self.peers
+        return {peer: each for peer, each in self.latest.items() if peer in peers and not each.is_quarantined}
+
+    def have_compared(self, index: LogIndex) -> bool:
+        """Whether all connected members have reported their views of this checksum entry, or a quarantine."""
+        has_all = all(peer in self._received for peer in self.peers)
+        return has_all and all(self.view_of(peer, index) for peer in self.in_service)
+
+    def majority(self, index: LogIndex | None) -> set[NodeId]:
+        """The other members that may stand for the majority that has outvoted this node. Empty: they differ among themselves.
+
+        index: of a checksum entry that all of them `have_compared`. None: there is none, so only known differences count.
+        """
+        members = self.in_service
+        groups: dict[int, set[NodeId]] = {}
+        for peer, report in members.items():
+            view = None if index is None else self.view_of(peer, index)
+            if not report.diverged:
+                groups.setdefault(0 if view is None else view.checksum, set()).add(peer)
+        configuration = self._context.raft.configuration
+        for group in groups.values():
+            if group == members.keys() or has_quorum(configuration, group.__contains__):
+                return group
+        return set()
+
+    def can_supply(self, peer: NodeId) -> bool:
+        """Whether the member is connected, and has not said that it supplies no state."""
+        return peer in self.peers and (peer not in self._received or self._received[peer].can_supply)
+
+    def forget(self) -> None:
+        """Decide by new reports only."""
+        self._received.clear()
+
+    def ask_all(self, own: StateReport) -> None:
+        for peer in self.peers:
+            wanted_index = self._repair.wanted_index if peer == self._repair.source else 0
+            self._send_to(peer, msgspec.structs.replace(own, wants_answer=True, wanted_index=wanted_index))
+
+    def received(self, peer: NodeId, report: StateReport, own: StateReport) -> None:
+        self._received[peer] = self.polled[peer] = report
+        if report.checkpoint is not None:
+            self._repair.offered(peer, report.checkpoint)
+        if report.wants_answer:
+            self._prepare_offer(peer, report.wanted_index if own.can_supply else 0)
+            self._send_to(peer, own)
+
+    def _prepare_offer(self, peer: NodeId, index: LogIndex) -> None:
+        if index == self._wanted.get(peer, 0) or index > self._context.raft.commit_index:
+            return
+        self._wanted[peer] = index
+        self._offers.pop(peer, None)
+        if index:
+            self._checkpoints.request(index, partial(self._offers.__setitem__, peer))
+
+    def _send_to(self, peer: NodeId, report: StateReport) -> None:
+        if peer in self._offers and report.can_supply:
+            offer = self._offers[peer]
+            checkpoint = offer and self._checkpoints.pin(offer)
+            report = msgspec.structs.replace(report, checkpoint=checkpoint, can_supply=offer is not None)
+        self._send(peer, report)

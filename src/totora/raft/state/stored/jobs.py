@@ -1,0 +1,52 @@
+"""`Jobs`: passes commands and queries from the event loop to the thread of a stored machine."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TypeVar, cast
+
+from ....errors import LocalFailure
+from ...core.version_numbers import program_of
+from .local import LocalStored
+
+T = TypeVar("T")
+
+
+def stop_node(error: BaseException) -> None:
+    # The event loop would ignore other errors.
+    raise error if isinstance(error, Exception) else LocalFailure(f"the state machine raised {error!r}")
+
+
+class Jobs:
+    """guard: see `Surroundings`."""
+
+    def __init__(self, local: LocalStored, guard: Callable[..., None]) -> None:
+        self._local, self._guard = local, guard
+
+    def submit(
+        self,
+        job: Callable[[], T],
+        done: Callable[[T], None],
+        failed: Callable[[BaseException], None] = stop_node,
+    ) -> None:
+        """Run a job after all earlier ones, with the version that is in force now.
+
+        failed: gets an error of the job, and must raise one. An error of `use_version` is not the fault of the job.
+        """
+        local = self._local
+        version = program_of(local.time.version)
+        has_begun = False
+
+        def work() -> T:
+            nonlocal has_begun
+            local.data.use_version(version)
+            has_begun = True
+            return job()
+
+        def ended(result: T | None, error: BaseException | None) -> None:
+            if error is None:
+                self._guard(done, cast(T, result))
+            else:
+                self._guard(failed if has_begun else stop_node, error)
+
+        local.stored_state.thread.submit(work, ended)

@@ -1,0 +1,30 @@
+"""`LocalStored`: the `LocalMachine` for a machine that keeps its data on disk."""
+
+from __future__ import annotations
+
+from ...schema.declarations import Declarations, Fact
+from ..apply.local_machine import LocalMachine
+from ..apply.machine_state import MachineState
+from ..apply.timekeeping import MachineTime
+from .data import StoredData
+from .hooks import require_usable
+from .state import StoredState
+
+
+class LocalStored(LocalMachine):
+    """data: calls the machine. stored_state: the same object as `state`. Raises ConfigurationError."""
+
+    is_in_memory = False
+
+    def _set_up(self) -> tuple[MachineTime, MachineState]:
+        require_usable(self.machine)
+        self.data = StoredData(self.machine)
+        scripts = self.data.scripts
+        if scripts:  # A version does not come into force while the members declare it differently.
+            self.declarations = Declarations.of(Fact(version, (each,)) for version, each in scripts.items())
+        # This runs on the event loop, so it must not call the machine. Each job for the thread has the version instead.
+        time = MachineTime(None)
+        self.stored_state = StoredState(
+            self.machine, self.data, self.codec, self.signature, time, self.program
+        )
+        return time, self.stored_state

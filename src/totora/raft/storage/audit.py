@@ -1,0 +1,97 @@
+"""What a node has found out about its own state, in the file `AUDIT`. It has the format of `IDENTITY`.
+
+The file exists only after a difference, a repair or `FailedCommands`. Earlier releases ignore it. A checkpoint's label has
+some of the same facts, but a checkpoint may take minutes or find no space, and a crash may leave it ahead of the log.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Final
+
+import msgspec
+
+from ...errors import ConfigurationError
+from ...ports import Disk
+from ...types import LogIndex
+from ..core.summary import Snapshot
+from .identity import NEED_BYTES, read_checked, write_checked
+from .segment import named
+
+AUDIT: Final = "AUDIT"
+
+
+class Download(msgspec.Struct, frozen=True):
+    """The checkpoint of another member that a repair brings. kept_index: the own snapshots up to here stay valid."""
+
+    checkpoint: Snapshot
+    kept_index: LogIndex
+
+    def rejects(self, snapshots: Iterable[Snapshot]) -> tuple[Snapshot, ...]:
+        last_index = self.checkpoint.last_included_index
+        return tuple(each for each in snapshots if self.kept_index < each.last_included_index <= last_index)
+
+
+class Found(msgspec.Struct, frozen=True):
+    """A difference that no operator has seen yet.
+
+    program: the fingerprint of the program that is its likely cause; None: the node blames none of its own.
+    is_dispute: no majority agreed, so the state of this node may have been right.
+    """
+
+    difference: str
+    program: int | None = None
+    is_dispute: bool = False
+
+
+class FailedCommands(msgspec.Struct, frozen=True):
+    """All commands after `stored_index` and up to `last_index` have failed, and a stored machine has kept no index of them."""
+
+    stored_index: LogIndex
+    last_index: LogIndex
+
+
+class Audit(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """The content of the file.
+
+    program, quarantine, mismatch, is_disputed: see `Label`.
+    rejected: snapshots of a state that a repair has replaced. The log needs them until there is a newer one.
+    download: of an unfinished repair. If a start finds that checkpoint, it continues from the other member's state.
+    """
+
+    program: int = 0
+    quarantine: str | None = None
+    mismatch: str | None = None
+    is_disputed: bool = False
+    rejected: tuple[Snapshot, ...] = ()
+    download: Download | None = None
+    found: tuple[Found, ...] = ()
+    failed: FailedCommands | None = None
+
+
+class AuditFile:
+    """The file of one directory. Calls block, and must be made on one worker.
+
+    stored: its content. has_failed: the last write has failed, so the file may have the new content instead.
+    """
+
+    def __init__(self, disk: Disk) -> None:
+        """Read the file, if there is one. Raises StorageError, ConfigurationError."""
+        self._disk = disk
+        self.stored, self.has_failed = Audit(), False
+        with named(disk, AUDIT):
+            line = read_checked(disk, AUDIT) if AUDIT in disk.list() else b"{}"
+        if line is None:
+            raise ConfigurationError(
+                f"{disk.path}/{AUDIT} is damaged, so the state of this node may be wrong: delete that file, start "
+                "the node, and run `totora repair` with another member as the source"
+            )
+        self.stored = msgspec.json.decode(line, type=Audit)
+
+    def update(self, **fields: object) -> None:
+        """Change these fields of `Audit`, atomically and durably. Raises StorageError."""
+        audit = msgspec.structs.replace(self.stored, **fields)
+        self.has_failed = True
+        with named(self._disk, AUDIT, need_bytes=NEED_BYTES, ends=False):
+            write_checked(self._disk, AUDIT, msgspec.json.encode(audit))
+        self.stored, self.has_failed = audit, False

@@ -1,0 +1,117 @@
+"""Checkpoints: snapshots of the state machine that replace no part of the log.
+
+    <index, 20 digits>.checkpoint    a node starts from the newest one, instead of executing earlier commands again
+    <index, 20 digits>.replaced      the state before a repair
+
+Both have the format of a snapshot, with an empty summary. Their first part is a `Label`. Earlier releases ignore them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterable, Iterator
+from itertools import islice
+from typing import Final, NamedTuple, TypeVar
+
+import msgspec
+
+from ...errors import StorageError
+from ...ports import Disk
+from ...types import NUMBER_MAX, LogIndex, Term
+from ..core.configuration import Configuration
+from ..core.log import RaftLog, Recovered
+from ..core.summary import LogSummary, Snapshot
+from .segment import named
+from .snapshots import SnapshotFiles, SnapshotWriter, index_of
+
+T = TypeVar("T")
+
+_NO_SUMMARY: Final = LogSummary(Configuration.unknown()).encode()
+
+
+JOINED: Final = NUMBER_MAX
+"""See `Label.changed_index`."""
+
+
+class Label(msgspec.Struct, frozen=True, array_like=True):
+    """The origin of a checkpoint.
+
+    program: the fingerprint of the program that wrote it.
+    quarantine: how the state differs from that of a majority; None: it is not known to differ.
+    mismatch: how the replay that led to the state differed from the log's notes; None: it did not.
+    base_index: the program has executed all entries after this one itself.
+    is_complete: the file is known to restore all data of the program.
+    is_disputed: the members have differed without a majority, and none has confirmed this state since.
+    changed_index: the last entry in the log when the program followed another one on this node; 0: it is the first one.
+        JOINED: it came with this node, so it may be older or newer than the programs of the others.
+    """
+
+    program: int
+    quarantine: str | None = None
+    mismatch: str | None = None
+    base_index: LogIndex = 0
+    is_complete: bool = False
+    is_disputed: bool = False
+    changed_index: LogIndex = 0
+
+
+class Labelled(NamedTuple):
+    """A checkpoint and its label."""
+
+    checkpoint: Snapshot
+    label: Label
+
+
+def state_of(parts: Iterator[T]) -> Iterator[T]:
+    """The parts of a checkpoint without its label. They are those of a snapshot."""
+    return islice(parts, 1, None)
+
+
+class CheckpointFiles(SnapshotFiles):
+    """The checkpoints in a directory. Calls block, and raise StorageError."""
+
+    def __init__(self, disk: Disk, suffix: str = "checkpoint") -> None:
+        super().__init__(disk, suffix)
+
+    def create(self, index: LogIndex, term: Term, label: Label) -> SnapshotWriter:
+        """Begin to write the state after this entry."""
+        writer = self.begin(index, term, _NO_SUMMARY)
+        writer.write(msgspec.msgpack.encode(label))
+        return writer
+
+    def copy(self, checkpoint: Snapshot, parts: Iterable[bytes]) -> None:
+        """Write a checkpoint from all its parts."""
+        writer = self.begin(checkpoint.last_included_index, checkpoint.last_included_term, _NO_SUMMARY)
+        writer.write_all(parts)
+
+    def usable(self, recovered: Recovered, damaged: Callable[[StorageError], None]) -> Iterator[Labelled]:
+        """The intact checkpoints whose last entry is in this log, newest first.
+
+        A follower may execute an entry before it has stored it, so a checkpoint can be ahead of the log.
+        """
+        log = RaftLog(recovered)
+        for checkpoint in self.found():
+            is_in_log = log.term_at(checkpoint.last_included_index) == checkpoint.last_included_term
+            if is_in_log and self.check(checkpoint, damaged) is not None:
+                yield Labelled(checkpoint, self._label_of(checkpoint))
+
+    def overtaken_label(self, base_index: LogIndex, damaged: Callable[[StorageError], None]) -> Label | None:
+        """The label of the newest intact checkpoint before the log. The snapshots continue its state, so it still applies."""
+        for checkpoint in self.found():
+            if checkpoint.last_included_index < base_index and self.check(checkpoint, damaged) is not None:
+                return self._label_of(checkpoint)
+        return None
+
+    def _label_of(self, checkpoint: Snapshot) -> Label:
+        label, *_ = islice(self.parts(checkpoint), 1)
+        return msgspec.msgpack.decode(label, type=Label)
+
+    def keep_only(self, keep: Collection[Snapshot]) -> None:
+        """Remove all other checkpoints, durably."""
+        stay = {checkpoint.last_included_index for checkpoint in keep}
+        with named(self.disk, "", ends=False):
+            for name in self.disk.list():
+                index = index_of(name, self.suffix)
+                if index is not None and index not in stay:
+                    self._forget(index)
+                    self.disk.remove(name)
+            self.disk.sync_dir()

@@ -1,0 +1,33 @@
+"""Tells the files of a node from those that other programs keep in its data directory."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection
+from typing import Final
+
+from .audit import AUDIT
+from .closing import CLOSED
+from .etcd_files import refuse_etcd_directory
+from .identity import IDENTITY, LOCK
+from .reserve import RESERVE
+from .scripts import SCRIPTS
+
+ATTEMPTS: Final = "ATTEMPTS"
+"""See `raft.state.supervision.attempts`."""
+
+_STATES: Final = "snapshot|checkpoint|replaced"
+_OF_A_NODE: Final = re.compile(
+    rf"({IDENTITY}|{LOCK}|{CLOSED}|{AUDIT}|{SCRIPTS}|{ATTEMPTS}|{RESERVE}|({_STATES}|incoming)\.tmp|[0-9]{{12,}}\.(log|{_STATES}))\b"
+)
+
+
+def is_of_a_node(name: str) -> bool:
+    """Whether a node writes a file with this name. A renamed copy, such as `IDENTITY.bak`, counts too."""
+    return _OF_A_NODE.match(name) is not None
+
+
+def files_of_others(path: str, names: Collection[str]) -> frozenset[str]:
+    """The names that do not show that a node has used a directory. Raises ConfigurationError if etcd has used it."""
+    refuse_etcd_directory(path, names)
+    return frozenset(name for name in names if not is_of_a_node(name))

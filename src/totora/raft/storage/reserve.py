@@ -1,0 +1,139 @@
+"""Prepares the file for the next segment before it is needed. Its space is allocated, then filled with zeros in small slices.
+
+    reserve.tmp      allocated, and being filled
+    reserve          ready
+
+A sync of a file that was written before takes half as long as that of a growing file. A segment may also use a file that is not
+completely filled.
+
+Earlier releases kept removed segments as the reserve, so the file may contain old records. They are never read, because each
+segment has its own salt.
+"""
+
+from __future__ import annotations
+
+from contextlib import AbstractContextManager, suppress
+from typing import Final
+
+from ...errors import StorageError
+from ...ports import Disk, File
+from .segment import is_shortage, named, zero_fill
+
+RESERVE: Final = "reserve"
+SLICE_BYTES: Final = 256 << 10
+SPARE_BYTES: Final = 64 << 10
+"""Space for the identity, and for footers that make their segments larger."""
+
+_UNFINISHED: Final = "reserve.tmp"
+
+
+class Reserve:
+    """Prepares at most one file. The methods raise StorageError with the name of the file and the space that is needed.
+
+    filled_bytes: how much of the new file is filled; -1: no file is being prepared.
+    """
+
+    def __init__(self, disk: Disk, segment_bytes: int) -> None:
+        self._disk = disk
+        self._segment_bytes = segment_bytes
+        self._filling: File | None = None
+        self.filled_bytes = -1
+        self.ready = False
+
+    @property
+    def missing_bytes(self) -> int:
+        """The disk space that must still be allocated for the next segment, and for files that grow."""
+        return SPARE_BYTES + (0 if self.ready or self._filling is not None else self._segment_bytes)
+
+    def find(self) -> None:
+        """Look for a reserve file of an earlier start, and remove an unfinished one."""
+        with self._named(RESERVE, self._segment_bytes):
+            names = self._disk.list()
+            if _UNFINISHED in names:
+                self._disk.remove(_UNFINISHED)
+            self.ready = RESERVE in names
+
+    def extend(self) -> None:
+        """Do a slice of the work. A slice is small, so that writes are not delayed for long.
+
+        After a shortage of disk space or file descriptors, the unfinished file is removed. The call may be repeated later.
+        """
+        try:
+            with self._named(RESERVE, self._segment_bytes, ends=False):
+                if self._filling is None:
+                    self._begin(self._segment_bytes)
+                self._fill()
+        except StorageError as error:
+            if is_shortage(error):
+                self._drop()
+            raise
+
+    def _drop(self) -> None:
+        with suppress(OSError):
+            self.close()
+            if _UNFINISHED in self._disk.list():
+                self._disk.remove(_UNFINISHED)
+
+    def take(self, size_bytes: int) -> File:
+        """Return an open file of at least `size_bytes` for a new segment. The caller renames and closes it."""
+        with self._named(RESERVE, size_bytes):
+            if self._filling is not None:
+                self._finish()
+            file = self._open(size_bytes) if self.ready else None
+            if file is None:
+                # Sync the size before the rename: a file with the final name is used without another sync.
+                self._begin(size_bytes).sync()
+                self._finish()
+                file = self._disk.open(RESERVE)
+            self.ready = False
+            return file
+
+    def close(self) -> None:
+        filling, self._filling, self.filled_bytes = self._filling, None, -1
+        if filling is not None:
+            filling.close()
+
+    def need_bytes(self, size_bytes: int) -> int:
+        """The free space that is needed for a segment of this size and the next reserve."""
+        return max(size_bytes, self._segment_bytes) + self._segment_bytes + SPARE_BYTES
+
+    def _named(self, name: str, size_bytes: int, *, ends: bool = True) -> AbstractContextManager[None]:
+        return named(self._disk, name, need_bytes=self.need_bytes(size_bytes), ends=ends)
+
+    def _open(self, size_bytes: int) -> File | None:
+        """Open the reserve file. None if it is too small: the segment size was changed, or the file was cut off."""
+        file = self._disk.open(RESERVE)
+        fits = False
+        try:
+            fits = file.size() >= size_bytes
+        finally:
+            if not fits:
+                file.close()
+        return file if fits else None
+
+    def _begin(self, size_bytes: int) -> File:
+        self.ready = False
+        names = self._disk.list()
+        for leftover in (_UNFINISHED, RESERVE):
+            if leftover in names:
+                self._disk.remove(leftover)
+        file = self._disk.open(_UNFINISHED, create=True)
+        self._filling, self.filled_bytes = file, 0
+        file.allocate(size_bytes)
+        return file
+
+    def _fill(self) -> None:
+        assert self._filling is not None, "a reserve is created before it is filled"
+        file, end = self._filling, min(self.filled_bytes + SLICE_BYTES, self._segment_bytes)
+        zero_fill(file, self.filled_bytes, end)
+        file.sync()
+        self.filled_bytes = end
+        if end == self._segment_bytes:
+            self._finish()
+
+    def _finish(self) -> None:
+        """Make the file available, whether it is completely filled or not. If it is not, syncs of the segment take longer."""
+        self.close()
+        # The rename need not be durable before the file is used: a missing file is created again.
+        self._disk.rename(_UNFINISHED, RESERVE)
+        self.ready = True

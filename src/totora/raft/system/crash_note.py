@@ -1,0 +1,41 @@
+"""`FileNote`: a small file whose content outlives the process."""
+
+from __future__ import annotations
+
+import os
+import weakref
+from typing import Any, Final
+
+from ..storage.file_names import ATTEMPTS
+from .files import file_calls
+
+
+class _WrittenThrough(bytearray):
+    """Each assignment also writes the file. With a mapped file, a full copy-on-write disk would end the process instead."""
+
+    file: int
+
+    def __setitem__(self, where: Any, content: Any, /) -> None:
+        super().__setitem__(where, content)
+        try:
+            file_calls.pwrite(self.file, self, 0)
+        except OSError:  # The node works without it.
+            return
+
+
+class FileNote:
+    """`ports.CrashNote` in a data directory. It is never synced, so a power failure may leave any content."""
+
+    def __init__(self, directory: str) -> None:
+        self._path: Final = os.path.join(directory, ATTEMPTS)
+
+    def open(self, size_bytes: int) -> bytearray:
+        memory = _WrittenThrough(size_bytes)
+        try:
+            memory.file = file_calls.open(self._path, os.O_RDWR | os.O_CREAT, 0o600)
+            weakref.finalize(memory, os.close, memory.file).atexit = False
+            stored = file_calls.pread(memory.file, size_bytes, 0)
+            memory[:] = stored.ljust(size_bytes, b"\0")  # This reserves its space.
+        except OSError:
+            return bytearray(size_bytes)
+        return memory

@@ -1,0 +1,169 @@
+"""The log messages of a node: a sentence for each event. `record.event` has the name of the event, `record.fields` its values."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from typing import Any, Final
+
+from ..wire.texts import escaped
+
+EVENTS: Final[Mapping[str, str]] = {
+    "looking": "is {address} and looks for {expect} nodes at {names}",
+    "waiting": "waits: {why}",
+    "promised": "agreed to start a cluster with nodes {nodes}",
+    "agreed": "starts a cluster with nodes {nodes}: all of them agreed",
+    "joining": "joins the existing cluster: {why}",
+    "started": "listens on {address}; its log ends at entry {last_index:,}; start {incarnation} of its data directory",
+    "own_name_is_loopback": (
+        "listens on {name}, which is the loopback address {address} on this host, so the other nodes cannot connect to it: "
+        "correct /etc/hosts, or pass `bind` (--bind)"
+    ),
+    "program_failed": "keeps running without its command, and starts it again in {pause_s:g} s: {cause}",
+    "development_only": "on Windows, a power failure may lose or damage the data in {path}: use Linux for production",
+    "volatile": "keeps its log in memory only: set data_dir (--data) to keep it on disk",
+    "members": "is in a cluster with voters {voters}",
+    "removed": "was removed from the cluster: {remedy}",
+    "became_follower": "follows node {leader} in term {term}",
+    "became_pre_candidate": "asks whether it could win an election in term {term}",
+    "became_candidate": "is a candidate in term {term}",
+    "became_leader": "became the leader in term {term}",
+    "link_up": "is connected to node {peer}",
+    "link_lost": "lost its connection to node {peer}",
+    "peer_trouble": "has a problem with {peer}: {why}",
+    "peer_rolled_back": "found that node {peer} runs with an old copy of its data directory: {why}",
+    "stream_failed": "closed the connection to {peer} because of an unexpected error: {cause}",
+    "http_failed": "an unexpected error ended the request {method} '{path}': {cause}",
+    "etcd_failed": "an unexpected error ended a request of etcd's API: {cause}",
+    "metrics_failed": "an unexpected error prevented the collection of metrics: {cause}",
+    "http_closed": "disconnected an HTTP client: {cause}",
+    "http_refused": "refused an HTTP connection: {cause}",
+    "http_paused": "accepts no HTTP connections for now: {cause}",
+    "datagram_failed": "dropped a datagram from {peer} because of an unexpected error: {cause}",
+    "certificate_expires": "the certificate of {names} expires on {expires}: renew it",
+    "certificate_not_renewed": "the renewed certificate cannot be used, the former one is kept: {cause}",
+    "snapshotted": "took a snapshot of {size_bytes:,} bytes up to entry {index:,}",
+    "snapshot_installed": "installed a snapshot of {size_bytes:,} bytes up to entry {index:,} from another node",
+    "snapshot_failed": "could not take a snapshot at entry {index:,}: {cause}",
+    "snapshot_damaged": "found a damaged snapshot: {cause}",
+    "snapshot_not_kept": "rejected a snapshot up to entry {index:,} from another node: {cause}",
+    "disk_short": "is short of disk space or file descriptors, and tries again: {cause}",
+    "slow": "has a slow {part}, with repeated delays of {delay_s:.2f} s",
+    "slow_ended": "no longer has a slow {part}",
+    "slow_call": "took {duration_s:.2f} s to execute {call}",
+    "still_running": "has been executing {call} at entry {index} for {duration_s:.0f} s, now at {place}. {remedy}",
+    "query_interrupted": "interrupted {call} after {duration_s:.1f} s, because its caller's timeout has passed: {place}",
+    "command_interrupted": "interrupted {call} after {duration_s:g} s, the limit of --command-timeout, so it has failed: {place}",
+    "ended_in_command": "ended its last run while it executed {call}. If that happens twice with one call, the call fails",
+    "release_needed": "transfers its leadership to node {peer}, because a call needs the release of that node",
+    "handing_over": "transfers its leadership to node {peer}, because it is {why} itself",
+    "log_dropped": "dropped {count:,} lines of this log, because they were not read in time",
+    "directory_lost": "serves only its status and backups: {cause}",
+    "entry_passed_over": "skipped entry {index:,}: it is not a command of this state machine",
+    "call_ignored": "ignored a call of {call} inside a command at entry {index:,}: use .direct(...) there",
+    "wake_missed": "answered a query of {object} only at its timeout: a change before entry {index:,} must call wake()",
+    "not_saved": "changed {attribute} at entry {index:,}, which no snapshot contains: annotate {attribute} in its class",
+    "many_lookups": (
+        "has a command that reads {attribute} often, and each read compares all records of that table that the command "
+        "has used: split the work into commands of about 1,000 lookups, or freeze the records"
+    ),
+    "large_attribute": "encodes all of {attribute} in each command that uses it, and it has more than 64 KiB: make it a Table",
+    "possible_copy": (
+        "executed {command}, which deleted or received a record, and created one of its class. If that is a copy, it "
+        "has lost {field}, which the release of the leader or the caller lacks: store the original record instead"
+    ),
+    "catalog_stored": "has all stored types and rows from the log since entry {index:,}, so the program may change again",
+    "release_unusable": "answers no calls: {why}",
+    "unmarked_conversion": "may diverge during this upgrade: {cause}",
+    "change_lost": "has lost a change at {file}:{line}: {cause}",
+    "call_dropped": "{call} was neither awaited nor waited for, so it may have had no effect",
+    "unsafe_command": "found a mistake at {file}:{line}: {cause}",
+    "replaying": "executes entries {first_index:,} to {last_index:,} again, because its checkpoint may not contain all data",
+    "not_restorable": "may lose state at a restart: {cause}",
+    "machine_version": "uses version {version} of the state machine from entry {index:,} on",
+    "migration_failed": "keeps the previous version until `totora finalize`, because at entry {index:,} {cause}",
+    "migration_not_tried": "raises the version to {version} without a trial, so a failed migration stops all nodes: {cause}",
+    "timer_failed": "got {cause} from the timer for {command} at entry {index:,}: {place}",
+    "timer_behind": "keeps setting timers for {command} at times that have passed, by {lag_s:,.3f} s at entry {index:,}, so they "
+    "run without a pause: check how the command computes its next time",
+    "lease_orphaned": "{what} with token {token} is no longer renewed, and will expire: its thread or task has ended without "
+    "releasing it, and nothing refers to it. Take it in a `with` block",
+    "mirror_value_left_out": "a copy of a mirror leaves out the key {key}: {cause}",
+    "engine_differs": "may diverge: {why}",
+    "machine_failed": "got an error from {method} of the state machine: {cause}",
+    "diverged": "found a difference at entry {index:,}: {why}",
+    "fields_dropped": "drops what a later program has stored in {names} up to entry {index:,}, because this program lacks them",
+    "replay_accepted": "accepted a difference at entry {index:,} because of accept_replay: {why}",
+    "repaired": "took the state of node {peer} after entry {index:,}; its former state is in {copy}",
+    "repair_failed": "keeps its state: {cause}",
+    "checkpoint_failed": "could not save its state at entry {index:,}, so a restart executes earlier commands again: {cause}",
+    "local_failure": (
+        "got {cause} in entry {index} ({command}): free memory or disk space, and start it again. If this command stops "
+        "every node, start all with Settings(skip_entries=({index},))"
+    ),
+    "command_not_skipped": (
+        "applied entry {index:,} although it is in skip_entries: the leader has executed it, so this node runs no code "
+        "for it, and later commands have read its effects. To undo it, send a command that corrects the data"
+    ),
+    "command_skipped": "did not execute entry {index:,} because of skip_entries",
+    "shared_authority": "has etcd users, but also accepts their CA on its own port, where a certificate that names no user has "
+    "full access: use another CA for etcd's clients (--etcd-cert, --etcd-key, --etcd-ca)",
+    "objects_not_exported": "sends a snapshot for etcd without the objects {objects}: only `totora backup` contains them",
+    "passwords_not_exported": "sends a snapshot in which etcd cannot check the passwords of {count:,} of the users ({users}): "
+    "set them again on a member that stores them with bcrypt",
+    "not_joined": "has never received an entry from its cluster. If the other members run, its first start had wrong flags: "
+    "stop it, empty {path}, and start it with --initial-cluster-state existing",
+    "flags_ignored": "ignores {names}: {why}",
+    "not_notified": "could not tell systemd that it is ready: {cause}",
+    "compacted": "compacted the history of etcd's keys before revision {revision:,}",
+    "quota_near": "has used {used_bytes:,} of {quota_bytes:,} bytes for etcd's clients: delete keys, or raise quota_bytes",
+    "failed": "stopped because of an error: {cause}",
+    "not_closed": "could not close everything: {cause}",
+    "stopped": "has stopped",
+}
+"""By event, what the node did or what happened to it."""
+
+
+def _escape_traceback(record: logging.LogRecord) -> bool:
+    """A handler cannot write a traceback with a lone surrogate. Formatters prefer `exc_text` to `exc_info`."""
+    if record.exc_info:
+        with suppress(Exception):  # The handlers report an error that cannot be formatted.
+            text = logging.Formatter().formatException(record.exc_info)
+            if (encodable := escaped(text)) != text:
+                record.exc_text = encodable
+    return True
+
+
+_LOGGER: Final = logging.getLogger("totora")
+_LOGGER.addFilter(_escape_traceback)
+
+
+def message_of(event: str, fields: Mapping[str, Any]) -> str:
+    """The sentence for an event. It begins with the node."""
+    values = {name: _format_value(value) for name, value in fields.items()}
+    if event == "became_follower" and not fields.get("leader"):
+        sentence = f"waits for a leader in term {values['term']}"
+    else:
+        sentence = EVENTS[event].format_map(values)
+    if event == "members" and fields["learners"]:
+        sentence += f" and learners {values['learners']}"
+    return f"node {fields['node']} {sentence}" if "node" in fields else sentence
+
+
+def _format_value(value: Any) -> Any:
+    """Lists with commas. Control characters in text of peers and users are escaped."""
+    if isinstance(value, str):
+        return "".join(char if char.isprintable() else repr(char)[1:-1] for char in value)
+    return ", ".join(str(_format_value(each)) for each in value) if isinstance(value, Sequence) else value
+
+
+def log_event(
+    level: int, event: str, fields: Mapping[str, Any], *, error: BaseException | None = None
+) -> None:
+    """Log an event with the logger `totora`. error: the traceback, and the default of the field `cause`."""
+    if _LOGGER.isEnabledFor(level):
+        if error is not None and "cause" not in fields:
+            fields = {"cause": repr(error), **fields}
+        extra = {"event": event, "fields": fields}
+        _LOGGER.log(level, "%s", message_of(event, fields), extra=extra, exc_info=error)

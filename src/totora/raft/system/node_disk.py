@@ -1,0 +1,123 @@
+"""`NodeDisk`: the data directory of a running node, which notices when another program deletes its files.
+
+Writes to a deleted file succeed, also with a sync, but a restart does not find them.
+"""
+
+from __future__ import annotations
+
+import os
+import threading
+from contextlib import suppress
+from typing import Final
+
+from ..storage.identity import IDENTITY
+from ..storage.segment import number_of
+from ..storage.snapshots import index_of
+from .descriptors import open_files_max, opened
+from .disk import FlockLock, RealDisk, RealFile
+from .files import BINARY
+from .forking import keep_from_children
+
+DESCRIPTOR_SHARE_MAX: Final = 1 / 16
+"""The share of the process's file descriptors that keep files readable after their deletion."""
+
+
+def _is_data(name: str) -> bool:
+    return number_of(name) is not None or _state_index(name) is not None
+
+
+def _state_index(name: str) -> int | None:
+    """The index in the name of a snapshot or a checkpoint."""
+    return index_of(name) or index_of(name, "checkpoint")
+
+
+class NodeDisk(RealDisk):
+    """Keeps segments, snapshots and checkpoints open while the directory is locked, to read them after their deletion.
+
+    Windows refuses to delete them meanwhile.
+    """
+
+    def __init__(self, path: str, hidden: frozenset[str] = frozenset()) -> None:
+        super().__init__(path, hidden=hidden)
+        self._mutex = threading.Lock()
+        self._inodes: dict[str, int] = {}
+        self._descriptors: dict[str, int] = {}
+        self._missing: str | None = None
+
+    def missing_file(self) -> str | None:
+        """Return a file that a restart needs, and that was deleted or replaced. None: there is none. Raises OSError."""
+        with self._mutex:
+            self._missing = self._missing or self._find_missing()
+            return self._missing
+
+    def _find_missing(self) -> str | None:
+        segments = sorted(filter(number_of, self._inodes))
+        try:
+            present = set(self.list())
+            # Files that no longer change may be replaced: that is how an operator repairs them.
+            present -= {name for name in segments[-1:] if self._inode(name) != self._inodes[name]}
+        except (FileNotFoundError, NotADirectoryError):
+            present = set()
+        snapshots = sorted(filter(index_of, self._inodes), reverse=True)
+        needed = [*reversed(segments), IDENTITY, *(snapshots if present.isdisjoint(snapshots) else ())]
+        return next((name for name in needed if name not in present), None)
+
+    def _inode(self, name: str) -> int:
+        return os.stat(os.path.join(self.path, name)).st_ino
+
+    def lock(self, name: str, *, directory: bool = False) -> FlockLock:
+        lock = super().lock(name, directory=directory)
+        lock.on_release = self._forget_all
+        try:
+            with self._mutex:
+                for each in filter(_is_data, self.list()):
+                    self._track(each)
+        except BaseException:
+            lock.release()
+            raise
+        return lock
+
+    def open(self, name: str, *, create: bool = False) -> RealFile:
+        with self._mutex:
+            kept = None if self._missing is None else self._descriptors.get(name)
+            if kept is not None:
+                return RealFile(opened(lambda: os.dup(kept)))
+        return super().open(name, create=create)
+
+    def rename(self, old: str, new: str, *, replace: bool = True) -> None:
+        if number_of(new) is not None and self._inodes and (missing := self.missing_file()) is not None:
+            # With a new segment, a replaced one would look as if it had been repaired.
+            raise FileNotFoundError(f"{missing} was deleted or replaced")
+        self._forget(old, new)
+        super().rename(old, new, replace=replace)
+        if _is_data(new):
+            with self._mutex:
+                self._track(new)
+
+    def remove(self, name: str) -> None:
+        self._forget(name)
+        super().remove(name)
+        if (index := _state_index(name)) is not None:
+            # An operator may have deleted older files of this kind. Their space is free when they are closed.
+            kind = name.partition(".")[2]
+            with self._mutex:
+                older = [each for each in self._inodes if (index_of(each, kind) or index) < index]
+            self._forget(*(each for each in older if not os.path.exists(os.path.join(self.path, each))))
+
+    def _track(self, name: str) -> None:
+        # The log reports files that it cannot read, and works without spare descriptors.
+        with suppress(OSError):
+            self._inodes[name] = self._inode(name)
+            if len(self._descriptors) < open_files_max() * DESCRIPTOR_SHARE_MAX:
+                self._descriptors[name] = os.open(os.path.join(self.path, name), os.O_RDONLY | BINARY)
+                keep_from_children(self._descriptors[name])
+
+    def _forget(self, *names: str) -> None:
+        with self._mutex:
+            for name in names:
+                self._inodes.pop(name, None)
+                if name in self._descriptors:
+                    os.close(self._descriptors.pop(name))
+
+    def _forget_all(self) -> None:
+        self._forget(*self._inodes)

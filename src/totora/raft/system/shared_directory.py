@@ -1,0 +1,20 @@
+"""New data directories in which deployment tools keep files of their own, as they do in those of etcd."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from ..storage.file_names import files_of_others
+from ..storage.identity import IDENTITY
+from .disk import RealDisk
+
+
+def files_to_hide(directory: Path) -> frozenset[str]:
+    """The files that must not prevent a first start or a restore. Raises ConfigurationError, OSError."""
+    names = RealDisk(str(directory)).list() if directory.is_dir() else []
+    return frozenset() if IDENTITY in names else files_of_others(str(directory), names)
+
+
+def shared_disk(directory: Path) -> RealDisk:
+    """A disk that neither lists nor removes these files. Raises ConfigurationError, OSError."""
+    return RealDisk(str(directory), hidden=files_to_hide(directory))

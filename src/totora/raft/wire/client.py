@@ -1,0 +1,473 @@
+"""Messages between client processes and nodes, except `Propose` and its answers. Their tags start at 32."""
+
+# Annotations are not postponed here: each process would compile them again at its first connection.
+from typing import Final, Literal, TypeAlias, get_args
+
+import msgspec
+
+from ...errors import (
+    AlreadyInEffect,
+    ChangeFailed,
+    Compacted,
+    ConfigurationError,
+    DecodeFailed,
+    InvalidRequest,
+    NodeStopped,
+    NotYet,
+    OutcomeUnknown,
+    OutOfRange,
+    Overloaded,
+    RaftError,
+    RangeTooLarge,
+    RepairFailed,
+    SnapshotFailed,
+    TransferFailed,
+    Unavailable,
+)
+from ...types import (
+    LogIndex,
+    Membership,
+    NodeId,
+    NodeStatus,
+    Number,
+    RepairStatus,
+    SnapshotStatus,
+    Term,
+    UpgradeStatus,
+)
+from ..core.batch import Batch
+from ..core.configuration import Change
+from ..core.summary import Snapshot
+from .frames import FRAME_BYTES_MAX
+from .results import Results
+
+PIECE_BYTES_MAX: Final = 1 << 20
+"""The maximum size of a part of a snapshot file in one answer."""
+
+QUERY_BYTES_MAX: Final = FRAME_BYTES_MAX - 64
+"""The maximum size of an encoded query. The other fields of `AskMachine` fit into the rest of its frame."""
+
+FailureKind: TypeAlias = Literal[
+    "invalid",
+    "out_of_range",
+    "range_too_large",
+    "compacted",
+    "unavailable",
+    "overloaded",
+    "unknown",
+    "stopped",
+    "transfer",
+    "change",
+    "snapshot",
+    "repair",
+    "not_yet",
+    "configuration",
+]
+
+
+class ReadRanges(msgspec.Struct, frozen=True, array_like=True, tag=32):
+    """Read ranges of the log, all at the same point in time. The read is linearizable by default.
+
+    bounds: the first and the last index of each range, in one sequence; empty: the client only asks for the commit index.
+    max_age_ns: the maximum age of the data; 0: linearizable. leased: allow a read that relies on the leader's lease.
+    """
+
+    request_id: int
+    remaining_ns: int
+    bounds: tuple[LogIndex, ...]
+    max_age_ns: Number = 0
+    leased: bool = False
+
+
+class RangesRead(msgspec.Struct, frozen=True, array_like=True, tag=33):
+    """The first `count` of the requested ranges. The client sends another request for the others.
+
+    batches: the batches that contain the ranges, each once, in log order. Their entries outside the ranges are not part of the
+        answer.
+    """
+
+    request_id: int
+    commit_index: LogIndex
+    count: int
+    batches: tuple[Batch, ...]
+
+
+class RequestStatus(msgspec.Struct, frozen=True, array_like=True, tag=34):
+    request_id: int
+
+
+class StatusReport(msgspec.Struct, frozen=True, array_like=True, tag=35):
+    request_id: int
+    status: NodeStatus
+
+
+class HandOver(msgspec.Struct, frozen=True, array_like=True, tag=38):
+    """Transfer leadership to `target`; None: to the voter with the most entries."""
+
+    request_id: int
+    remaining_ns: int
+    target: NodeId | None
+
+
+class HandedOver(msgspec.Struct, frozen=True, array_like=True, tag=39):
+    """The transfer is complete. leader_id: the new leader."""
+
+    request_id: int
+    leader_id: NodeId
+
+
+class RequestMembers(msgspec.Struct, frozen=True, array_like=True, tag=40):
+    """Read the members of the cluster. The read is linearizable."""
+
+    request_id: int
+    remaining_ns: int
+
+
+class ChangeMembers(msgspec.Struct, frozen=True, array_like=True, tag=41):
+    """Change the members. The answer contains the new members."""
+
+    request_id: int
+    remaining_ns: int
+    change: Change
+
+
+class MembersReport(msgspec.Struct, frozen=True, array_like=True, tag=42):
+    request_id: int
+    membership: Membership
+
+
+class TakeSnapshot(msgspec.Struct, frozen=True, array_like=True, tag=43):
+    """Take a snapshot of the state that is committed on this node, and compact its log."""
+
+    request_id: int
+    remaining_ns: int
+
+
+class SnapshotReport(msgspec.Struct, frozen=True, array_like=True, tag=44):
+    request_id: int
+    status: SnapshotStatus
+
+
+class RepairState(msgspec.Struct, frozen=True, array_like=True, tag=60):
+    """Replace the state of this node with that of member `source`; None: of a member of the majority."""
+
+    request_id: int
+    source: NodeId | None
+
+
+class RepairReport(msgspec.Struct, frozen=True, array_like=True, tag=61):
+    request_id: int
+    status: RepairStatus
+
+
+class Acknowledge(msgspec.Struct, frozen=True, array_like=True, tag=58):
+    """Forget the differences that this node has found. Only sent if its status has some, so never to an earlier release."""
+
+    request_id: int
+
+
+class Acknowledged(msgspec.Struct, frozen=True, array_like=True, tag=59):
+    request_id: int
+    differences: tuple[str, ...]
+
+
+class Finalize(msgspec.Struct, frozen=True, array_like=True, tag=62):
+    """Put the release of all members in force. Only the leader accepts it. force: see `Client.finalize`."""
+
+    request_id: int
+    force: bool = False
+
+
+class Finalized(msgspec.Struct, frozen=True, array_like=True, tag=63):
+    request_id: int
+    status: UpgradeStatus
+
+
+class Compare(msgspec.Struct, frozen=True, array_like=True, tag=70):
+    """Have all members compare their states. Only the leader accepts it."""
+
+    request_id: int
+    remaining_ns: int
+
+
+class Compared(msgspec.Struct, frozen=True, array_like=True, tag=71):
+    """difference: a sentence; None: all members agree."""
+
+    request_id: int
+    difference: str | None
+
+
+class BeginBackup(msgspec.Struct, frozen=True, array_like=True, tag=45):
+    """Start a backup. It will contain all entries that were acknowledged before this request.
+
+    salvage: a node whose directory was deleted may answer with what it knows to be committed.
+    wants_progress: the client understands `BackupProgress`. Earlier releases neither send nor read this field.
+    history: begin with the earliest state that the node has. Releases before 0.6.0 ignore it.
+    """
+
+    request_id: int
+    remaining_ns: int
+    salvage: bool = False
+    wants_progress: bool = False
+    history: bool = False
+
+
+class BackupProgress(msgspec.Struct, frozen=True, array_like=True, tag=55):
+    """The node has come closer to the checkpoint that `BeginBackup` waits for. Its answer follows later."""
+
+    request_id: int
+
+
+class BackupStarted(msgspec.Struct, frozen=True, array_like=True, tag=46):
+    """The contents of a backup: the file of `snapshot`, and the log entries after it up to `index`.
+
+    fingerprint: the fingerprint of the entry type. snapshot: None: there is none, so the log contains all entries.
+    schemas: the encoded `Catalog` of the node; empty: it runs an earlier release.
+    """
+
+    request_id: int
+    node_id: NodeId
+    cluster_id: bytes
+    fingerprint: bytes
+    index: LogIndex
+    term: Term
+    snapshot: Snapshot | None
+    schemas: bytes = b""
+    checkpoint: Snapshot | None = None
+
+
+class ReadPiece(msgspec.Struct, frozen=True, array_like=True, tag=47):
+    """Read a part of a snapshot file on this node, at most `PIECE_BYTES_MAX`."""
+
+    request_id: int
+    snapshot: Snapshot
+    offset: Number
+    size_bytes: Number
+
+
+class PieceRead(msgspec.Struct, frozen=True, array_like=True, tag=48):
+    request_id: int
+    data: bytes
+
+
+class AwaitCommit(msgspec.Struct, frozen=True, array_like=True, tag=49):
+    """Wait until an entry after index `after` is committed. If there is none within `remaining_ns`, the answer is a commit index
+    that the leader has confirmed.
+    """
+
+    request_id: int
+    remaining_ns: int
+    after: LogIndex
+
+
+class CommitReached(msgspec.Struct, frozen=True, array_like=True, tag=50):
+    """The answer to `AwaitCommit`. commit_index: the commit index of this node."""
+
+    request_id: int
+    commit_index: LogIndex
+
+
+class SubscribeResults(msgspec.Struct, frozen=True, array_like=True, tag=51):
+    """From now on, answer appends of this client with `CommandsDone`, after the state machine of this node has applied them.
+
+    interface: the encoded `Interface` of the client. Empty: it is that of the node, or one of them has none.
+    """
+
+    request_id: int
+    interface: bytes = b""
+
+
+class CommandsDone(msgspec.Struct, frozen=True, array_like=True, tag=52):
+    """Like `ProposeAccepted`, with the results of the commands."""
+
+    request_id: int
+    first_index: LogIndex
+    entry_term: Term
+    results: Results
+
+
+class AskMachine(msgspec.Struct, frozen=True, array_like=True, tag=53):
+    """Send a query to the state machine. It is linearizable by default; `max_age_ns` and `leased` are those of `ReadRanges`.
+
+    If the state machine has no answer yet, the node waits for one, at most `remaining_ns`.
+    query: the encoded query; b"": a request for the current version of the state machine, which gets a `VersionAnswer`.
+    timeout_ns: how long the query may run once it has begun. 0: the client runs an earlier release, and gets no `QueryState`.
+    is_repeated: a connection was lost while another node had this query, so it may have ended or blocked that node.
+    """
+
+    request_id: int
+    remaining_ns: int
+    query: bytes
+    max_age_ns: Number = 0
+    leased: bool = False
+    timeout_ns: Number = 0
+    is_repeated: bool = False
+
+
+class QueryState(msgspec.Struct, frozen=True, array_like=True, tag=56):
+    """The node is executing a query, or has stopped because it has no answer yet. The answer follows later.
+
+    is_safe: the query is code of totora, so the client may send it to another node if this one is lost.
+    is_queued: it has not begun, and waits for a thread until its timeout.
+    do_commands_wait: the node applies no command until a query has ended, so later requests take longer too.
+    blocks_node: the query runs on the event loop, so the node is silent until it has ended.
+    """
+
+    request_id: int
+    is_running: bool
+    is_safe: bool = False
+    is_queued: bool = False
+    do_commands_wait: bool = False
+    blocks_node: bool = False
+
+
+class Receiving(msgspec.Struct, frozen=True, array_like=True, tag=57):
+    """A large request is still arriving. request_id: that of the last `Propose` that has arrived completely."""
+
+    request_id: int
+
+
+class VersionAnswer(msgspec.Struct, frozen=True, array_like=True):
+    """The current version of the state machine.
+
+    version: the version of the program. why: the reason why no later version is in use. library: the rules of totora that all
+        members know (`raft.core.versions`).
+    """
+
+    version: int
+    why: str
+    library: Number = 0
+
+
+class MachineAnswered(msgspec.Struct, frozen=True, array_like=True, tag=54):
+    """The answer of the state machine, or the error that it raised."""
+
+    request_id: int
+    answer: Results
+
+
+class RequestFailed(msgspec.Struct, frozen=True, array_like=True, tag=37):
+    """A request failed. `error_of` converts this message to an exception.
+
+    count: the number of ranges, from the first one, that failed with this error.
+    """
+
+    request_id: int
+    error: FailureKind
+    text: str
+    first: int = 0
+    last: int = 0
+    count: int = 1
+
+
+ClientMessage: TypeAlias = (
+    ReadRanges
+    | RangesRead
+    | RequestStatus
+    | StatusReport
+    | HandOver
+    | HandedOver
+    | RequestMembers
+    | ChangeMembers
+    | MembersReport
+    | TakeSnapshot
+    | SnapshotReport
+    | RepairState
+    | RepairReport
+    | Acknowledge
+    | Acknowledged
+    | Finalize
+    | Finalized
+    | Compare
+    | Compared
+    | BeginBackup
+    | BackupProgress
+    | BackupStarted
+    | ReadPiece
+    | PieceRead
+    | SubscribeResults
+    | CommandsDone
+    | AskMachine
+    | QueryState
+    | Receiving
+    | MachineAnswered
+    | AwaitCommit
+    | CommitReached
+    | RequestFailed
+)
+
+CLIENT_MESSAGES: Final = frozenset(get_args(ClientMessage))
+
+
+def failure(request_id: int, error: RaftError, count: int = 1) -> RequestFailed:
+    """Create the message for an error. count: see `RequestFailed`."""
+    kind, text, first, last = _described(error)
+    return RequestFailed(request_id, kind, text, first, last, count)
+
+
+def _described(error: RaftError) -> tuple[FailureKind, str, int, int]:
+    match error:
+        case OutOfRange():
+            return "out_of_range", str(error), error.first_index, error.commit_index
+        case RangeTooLarge():
+            return "range_too_large", str(error), error.next_index, 0
+        case Compacted():
+            return "compacted", str(error), error.first_index, 0
+        case Overloaded():
+            return "overloaded", str(error), error.limit, 0
+        case Unavailable():
+            return "unavailable", error.why, 0, 0
+        case NodeStopped():
+            return "stopped", str(error), 0, 0
+        case TransferFailed():
+            return "transfer", error.why, 0, 0
+        case SnapshotFailed():
+            return "snapshot", error.why, 0, 0
+        case RepairFailed():
+            return "repair", error.why, 0, 0
+        case AlreadyInEffect():
+            # Clients of earlier releases could not decode another kind. They ignore the number, and raise ChangeFailed.
+            return "change", error.why, 1, 0
+        case ChangeFailed():
+            return "change", error.why, 0, 0
+        case NotYet():
+            return "not_yet", str(error), 0, 0
+        case ConfigurationError():
+            return "configuration", str(error), 0, 0
+        case InvalidRequest() | DecodeFailed():
+            return "invalid", str(error), 0, 0
+        case _:
+            return "unknown", str(error), 0, 0
+
+
+def error_of(message: RequestFailed) -> RaftError:
+    """Create the exception for a message."""
+    match message.error:
+        case "out_of_range":
+            return OutOfRange(message.first, message.last)
+        case "range_too_large":
+            return RangeTooLarge(message.first)
+        case "compacted":
+            return Compacted(message.first, message.text)
+        case "overloaded":
+            return Overloaded(message.first)
+        case "unavailable":
+            return Unavailable(message.text)
+        case "stopped":
+            return Unavailable(message.text)
+        case "transfer":
+            return TransferFailed(message.text)
+        case "snapshot":
+            return SnapshotFailed(message.text)
+        case "repair":
+            return RepairFailed(message.text)
+        case "change":
+            return AlreadyInEffect(message.text) if message.first else ChangeFailed(message.text)
+        case "not_yet":
+            return NotYet(message.text)
+        case "configuration":
+            return ConfigurationError(message.text)
+        case "invalid":
+            return InvalidRequest(message.text)
+        case "unknown":
+            return OutcomeUnknown(message.text)

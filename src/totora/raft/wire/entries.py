@@ -1,0 +1,293 @@
+"""`EntryCodec`: encodes and decodes the user's log entries. str is stored as UTF-8, bytes unchanged, and other types as
+MessagePack.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
+from functools import reduce
+from operator import or_
+from types import UnionType
+from typing import Any, Final, Generic, TypeVar, cast, get_args
+
+import msgspec
+
+from ...errors import ConfigurationError, InvalidRequest, VersionTooNew
+from ..core.version_numbers import includes, joined, library_of, program_of
+from ..schema import models
+from ..schema.catalog import Catalog
+from ..schema.decoding import decoder_of, instance_check
+from ..schema.entry_types import EntryTypes, commands_of, json_schema_digest, plain_types
+from ..schema.exact import exact_test, never
+from ..schema.lossless import LossCheck, Losses, losses_of
+from ..schema.schema import Schema
+from ..schema.schema_reader import schema_of, unsupported
+from ..schema.translation import FromStored, ToStored
+from ..schema.type_info import has_models
+
+T = TypeVar("T")
+
+_NOTHING_NEW: Final[Mapping[type, int]] = {}
+
+
+class EntryReader(Generic[T]):
+    """Decodes entries of one type. Raises TypeError, NotImplementedError or NameError if msgspec does not support the type.
+
+    translate: converts an entry from its stored form.
+    """
+
+    def __init__(self, entry_type: Any, translate: FromStored | None = None) -> None:
+        self.read: Callable[[bytes | memoryview], T]
+        """A faster `decode`, which may raise any exception if the bytes are not of the entry type."""
+        if entry_type is str or entry_type is bytes:
+            self.read = cast(Any, _decode_text if entry_type is str else bytes)
+        elif translate is not None and translate.is_needed:
+            decode = decoder_of(entry_type)
+            self.read = lambda payload: decode(translate(bytes(payload)))
+        else:
+            self.read = decoder_of(entry_type)
+
+    def decode(self, payload: bytes | memoryview) -> T:
+        """Decode an entry. Raises ValueError if the bytes are not of the entry type."""
+        try:
+            return self.read(payload)
+        except ValueError:
+            raise
+        except Exception as error:  # nested too deep, a set of lists, or an error of `__post_init__`
+            raise ValueError(f"{type(error).__name__}: {error}") from error
+
+
+class EntryCodec(EntryReader[T]):
+    """Encodes, checks and decodes entries of one type. Raises ConfigurationError if msgspec does not support the type.
+
+    since: the types of commands that were added after version 1 of the state machine, with the version that added each.
+    version: the latest version of the state machine that the program knows; 0: there is no state machine.
+    removed: the types of removed commands, with the version that removed each.
+    sent_since: the types of commands that every version executes, but that callers send only from these versions on.
+    are_calls: entries are calls of replicated objects, whose classes have no subclasses.
+    are_members: entries are compared by their bytes, as members of a set.
+    is_partial: these may be only some of the commands of the cluster, and none of version 1.
+    name: the name of the type in error messages.
+    schema: the schema of the whole type.
+    stored: the catalog of the data directory, once a node has opened one that has a catalog.
+    types: the entry types that members, clients and data directories compare.
+    """
+
+    def __init__(
+        self,
+        entry_type: type[T] | UnionType,
+        since: Mapping[type, int] = _NOTHING_NEW,
+        version: int = 0,
+        *,
+        removed: Mapping[type, int] = _NOTHING_NEW,
+        sent_since: Mapping[type, int] = _NOTHING_NEW,
+        are_calls: bool = False,
+        is_partial: bool = False,
+        are_members: bool = False,
+        name: str = "entry_type",
+    ) -> None:
+        self.entry_type = entry_type
+        self.stored: Catalog | None = None
+        self._since, self._is_partial = since, is_partial
+        self._removed = removed
+        self._version = 1
+        self._sent_since = {
+            kind: joined(since.get(kind, 1), sent_since.get(kind, 1)) for kind in (*since, *sent_since)
+        }
+        self._unavailable = dict(self._sent_since)
+        """The commands that cannot be sent now, with the version that adds or has removed each."""
+        self._what = "a value" if name == "value type" else "an entry"
+        self.encode: Callable[[T], bytes]
+        """Encode an entry. Raises InvalidRequest if the value is not of the entry type, and VersionTooNew if it is a command of a
+        version that the cluster does not use yet.
+        """
+        try:
+            self.schema = _schema_of_entries(entry_type, name)
+            self._to_stored = ToStored(self.schema, 1, is_strict=version > 0)
+            super().__init__(entry_type, FromStored(self.schema))
+            if entry_type is str or entry_type is bytes:
+                self.encode = cast(Any, (_text_encoder if entry_type is str else _bytes_encoder)(self._what))
+                self.types = plain_types(entry_type)
+                # Only migrations of tables give such a machine a later version. Version 1 stays stored as 0.
+                if version > 1:
+                    self.types = replace(self.types, version=version)
+            else:
+                first = self._types_of(1)
+                schema = (first and schema_of(first, name)) if since else self.schema
+                commands = commands_of(schema, since, name)
+                self.types = EntryTypes(json_schema_digest(first), commands, version)
+                self.encode = self._make_encoder(losses_of(entry_type, are_calls=are_calls), are_members)
+        except (TypeError, NotImplementedError, NameError) as error:
+            raise unsupported(name, entry_type, error) from error
+
+    @property
+    def fingerprint(self) -> bytes:
+        return self.types.fingerprint
+
+    def _types_of(self, version: int) -> Any:
+        """The union of the commands that this version of the state machine knows."""
+        if not self._since and not self._removed:
+            return self.entry_type
+        kinds: tuple[Any, ...] = get_args(self.entry_type) or (self.entry_type,)
+        known = [kind for kind in kinds if includes(version, self._since.get(kind, 1))]
+        if not known and not self._is_partial:
+            raise ConfigurationError(
+                "all commands are of a later version than 1: leave since= out for the first ones"
+            )
+        known = [kind for kind in known if not 0 < self._removed.get(kind, 0) <= program_of(version)]
+        return reduce(or_, known) if known else None
+
+    def of_version(self, version: int) -> EntryReader[T]:
+        """Return a reader that decodes entries as programs of this version do."""
+        if not self._since and not self._removed and max(self.schema.versions) <= program_of(version):
+            return self
+        return EntryReader(self._types_of(version), FromStored(self.schema, program_of(version) or 1))
+
+    def in_force(self, version: int) -> None:
+        """Allow the commands of this version, because the cluster uses it now."""
+        before, self._version = self._version, joined(self._version, version)
+        program = program_of(self._version)
+        self._unavailable.clear()
+        self._unavailable |= {
+            kind: since for kind, since in self._sent_since.items() if not includes(self._version, since)
+        }
+        self._unavailable |= {kind: removed for kind, removed in self._removed.items() if removed <= program}
+        if program > program_of(before):
+            self._to_stored = ToStored(self.schema, program, is_strict=True)
+
+    def _refusal(self, kind: type) -> InvalidRequest | VersionTooNew:
+        version = self._unavailable[kind]
+        if includes(self._version, version):
+            return InvalidRequest(f"{kind.__name__} was removed in version {version} of the program")
+        return VersionTooNew(program_of(version) or 1, library=library_of(version))
+
+    def _make_encoder(self, losses: Losses, are_members: bool) -> Callable[[T], bytes]:
+        """Create the function `encode`. It uses local variables for speed, because it runs for each entry."""
+        unavailable, checks, rest = self._unavailable, losses.checks, losses.rest
+        must_check = bool(checks) or rest is not None
+        # Without order="deterministic", because msgspec then allows only text as keys of a dict.
+        encode = models.encode_member if are_members else models.encode
+        check = decoder_of(losses.exact)
+        check_models = instance_check(losses.exact) if has_models(self.entry_type) else None
+        is_exact = exact_test(self.entry_type) if must_check or check_models else never
+
+        def encode_entry(entry: T) -> bytes:
+            if unavailable and type(entry) in unavailable:
+                raise self._refusal(type(entry))
+            try:
+                loss_check = checks.get(type(entry), rest) if must_check else None
+                if (loss_check or check_models) and is_exact(entry):  # Otherwise a trial decoding is faster.
+                    return encode(entry)
+                if loss_check is not None:
+                    loss_check(entry)
+                encoded = encode(entry)
+                if check_models is None:
+                    check(encoded)
+                else:
+                    check_models(entry)
+            except Exception as error:  # The `__post_init__` of a user's type may raise anything.
+                raise InvalidRequest(self._explain(entry, error, losses.whole)) from error
+            return encoded
+
+        def encode_stored(entry: T) -> bytes:
+            translate = self._to_stored
+            return translate(encode_entry(entry)) if translate.is_needed else encode_entry(entry)
+
+        return encode_stored if self._to_stored.is_needed else encode_entry
+
+    def _explain(self, entry: T, error: Exception, loss_check: LossCheck) -> str:
+        """Describe why an entry was rejected. loss_check: checks the entry for data that would be lost."""
+        tag = entry.__struct_config__.tag if isinstance(entry, msgspec.Struct) else None
+        try:
+            loss_check(entry)
+        except ValueError as loss:  # This error is more precise than that of msgspec.
+            error = loss
+        except Exception:  # Report the original error.
+            pass
+        return self.types.explain(tag, str(error)) or f"{self._what} is not of type {self._name}: {error}"
+
+    def contradiction(self, payload: bytes | memoryview) -> str | None:
+        """Describe why this entry must come from a process with other types; None: there is no sign of that.
+
+        An unknown command is no such sign, because a later version of the program may have added it.
+        """
+        try:
+            self.decode(payload)
+        except ValueError as error:
+            known = self.types.commands.keys()
+            return self.explain_payload(payload, error) if {"", self._name_in(payload)} & known else None
+        return None
+
+    def explain_payload(self, payload: bytes | memoryview, error: ValueError) -> str:
+        """Describe why an entry cannot be decoded. For a call, the text names the command and the argument."""
+        return (
+            self.types.explain(self._name_in(payload), str(error))
+            or f"it is not of type {self._name}: {error}"
+        )
+
+    def encode_all(self, entries: Sequence[T]) -> Sequence[bytes]:
+        """Encode a sequence of entries. If all of them are bytes, it is returned unchanged."""
+        if self.entry_type is bytes and set(map(type, entries)) == {bytes}:
+            return cast(Sequence[bytes], entries)
+        return tuple(map(self.encode, entries))
+
+    def _name_in(self, payload: bytes | memoryview) -> str | None:
+        """The name of the command in an encoded entry; None: it has no name."""
+        try:
+            plain = msgspec.msgpack.decode(payload)
+        except (msgspec.MsgspecError, ValueError, RecursionError):
+            return None
+        return self.types.name_in(plain)
+
+    @property
+    def _name(self) -> str:
+        return cast(str, getattr(self.entry_type, "__name__", cast(Any, repr(self.entry_type))))
+
+
+class AnyEntries(EntryCodec[bytes]):
+    """Reads entries of any type as bytes, and rejects every append. For administrative clients."""
+
+    def __init__(self) -> None:
+        super().__init__(bytes)
+        self.types = EntryTypes(b"")
+        self.encode = self._refuse
+
+    def _refuse(self, entry: bytes) -> bytes:
+        raise ConfigurationError(
+            "this client does not know what the entries are: pass entry_type=, machine= or objects="
+        )
+
+    def encode_all(self, entries: Sequence[bytes]) -> Sequence[bytes]:
+        return tuple(map(self.encode, entries))
+
+
+def _schema_of_entries(entry_type: Any, name: str) -> Schema:
+    if entry_type is str or entry_type is bytes:
+        return plain_types(entry_type).commands[""].schema
+    return schema_of(entry_type, name)
+
+
+def _decode_text(payload: bytes | memoryview) -> str:
+    return str(payload, "utf-8")
+
+
+def _bytes_encoder(what: str) -> Callable[[object], bytes]:
+    def encode(entry: object) -> bytes:
+        if type(entry) is bytes or isinstance(entry, bytes):
+            return entry
+        raise InvalidRequest(f"{what} is of type {type(entry).__name__}, not bytes")
+
+    return encode
+
+
+def _text_encoder(what: str) -> Callable[[object], bytes]:
+    def encode(entry: object) -> bytes:
+        if not isinstance(entry, str):
+            raise InvalidRequest(f"{what} is of type {type(entry).__name__}, not str")
+        try:
+            return entry.encode()
+        except UnicodeEncodeError as error:
+            raise InvalidRequest(f"{what} is not valid text: {error}") from error
+
+    return encode

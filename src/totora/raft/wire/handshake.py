@@ -1,0 +1,586 @@
+"""The handshake: the first frame in each direction of a connection, and the rules for accepting a connection.
+
+    dialler -> Hello -> acceptor -> Welcome | Refusal -> dialler
+
+The dialler opens the connection. A frame of the handshake holds at most 1 KiB. These messages are not part of
+`codec.WireMessage`, so they are only accepted during the handshake.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
+from typing import Annotated, Final, Literal, TypeAlias
+
+import msgspec
+
+from ...errors import ProtocolError
+from ...types import Address, LogIndex, NodeId, Number
+from ..core.configuration import Configuration, Member
+from ..core.version_numbers import program_of
+from ..schema.declarations import Declarations
+from ..schema.entry_types import CommandDigests, NodeTypes
+from ..schema.migration_history import MigrationHistory
+from ..schema.value_forms import Form, conflict
+from .frames import frame
+
+VERSION_MIN: Final = 1
+VERSION_MAX: Final = 1
+"""The oldest and the newest protocol version that this release supports."""
+
+MAGIC: Final = "totora"
+
+NAMES_CHARS_MAX: Final = 200
+"""The maximum length of names that a refusal quotes, because it must fit into a frame of the handshake."""
+
+_ADD_AGAIN: Final = "if its own was lost, remove the member and add it again"
+
+Name: TypeAlias = Annotated[bytes, msgspec.Meta(max_length=64)]
+"""An ID or a hash. Both have 16 bytes now. They are limited because a refusal quotes them and must fit into a frame."""
+
+StreamRole: TypeAlias = Literal["control", "bulk", "client", "discover"]
+"""The purpose of a connection. discover: to find other nodes (see `presence`); the connection ends with the answer."""
+
+RefusalCode: TypeAlias = Literal[
+    "version",
+    "cluster",
+    "list",
+    "address",
+    "entry_type",
+    "value_type",
+    "member",
+    "store",
+    "self",
+    "certificate",
+    "full",
+    "transport",
+    "duplicate",
+]
+
+
+class Hello(msgspec.Struct, frozen=True, array_like=True, tag=64):
+    """The first frame of the dialler. It identifies the dialler and the node that it wants to reach.
+
+    list_hash: the hash of the member IDs with which the node was first started. It is compared until both nodes know the ID of
+        the cluster. b"": the node was started to be added to a cluster.
+    store_id, incarnation: the ID of the data directory, and how often a node was started with it.
+    fingerprint: the fingerprint of the entry type, as the first release computes it. b"": a client that does not know the type.
+    to: the node that the dialler expects at this address; None: any node.
+    membership: the version of the latest configuration in its log. priority: its priority in elections.
+    machine_version: the latest version of the state machine that it knows; 0: it has none, or does not send it.
+    rules: see `raft.core.versions`.
+    commands: a summary of the commands, which later releases compare instead of the fingerprint. None: the dialler runs the first
+        release, or is a client without types.
+    start_id: a random number for each start, which tells processes with copies of one directory apart. 0: it sends none.
+    wall_ns: its wall clock, in nanoseconds since the epoch. 0: it sends none.
+    held_version: if it holds upgrades, its version. Then `machine_version` is 0, so that a leader of an earlier release does not
+        raise the version. Such a leader cannot raise the rules beyond its own.
+    program: the fingerprint of its program. stored_types: see `EntryTypes.stored_digest`. 0: it sends none.
+    storage: see `Release.storage_digest`. 0: it sends none.
+    declarations: what its objects declare about stored data. None: it has none, or runs release 0.4.0 or earlier.
+    interface: see `Interface.digest`. 0: it has no objects, or runs release 0.5.0 or earlier.
+    object_bits: see `EntryTypes.object_bits`. Only clients send them.
+    fixed: the `EntryTypes.fixed_digest` of its latest version. 0: its release cannot run beside one with additions.
+    has_catalog: its log has one. fixed_before: like `fixed`, for the version before its latest.
+    """
+
+    magic: str
+    version_min: int
+    version_max: int
+    role: StreamRole
+    cluster_id: Name | None
+    list_hash: Name
+    node_id: NodeId
+    store_id: Name
+    incarnation: int
+    fingerprint: Name
+    host: str
+    port: int
+    to: NodeId | None
+    membership: Number = 0
+    priority: Number = 0
+    machine_version: Number = 0
+    rules: Number = 0
+    commands: CommandDigests | None = None
+    start_id: Number = 0
+    wall_ns: Number = 0
+    held_version: Number | None = None
+    program: Number = 0
+    stored_types: Number = 0
+    declarations: Declarations | None = None
+    interface: Number = 0
+    object_bits: Number = 0
+    storage: Number = 0
+    fixed: Number = 0
+    has_catalog: bool = False
+    fixed_before: Number = 0
+
+
+class Welcome(msgspec.Struct, frozen=True, array_like=True, tag=65):
+    """The acceptor accepts the connection and identifies itself.
+
+    commit_index: the commit index from which a client starts.
+    membership, priority, machine_version, rules, start_id, wall_ns, held_version, program, stored_types, interface,
+        storage: as in `Hello`.
+    invites: how many more clients it takes that another node serves already. Earlier releases invite none.
+    election_min_ns: its shortest election timeout, if it invites clients.
+    commands, declarations: as in `Hello`. None: the dialler is a client, or the acceptor runs release 0.4.0 or earlier.
+    """
+
+    version: int
+    cluster_id: Name | None
+    node_id: NodeId
+    store_id: Name
+    incarnation: int
+    commit_index: LogIndex
+    membership: Number = 0
+    priority: Number = 0
+    machine_version: Number = 0
+    rules: Number = 0
+    start_id: Number = 0
+    wall_ns: Number = 0
+    held_version: Number | None = None
+    program: Number = 0
+    invites: Number = 0
+    election_min_ns: Number = 0
+    stored_types: Number = 0
+    commands: CommandDigests | None = None
+    declarations: Declarations | None = None
+    interface: Number = 0
+    storage: Number = 0
+
+
+def version_of(handshake: Hello | Welcome) -> int:
+    """The latest version of the state machine that the sender knows."""
+    return handshake.machine_version if handshake.held_version is None else handshake.held_version
+
+
+class Refusal(msgspec.Struct, frozen=True, array_like=True, tag=66):
+    """The acceptor rejects the connection. text: the reason and the remedy, for users."""
+
+    code: RefusalCode
+    text: str
+
+
+@dataclass(frozen=True, slots=True)
+class Local:
+    """The data that a node sends about itself in a handshake, and compares with the data of other nodes.
+
+    cluster_id: the committed ID of the cluster; None: not known yet. An ID that is not committed is not used, because its leader
+        may have been replaced before the commit.
+    configuration: the latest configuration in the log, committed or not. The data directory of a member is checked as soon as it
+        is in the log.
+    link_peers: all nodes that may connect: members, nodes that may become members, and nodes that were members until recently.
+    founders: the digest of the member list with which the node was first started; b"": it has none.
+    directory_lost: its data directory was deleted, so it accepts no peers.
+    holds: it holds upgrades.
+    version_in_force: the version of the state machine in its log.
+    checks_calls: commands run once, and every leader compares each call with its own release.
+    may_add: its program and settings allow additions without marks. They also need a log that `has_catalog`.
+    history: that of its data directory; None: it has none.
+    settled_version: like `version_in_force`, for the part of its log that is known to be committed.
+    """
+
+    node_id: NodeId
+    store_id: bytes
+    incarnation: int
+    types: NodeTypes
+    list_hash: bytes
+    address: Address
+    cluster_id: bytes | None
+    configuration: Configuration
+    commit_index: LogIndex
+    link_peers: tuple[Member, ...] = ()
+    priority: int = 0
+    founders: bytes = b""
+    machine_version: int = 0
+    rules: int = 0
+    start_id: int = 0
+    directory_lost: bool = False
+    wall_ns: int = 0
+    holds: bool = False
+    program: int = 0
+    version_in_force: int = 0
+    declarations: Declarations | None = None
+    checks_calls: bool = False
+    storage: Number = 0
+    may_add: bool = False
+    has_catalog: bool = False
+    history: MigrationHistory | None = None
+    settled_version: int = 0
+
+    def member(self, id: NodeId) -> Member | None:
+        known = self.configuration.member(id)
+        return known or next((member for member in self.link_peers if member.id == id), None)
+
+    def hello(self, role: StreamRole, to: NodeId | None) -> Hello:
+        digest, latest = self.types.program.fixed_digest, program_of(self.machine_version)
+        return Hello(
+            MAGIC,
+            VERSION_MIN,
+            VERSION_MAX,
+            role,
+            self.cluster_id,
+            self.list_hash,
+            self.node_id,
+            self.store_id,
+            self.incarnation,
+            self.types.fingerprint,
+            *self.address,
+            to,
+            self.configuration.version,
+            self.priority,
+            0 if self.holds else self.machine_version,
+            self.rules,
+            self.types.program.summary,
+            self.start_id,
+            self.wall_ns,
+            self.machine_version if self.holds else None,
+            self.program,
+            self.types.program.stored_digest,
+            self.declarations,
+            self.types.program.interface_digest,
+            storage=self.storage,
+            fixed=digest(latest) if self.may_add else 0,
+            has_catalog=self.has_catalog,
+            fixed_before=digest(latest - 1) if self.may_add and latest > 1 else 0,
+        )
+
+    def welcome(self, version: int, *, is_for_peer: bool = False) -> Welcome:
+        return Welcome(
+            version,
+            self.cluster_id,
+            self.node_id,
+            self.store_id,
+            self.incarnation,
+            self.commit_index,
+            self.configuration.version,
+            self.priority,
+            0 if self.holds else self.machine_version,
+            self.rules,
+            self.start_id,
+            self.wall_ns,
+            self.machine_version if self.holds else None,
+            self.program,
+            stored_types=self.types.program.stored_digest,
+            commands=self.types.program.summary if is_for_peer else None,
+            declarations=self.declarations if is_for_peer else None,
+            interface=self.types.program.interface_digest,
+            storage=self.storage,
+        )
+
+
+def hash_of_list(ids: Iterable[NodeId]) -> bytes:
+    """The hash of the member IDs. Addresses are not part of it, because they may change."""
+    return hashlib.sha256(",".join(map(str, sorted(ids))).encode()).digest()[:16]
+
+
+def check_hello(hello: Hello, local: Local, certified: frozenset[str] | None) -> Welcome | Refusal:
+    """Decide whether the node `local` accepts the dialler.
+
+    certified: the DNS names in the certificate of the dialler; None: the connection does not use TLS.
+    """
+    refusal = version_refusal(hello, local.node_id) or _check_cluster(hello, local)
+    if refusal is None and hello.role != "client":
+        refusal = _check_peer(hello, local, certified)
+    return refusal or local.welcome(min(VERSION_MAX, hello.version_max), is_for_peer=hello.role != "client")
+
+
+def _dialler(hello: Hello) -> str:
+    """Name the dialler in a message."""
+    return "the client" if hello.role == "client" else f"node {hello.node_id}"
+
+
+def version_refusal(hello: Hello, node_id: NodeId) -> Refusal | None:
+    if hello.version_max >= VERSION_MIN and hello.version_min <= VERSION_MAX:
+        return None
+    return Refusal(
+        "version",
+        f"{_dialler(hello)} speaks protocol versions {hello.version_min} to {hello.version_max}, node {node_id} speaks "
+        f"{VERSION_MIN} to {VERSION_MAX}: upgrade the older one",
+    )
+
+
+def _check_cluster(hello: Hello, local: Local) -> Refusal | None:
+    cluster_id = local.cluster_id
+    if hello.to is not None and hello.to != local.node_id:
+        return Refusal(
+            "address",
+            f"node {local.node_id} answers at the address of node {hello.to}: correct the addresses in nodes",
+        )
+    if hello.cluster_id is not None and cluster_id is not None and hello.cluster_id != cluster_id:
+        if hello.role == "client":
+            return another_cluster(cluster_id)
+        return Refusal(
+            "cluster",
+            f"{_dialler(hello)} belongs to cluster {hello.cluster_id.hex()}, node {local.node_id} to {cluster_id.hex()}: "
+            "two clusters share an address: correct the addresses in nodes",
+        )
+    is_founded = cluster_id is not None or hello.cluster_id is not None
+    in_force = _in_force(local) if is_founded else None
+    if hello.role == "client":
+        refusal = type_refusal(hello, local.node_id, local.types, local.machine_version, in_force)
+        is_other_release = local.checks_calls and hello.object_bits & local.types.program.object_bits
+        if refusal is not None and is_other_release and hello.commands is not None:
+            refusal = _value_refusal(hello.commands, local.types.program.values_at(_in_force(local)))
+        return refusal or _early_client_refusal(hello, local)
+    lists = {hello.list_hash, local.list_hash}
+    if (hello.cluster_id is None or cluster_id is None) and len(lists) == 2 and b"" not in lists:
+        return Refusal(
+            "list",
+            f"{_dialler(hello)} was started with other members than node {local.node_id}: give all the same nodes",
+        )
+    if hello.commands is not None and _may_differ_by_additions(hello, local):
+        return _value_refusal(hello.commands, local.types.program.values_at(_in_force(local)))
+    refusal = type_refusal(hello, local.node_id, local.types, local.machine_version, in_force)
+    return refusal or _migration_refusal(hello, local)
+
+
+def _migration_refusal(hello: Hello, local: Local) -> Refusal | None:
+    """A new host assumes that its migrations have run. Without a catalog in the log, only the members know better.
+
+    A node that has entries is never refused for its migrations, because its start has compared them with its own history.
+    """
+    is_new_host = hello.cluster_id is None and not hello.membership
+    if not is_new_host or hello.has_catalog or local.has_catalog:
+        return None
+    digests = None if hello.commands is None else hello.commands.migrations
+    if digests is None or local.history is None:
+        return None
+    # A version that is not committed may have been replaced, and this node may need the dialler to learn that.
+    in_force = program_of(local.settled_version) or 1
+    if local.history.agrees_with(digests, program_of(version_of(hello)), in_force):
+        return None
+    return Refusal(
+        "entry_type",
+        f"{_dialler(hello)} has other migrations up to version {in_force} than have run on node {local.node_id}: start it "
+        f"with the release of the cluster; one that has not run yet needs @migration({in_force + 1}); if it has run before, "
+        "delete it instead",
+    )
+
+
+def _may_differ_by_additions(hello: Hello, local: Local) -> bool:
+    """Whether each node can keep what only the other has. Each then compares its own release with the catalog in the log.
+
+    Peers dial each other, so the one with the later version compares the digests. A version that is not in force may differ,
+    so that a release can be corrected (`disputed_version`).
+    """
+    if not (hello.fixed and local.may_add and (hello.has_catalog or local.has_catalog)):
+        return False
+    digest, version = local.types.program.fixed_digest, program_of(version_of(hello))
+    if version > program_of(local.machine_version) or hello.fixed == digest(version):
+        return True
+    return version > _in_force(local) and hello.fixed_before == digest(version - 1)
+
+
+def _in_force(local: Local) -> int:
+    return program_of(local.version_in_force) or 1
+
+
+def has_other_types(hello: Hello, local: Local) -> bool:
+    """Whether a dialler that was accepted has other types in the version that is in force now."""
+    return (
+        type_refusal(hello, local.node_id, local.types, local.machine_version, _in_force(local)) is not None
+    )
+
+
+def disputed_version(peer: Hello | Welcome, local: Local) -> int:
+    """The first version after the one in force in which an accepted peer and this node have other commands; 0: none.
+
+    It must not come into force until one of them has the release of the other.
+    """
+    if peer.commands is None:
+        return 0
+    last = min(local.machine_version, version_of(peer))
+    return local.types.program.first_difference(peer.commands, _in_force(local) + 1, last)
+
+
+def type_refusal(
+    hello: Hello, node_id: NodeId, types: NodeTypes, machine_version: int, in_force: int | None = None
+) -> Refusal | None:
+    """Compare the entry types. Returns why node `node_id` rejects the dialler; None: it does not.
+
+    in_force: the version of the program whose types are compared. None: the cluster is new, so it begins with the latest.
+    """
+    is_client, differs = hello.role == "client", ""
+    if hello.commands is not None and types.program.summary is not None:
+        same_version = machine_version > 0 and version_of(hello) == machine_version
+        program = types.program
+        values = program.values if in_force is None else program.values_at(in_force)
+        if in_force is None or version_of(hello) < in_force:  # Clients send no version.
+            found = program.differs_from(hello.commands, same_version=same_version)
+        else:
+            found = program.differs_in_force(hello.commands, in_force, same_version=same_version)
+        # Without marks, nothing tells a client that is one edit behind from another program.
+        is_served = is_client and (not program.needs_marks or program.includes_objects_of(hello.commands))
+        if found is None or is_served:
+            return _value_refusal(hello.commands, values)
+        if is_client and program.lacks_object_of(hello.commands):
+            return Refusal(
+                "entry_type",
+                f"the client has another entry type than node {node_id}, whose objects are "
+                f"{program.describe_objects()}: check the names and the commands of the client's objects",
+            )
+        differs = found
+    elif types.accepts(hello.fingerprint, is_client=is_client):
+        return None
+    advice = "give it the cluster's objects or entry_type" if is_client else "give all the same"
+    return Refusal(
+        "entry_type", f"{_dialler(hello)} has another entry type than node {node_id}{differs}: {advice}"
+    )
+
+
+def _early_client_refusal(hello: Hello, local: Local) -> Refusal | None:
+    """A client that declares an added object without `Since` would not hold its commands back until they exist."""
+    needed = 1 if hello.commands is None else local.types.program.version_for(hello.commands)
+    if needed <= _in_force(local):
+        return None
+    return Refusal(
+        "entry_type",
+        f"node {local.node_id} has the objects of the client since version {needed}, which is not in force: "
+        "try again when all members run it, and none holds it",
+    )
+
+
+def _value_refusal(commands: CommandDigests, values: Mapping[str, Form]) -> Refusal | None:
+    """Compare the types of values. A conflict, such as text and numbers, would cause wrong values without an error."""
+    found = conflict(values, commands.values)
+    if found is None:
+        return None
+    name, own, theirs = found
+    return Refusal(
+        "value_type",
+        f"has values of type {own} in {name[:NAMES_CHARS_MAX]!a}, not {theirs}: use the same type everywhere, or another object",
+    )
+
+
+def another_cluster(cluster_id: bytes) -> Refusal:
+    """The refusal for a client that has used another cluster at this address before."""
+    return Refusal(
+        "cluster",
+        f"the address is of another cluster now, {cluster_id.hex()}: the former one was restored from a copy, or replaced. "
+        "Start the client again and read the current state: positions, revisions and tokens of the former one mean nothing",
+    )
+
+
+def _check_peer(hello: Hello, local: Local, certified: frozenset[str] | None) -> Refusal | None:
+    if hello.node_id == local.node_id:
+        return Refusal("self", f"two nodes use the id {local.node_id}: give every node its own id")
+    if local.directory_lost:
+        return Refusal(
+            "store", f"the data directory of node {local.node_id} was deleted: replace this member"
+        )
+    if _has_newer_configuration(hello.membership, hello.cluster_id, local):
+        # The dialler knows newer configurations than this node. A server accepts entries from any leader (thesis 4.1).
+        return certificate_refusal(hello.node_id, certified)
+    member = local.member(hello.node_id)
+    if member is None:
+        return Refusal("member", _no_member(hello, local))
+    if member.store_id is not None and member.store_id != hello.store_id:
+        return Refusal(
+            "store",
+            f"the cluster knows node {hello.node_id} by another data directory: it was lost, or a second node uses this "
+            "id; use its own directory, not a copy, or remove the member and add it again",
+        )
+    return certificate_refusal(hello.node_id, certified)
+
+
+def is_same_process(one: Hello | Welcome, other: Hello | Welcome) -> bool:
+    """Whether two handshakes of one member come from the same start."""
+    return (one.incarnation, one.start_id) == (other.incarnation, other.start_id)
+
+
+def duplicate_refusal(hello: Hello) -> Refusal:
+    """The refusal for a process that has a copy of the directory of a running member."""
+    return Refusal(
+        "duplicate" if hello.start_id else "store",  # Releases without start IDs do not know the first code.
+        f"node {hello.node_id} is already running, and a second process has a copy of its data directory: delete the copy, "
+        "and add a new member with its own id and an empty directory",
+    )
+
+
+def _has_newer_configuration(membership: int, cluster_id: bytes | None, local: Local) -> bool:
+    """Whether the other node knows a newer configuration of the same cluster, or of the cluster that this node will join. The
+    cluster ID is not a secret, but it prevents confusion with nodes of other clusters.
+    """
+    return membership > local.configuration.version and local.cluster_id in (None, cluster_id)
+
+
+def _no_member(hello: Hello, local: Local) -> str:
+    id = hello.node_id
+    if not local.configuration.voters and hello.cluster_id is not None and hello.to is not None:
+        # A node dials only the members of its cluster.
+        return f"node {local.node_id} has an empty data directory, but is a member already: {_ADD_AGAIN}"
+    if not local.configuration.voters:
+        return f"node {local.node_id} waits to be added to a cluster, and that of node {id} has not added it"
+    if id in local.configuration.removed:
+        return f"node {id} was removed from the cluster of node {local.node_id}: stop it, or add it again"
+    return f"node {id} is not a member of the cluster of node {local.node_id}: add it there"
+
+
+def certificate_refusal(node_id: NodeId, certified: frozenset[str] | None) -> Refusal | None:
+    """Check the certificate of a node. It must contain the DNS name `node-<id>`."""
+    if certified is None or f"node-{node_id}" in certified:
+        return None
+    named = ", ".join(sorted(certified))[:NAMES_CHARS_MAX] or "nobody"
+    return Refusal(
+        "certificate",
+        f"node {node_id} shows a certificate for {named}, not for node-{node_id}: give every node its own",
+    )
+
+
+def check_welcome(
+    welcome: Welcome, expected: NodeId, local: Local, certified: frozenset[str] | None
+) -> Refusal | None:
+    """Decide whether the dialler `local` accepts the node that answered. Returns why not; None: it does."""
+    cluster_id = local.cluster_id
+    if welcome.node_id != expected:
+        return Refusal("address", f"node {welcome.node_id} answers at the address of node {expected}")
+    if not VERSION_MIN <= welcome.version <= VERSION_MAX:
+        return Refusal(
+            "version",
+            f"node {expected} wants protocol version {welcome.version}, node {local.node_id} speaks {VERSION_MIN} "
+            f"to {VERSION_MAX}: upgrade the older one",
+        )
+    if cluster_id is not None and welcome.cluster_id is not None and welcome.cluster_id != cluster_id:
+        return Refusal("cluster", f"node {expected} belongs to another cluster, {welcome.cluster_id.hex()}")
+    member = local.member(expected)
+    if (
+        member is not None
+        and not _has_newer_configuration(welcome.membership, welcome.cluster_id, local)
+        and member.store_id not in (None, welcome.store_id)
+    ):
+        return Refusal(
+            "store", f"node {expected} has another data directory than the cluster knows: {_ADD_AGAIN}"
+        )
+    return certificate_refusal(expected, certified)
+
+
+_ENCODER: Final = msgspec.msgpack.Encoder()
+_HELLO: Final = msgspec.msgpack.Decoder(Hello)
+_ANSWER: Final = msgspec.msgpack.Decoder(Welcome | Refusal)
+
+
+def encode_handshake(message: Hello | Welcome | Refusal) -> list[bytes]:
+    return frame(_ENCODER.encode(message))
+
+
+def decode_hello(header: memoryview) -> Hello:
+    """Decode the first frame of a dialler. Raises ProtocolError if it is not a valid Hello."""
+    try:
+        hello = _HELLO.decode(header)
+    except (msgspec.MsgspecError, ValueError, RecursionError) as error:
+        raise ProtocolError("handshake", str(error)) from error
+    if hello.magic != MAGIC:
+        raise ProtocolError("handshake", "not a totora node")
+    return hello
+
+
+def decode_answer(header: memoryview) -> Welcome | Refusal:
+    """Decode the answer to a Hello. Raises ProtocolError if it is invalid."""
+    try:
+        answer: Welcome | Refusal = _ANSWER.decode(header)
+    except (msgspec.MsgspecError, ValueError, RecursionError) as error:
+        raise ProtocolError("handshake", str(error)) from error
+    return answer

@@ -1,0 +1,353 @@
+"""Encoding of the results of a state machine, for client processes and for the results in snapshots (thesis 6.3).
+
+An outcome is either the value that the state machine returned or a RaftError: `CommandFailed` or `QueryFailed` if it raised an
+exception, and `DecodeFailed` if the entry was not a valid command.
+"""
+
+from __future__ import annotations
+
+import math
+import struct
+import zlib
+from collections.abc import Callable, Sequence
+from functools import cached_property
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+
+import msgspec
+
+from ...class_names import encoded_as
+from ...errors import (
+    CommandFailed,
+    DecodeFailed,
+    ProtocolError,
+    QueryFailed,
+    RaftError,
+    RemoteError,
+    ResultTooLarge,
+)
+from ...types import LogIndex
+from ..schema.models import UNSET_KEY, encode
+from .exceptions import OWN_PROGRAM, Raised, decode_exception, encode_exception
+from .frames import FRAME_BYTES_MAX
+from .texts import escaped
+
+
+class Results(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """The outcomes of the entries of one batch, in their order. values: an encoded list, with nil for each error in `raised`."""
+
+    count: int
+    values: bytes
+    raised: tuple[Raised, ...] = ()
+
+    @property
+    def size_bytes(self) -> int:
+        """The encoded size, including the texts and arguments of errors."""
+        return len(self.values) + (len(_ENCODE(self.raised)) if self.raised else 0)
+
+
+class KeptOutcome(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """The result of a call with an idempotency key.
+
+    digest: what replicas compare. It is 0 for a repeated call, whose results other programs may have encoded.
+    written: the encoded schema that wrote the result, if the caller may have another one.
+    original: the values as they were written, if `results` has others, for callers of earlier releases.
+    """
+
+    results: Results
+    digest: int = 0
+    written: bytes = b""
+    original: bytes = b""
+
+
+@encoded_as("totora.wire.results:RecordedFailure")
+class RecordedFailure(CommandFailed):
+    """The error of a command as the leader has encoded it. A node creates it only for a caller in its own process."""
+
+    def __init__(self, raised: Raised) -> None:
+        RaftError.__init__(self, f"the state machine raised for the command: {raised.text}")
+        self.index, self.raised = 0, raised
+
+    def at(self, index: LogIndex) -> RaftError:
+        """The error for the caller of the command with this index."""
+        return _rebuild_error(self.raised, index, _ON_NODE)
+
+    if not TYPE_CHECKING:  # The base class has an ordinary attribute.
+
+        @cached_property
+        def error(self) -> Exception:
+            return decode_exception(self.raised, _ON_NODE)
+
+
+class TypedResult:
+    """The result of a command that has no annotation for it, as the leader has encoded it.
+
+    value: the plain data that clients get. typed: the same with its types, for a caller in the process of a node.
+    """
+
+    __slots__ = ("typed", "value")
+
+    def __init__(self, value: bytes, typed: bytes) -> None:
+        self.value, self.typed = msgspec.Raw(value), typed
+
+
+_ON_NODE: Final = frozenset((OWN_PROGRAM,))
+
+RESULTS_BYTES_MAX: Final = FRAME_BYTES_MAX - (64 << 10)
+"""The maximum size of the values in one message. The rest of the frame is for its other parts."""
+
+_ENCODE: Final = msgspec.msgpack.Encoder().encode
+_ENCODE_IN_ORDER: Final = msgspec.msgpack.Encoder(order="deterministic").encode
+_VALUES: Final = msgspec.msgpack.Decoder(list[msgspec.Raw])
+_ONLY_VALUE: Final = msgspec.msgpack.Decoder(tuple[msgspec.Raw]).decode
+
+_PRIME: Final = 251
+_PLAIN: Final = (str, type(None), bool, float, bytes)
+_TEXTS: Final = (str, bytes, type(None), bool)
+_FLOAT: Final = 0xCB
+"""The first byte of an encoded float."""
+_UNSET: Final = UNSET_KEY.encode()
+_WEIGHTS: Final = bytes(pow(3, byte, 257) - 1 for byte in range(256))
+"""A permutation of the bytes, so that changes of two bytes seldom cancel each other in a sum."""
+
+
+def encode_results(outcomes: Sequence[object]) -> Results:
+    """Encode outcomes. A value that cannot be encoded is replaced by an error, although the command took effect."""
+    return encode_with_digests(outcomes)[0]
+
+
+def encode_without_digests(outcomes: list[object]) -> Results:
+    """Like `encode_results`, but usually in one step, without further copies of a large value."""
+    try:
+        return Results(len(outcomes), encode(outcomes))
+    except Exception:  # An outcome is an error or cannot be encoded.
+        return encode_results(outcomes)
+
+
+def encode_with_digests(
+    outcomes: Sequence[object],
+    *,
+    has_arguments: bool = False,
+    is_canonical: bool = False,
+    escapes: bool = True,
+) -> tuple[Results, bytes]:
+    """Encode outcomes, and compute a digest of one byte for each. Replicas with the same outcome compute the same digest.
+
+    has_arguments: the digest of an error includes its arguments, as in the first release. Otherwise it depends only on the type,
+        because the texts of Python's errors differ between versions.
+    is_canonical: the digest does not depend on the order of items or the module of an error, and 1.0 counts as 1.
+    escapes: False: errors keep their lone surrogates, with which this function or the encoding of its result fails.
+    """
+    kinds = set(map(type, outcomes))
+    if kinds == {int}:  # The most frequent case: revisions and counts.
+        numbers: Sequence[Any] = outcomes
+        try:
+            return Results(len(numbers), _ENCODE(numbers)), bytes([number % _PRIME for number in numbers])
+        except OverflowError:
+            pass  # The general case below names the result that is too large.
+    digest = _canonical_digest if is_canonical else _digest
+    if kinds == {type(None)}:  # Commands that return nothing.
+        count, nil = len(outcomes), _ENCODE(None)
+        return Results(count, listed([nil] * count)), bytes([digest(None, nil)]) * count
+    try:
+        values = [encode(outcome) for outcome in outcomes]
+    except Exception:  # An outcome is an error or cannot be encoded. Encode them one by one to find it.
+        return _one_by_one(outcomes, has_arguments, digest, escapes)
+    digests = bytes(map(digest, outcomes, values))
+    return Results(len(values), listed(values)), digests
+
+
+def _one_by_one(
+    outcomes: Sequence[object], has_arguments: bool, digest: Callable[[object, bytes], int], escapes: bool
+) -> tuple[Results, bytes]:
+    values: list[bytes] = []
+    raised: list[Raised] = []
+    digests = bytearray()
+    for position, each in enumerate(outcomes):
+        outcome = each.value if type(each) is TypedResult else each
+        if isinstance(outcome, RaftError):
+            error = _raised(position, outcome)
+        else:
+            try:
+                value = encode(outcome)
+            except Exception as reason:  # The encoder may raise anything for an object of the user.
+                if isinstance(reason, MemoryError) and digest is _canonical_digest:
+                    raise  # The other replicas have a result.
+                # Replicas compare the kind of this error, but never its text.
+                text = f"the command or query succeeded, but its result cannot be sent: {reason}"
+                error = Raised(position, "builtins:TypeError", text)
+            else:
+                values.append(value)
+                digests.append(digest(outcome, value))
+                continue
+        error = escaped(error) if escapes else error
+        raised.append(error)
+        values.append(_ENCODE(None))
+        arguments = error.arguments if has_arguments else None
+        # The name of a module depends on how the program was started: it may be `__main__`.
+        kind = error.kind.rpartition(":")[2] if digest is _canonical_digest else error.kind
+        digests.append(zlib.crc32(kind.encode() + (arguments or b"")) & 0xFF)
+    return Results(len(values), listed(values), tuple(raised)), bytes(digests)
+
+
+def _digest(outcome: object, value: bytes) -> int:
+    if type(outcome) is int:
+        return outcome % _PRIME
+    if type(outcome) not in _PLAIN:
+        try:
+            value = _ENCODE_IN_ORDER(outcome)  # The order of a set differs between processes.
+        except TypeError:
+            value = _type_name(outcome).encode()
+    return zlib.crc32(value) & 0xFF
+
+
+def _type_name(outcome: object) -> str:
+    """What earlier rules compare of a result with keys that are not text, or with a model, which was an error."""
+    try:
+        _ENCODE(outcome)
+    except TypeError:
+        return "builtins:TypeError"
+    return type(outcome).__name__
+
+
+def _canonical_digest(outcome: object, value: bytes) -> int:
+    if type(outcome) in _TEXTS:
+        return zlib.crc32(value) & 0xFF
+    if type(outcome) is KeptOutcome:
+        return outcome.digest
+    if _FLOAT in value or _UNSET in value:
+        try:
+            outcome = _canonical(msgspec.msgpack.decode(value))
+        except (TypeError, ValueError, RecursionError):  # For example, records are the keys of a dictionary.
+            return 0
+        value = _ENCODE(outcome)
+    if type(outcome) is int:
+        return outcome % _PRIME
+    # The lower half of Adler-32 is the sum of the bytes, which is the same for each order of a set.
+    return zlib.adler32(value.translate(_WEIGHTS)) & 0xFF
+
+
+def _canonical(value: Any) -> Any:
+    """A decoded value with `canonical_number` in place of each float, and without `model_fields_set`."""
+    if type(value) is float:
+        return canonical_number(value)
+    if type(value) is dict:
+        return {_canonical(key): _canonical(inner) for key, inner in value.items() if key != UNSET_KEY}
+    return tuple(map(_canonical, value)) if type(value) in (list, tuple) else value
+
+
+def canonical_number(value: float) -> float | str:
+    """The form of a float in checksums: equal numbers have equal encodings."""
+    if math.isnan(value):
+        return "nan"  # Its sign depends on the processor.
+    return int(value) if value.is_integer() and abs(value) < 1 << 63 else value
+
+
+def listed(values: Sequence[bytes | msgspec.Raw]) -> bytes:
+    """Join encoded values to one encoded list."""
+    count = len(values)
+    head = bytes([0x90 | count]) if count < 16 else struct.pack(">BI", 0xDD, count)
+    return b"".join((head, *values))
+
+
+def _raised(position: int, error: RaftError) -> Raised:
+    if isinstance(error, RecordedFailure):
+        return msgspec.structs.replace(error.raised, position=position)
+    if not isinstance(error, CommandFailed | QueryFailed):
+        return Raised(position, "", str(error))
+    return encode_exception(position, error.error)
+
+
+def decode_results(
+    results: Results, first_index: LogIndex, packages: frozenset[str]
+) -> list[msgspec.Raw | RaftError]:
+    """Decode outcomes. Values stay encoded, because only the caller knows their types. Raises ProtocolError.
+
+    first_index: the first index of the batch.
+    packages: see `decode_exception`.
+    """
+    try:
+        outcomes: list[msgspec.Raw | RaftError] = list(_VALUES.decode(results.values))
+    except ValueError as error:
+        raise ProtocolError("results", str(error)) from error
+    if len(outcomes) != results.count:
+        raise ProtocolError("results", f"{len(outcomes)} values, but the count is {results.count}")
+    for raised in results.raised:
+        if not 0 <= raised.position < len(outcomes):
+            raise ProtocolError("results", f"there is no result {raised.position}")
+        outcomes[raised.position] = _rebuild_error(raised, first_index + raised.position, packages)
+    return outcomes
+
+
+def split_results(results: Results) -> list[msgspec.Raw | RaftError]:
+    """Like `decode_results`, but errors stay encoded too, because creating them may run code of the user."""
+    outcomes = decode_results(msgspec.structs.replace(results, raised=()), 0, frozenset())
+    for raised in results.raised:
+        outcomes[raised.position] = RecordedFailure(raised)
+    return outcomes
+
+
+def only_value(results: Results) -> msgspec.Raw | None:
+    """The encoded value, if there is one outcome and it is no error. Raises the errors of decoding."""
+    return _ONLY_VALUE(results.values)[0] if results.count == 1 and not results.raised else None
+
+
+def _rebuild_error(raised: Raised, index: LogIndex, packages: frozenset[str]) -> RaftError:
+    if not raised.kind:
+        return DecodeFailed(index, raised.text)
+    return CommandFailed(index, decode_exception(raised, packages))
+
+
+def encode_for_client(outcomes: Sequence[object], limit_bytes: int = RESULTS_BYTES_MAX) -> Results:
+    """Encode outcomes for one message. If they do not fit, each one that is larger than an equal share of `limit_bytes` becomes
+    a short error.
+    """
+    results = encode_without_digests(list(outcomes))
+    if results.size_bytes <= limit_bytes:
+        return results
+    share = limit_bytes // len(outcomes)
+    errors = {raised.position: raised for raised in results.raised}
+    fitting = list(outcomes)
+    for position, value in enumerate(_VALUES.decode(results.values)):
+        raised = errors.get(position)
+        size_bytes = len(value) + (0 if raised is None else len(_ENCODE(raised)))
+        if size_bytes > share:
+            if isinstance(outcome := outcomes[position], KeptOutcome):
+                raised = next(iter(outcome.results.raised), None)
+            fitting[position] = CommandFailed(0, too_large(raised, size_bytes, share))
+    return encode_results(fitting)
+
+
+def too_large(raised: Raised | None, size_bytes: int, limit_bytes: int) -> Exception:
+    """The error in place of an outcome. `ResultTooLarge` says that the command took effect, so it never replaces an error."""
+    if raised is None:
+        return ResultTooLarge(size_bytes, limit_bytes)
+    name = raised.kind.rpartition(":")[2] or DecodeFailed.__name__
+    return RemoteError(
+        f"the call raised {name} of {size_bytes:,} bytes, and at most {limit_bytes:,} reach a client"
+    )
+
+
+class EncodedAnswer(NamedTuple):
+    """An answer that the thread of its query has encoded already."""
+
+    results: Results
+
+
+def encode_answer(answer: object) -> Results:
+    """Encode the answer to a query. Bytes that cannot be sent anyway are not copied."""
+    if type(answer) is EncodedAnswer:
+        return answer.results
+    if isinstance(answer, msgspec.Struct):
+        size_bytes = sum(len(each) for each in msgspec.structs.astuple(answer) if isinstance(each, bytes))
+        if size_bytes > RESULTS_BYTES_MAX:
+            answer = CommandFailed(0, ResultTooLarge(size_bytes, RESULTS_BYTES_MAX))
+    return encode_for_client((answer,))
+
+
+def decode_answer(answer: Results, packages: frozenset[str]) -> msgspec.Raw | RaftError:
+    """Decode the answer to a query, like `decode_results`."""
+    outcomes = decode_results(answer, 0, packages)
+    if len(outcomes) != 1:
+        raise ProtocolError("results", f"a query has one answer, not {len(outcomes)}")
+    outcome = outcomes[0]
+    return QueryFailed(outcome.error) if isinstance(outcome, CommandFailed) else outcome
