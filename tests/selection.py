@@ -54,8 +54,16 @@ PREVIOUS_RELEASE: Final = RELEASES[-1]
 
 COMPATIBILITY: Final = "tests/released/"
 
-ALWAYS_IN_CI: Final = ("tests/released/stored/", "tests/test_pages.py::test_python_snippets_run")
-"""The data of all releases, and today's snippets: the tests of a release leave out those that today's pages still have."""
+ALWAYS_IN_CI: Final = (
+    "tests/released/stored/",
+    "tests/released/test_paths.py::test_shown_import_paths_work",
+    "tests/released/test_paths.py::test_shown_modules_run",
+    "tests/test_pages.py::test_python_snippets_run",
+)
+"""The data and import paths of all releases, and today's snippets.
+
+The tests of a release leave out the snippets that today's pages still have.
+"""
 
 FUNCTION_S: Final = 3.0
 """`make test-all` adds further cases of a function as long as all its cases fit into this time."""

@@ -21,7 +21,7 @@ def works(path):
 
 
 def test_shown_import_paths_work():
-    """One case covers all releases, so that CI leaves none of them out."""
+    """One case covers all releases, because they share most paths."""
     shown = [(HERE / release / "paths.txt").read_text().split() for release in RELEASES]
     assert all("totora:Node" in paths for paths in shown)
     assert sorted({path for paths in shown for path in paths if not works(path)}) == []
