@@ -13,18 +13,23 @@ newest=3.14
 supported="$newest 3.13 3.12 3.11"
 conda_prefix=build/pythons/conda
 # Searches in simulated disks and in the store of etcd take long, and use nothing that differs between versions.
-broad='tests/aio tests/machines tests/storage tests/threads tests/wire tests/released tests/http tests/etcd'
-for file in storage/test_bit_flips storage/test_crashes storage/test_derived_values storage/test_each_operation \
-    storage/test_failing_disk storage/test_lost_power storage/test_snapshot_crashes \
+formats='tests/raft/wire tests/raft/schema tests/raft/machine tests/classes/declaring tests/classes/plain tests/classes/ready_made
+         tests/classes/saving tests/classes/snapshots tests/classes/store tests/classes/values
+         tests/classes/program'
+broad="$formats tests/raft/api/test_*.py tests/raft/client/test_*.py tests/raft/links/test_*.py tests/raft/node/test_*.py
+       tests/raft/state/test_*.py tests/raft/storage tests/raft/system tests/raft/channels tests/classes/node/test_*.py
+       tests/objects/test_*.py tests/released tests/http tests/etcd"
+for file in raft/storage/test_bit_flips raft/storage/test_crashes raft/storage/test_derived_values raft/storage/test_each_operation \
+    raft/storage/test_failing_disk raft/storage/test_lost_power raft/storage/test_snapshot_crashes \
     etcd/test_store_history etcd/test_store_random etcd/test_store_simulated; do
     broad="$broad --ignore=tests/$file.py"
 done
-small='tests/machines tests/wire tests/threads/test_asyncio.py tests/aio/test_futures.py tests/aio/test_loops.py
-       tests/aio/test_network.py tests/aio/test_program.py tests/aio/test_tls.py'
+small="$formats tests/raft/channels/test_asyncio.py tests/raft/api/test_futures.py tests/raft/api/test_loops.py
+       tests/raft/system/test_network.py tests/raft/state/test_program.py tests/raft/links/test_tls.py"
 # These long tests run with an older Python (.venv) and with a newer one.
 smallest=$small
-for file in machines/values/test_checksums machines/every_node/test_cycles machines/builtin/test_dictionary machines/store/test_pieces \
-    machines/saving/test_restoring machines/snapshots/test_stored_types wire/test_frames; do
+for file in classes/values/test_checksums classes/plain/test_cycles classes/ready_made/test_dictionary classes/store/test_pieces \
+    classes/saving/test_restoring classes/snapshots/test_stored_types raft/wire/test_frames; do
     smallest="$smallest --ignore=tests/$file.py"
 done
 own=$(.venv/bin/python -c 'import sys; print("%d.%d" % sys.version_info[:2])')

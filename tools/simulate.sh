@@ -25,8 +25,8 @@ part() {
 }
 
 part 'random runs' 0.5 .venv/bin/totora simulate
-part 'deploys' 0.3 .venv/bin/python -m tests.deploys
-part 'additive deploys' 0.2 .venv/bin/python -m tests.deploys --additive
+part 'deploys' 0.3 .venv/bin/python -m tests.classes.deploys
+part 'additive deploys' 0.2 .venv/bin/python -m tests.classes.deploys --additive
 
 if [ -n "$failed" ]; then
     echo "error: failed: $failed" >&2

@@ -3,7 +3,7 @@
     python -m bench.counts [--by-function]
 
 The counts come from simulated runs without randomness, so they do not depend on the machine, and
-tests/counts checks them. They differ slightly between versions of Python. Prints one JSON line for
+tests/raft/counts checks them. They differ slightly between versions of Python. Prints one JSON line for
 each load of the log, and then one for each number of workers that call a transactional class.
 """
 

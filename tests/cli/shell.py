@@ -16,7 +16,7 @@ from support.ports import free_addresses
 from support.processes import Processes
 from support.settling import settled_leader
 from support.waiting import HANG_S, eventually_in_thread
-from tests.programs import Program
+from tests.machinery.programs import Program
 from totora import Client, NodeId, NodeStatus
 
 __all__ = ["TOTORA", "Cluster", "Ended", "environment", "python", "running_cluster", "started", "totora"]

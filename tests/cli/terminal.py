@@ -17,7 +17,7 @@ from pathlib import Path
 
 from support.waiting import HANG_S
 from tests.cli.shell import environment
-from tests.programs import Program
+from tests.machinery.programs import Program
 
 
 class Terminal:

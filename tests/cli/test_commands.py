@@ -12,7 +12,7 @@ import pytest
 
 from support.waiting import HANG_S
 from tests.cli.shell import TOTORA, Cluster, environment, running_cluster, started, totora
-from tests.logs import read_log
+from tests.machinery.logs import read_log
 from totora import Entry
 
 LARGEST = 1 << 20

@@ -14,8 +14,8 @@ import pytest
 
 from support.waiting import HANG_S, eventually_in_thread
 from tests.cli.shell import TOTORA, environment, python, started, totora
-from tests.levels import by_level
-from tests.programs import Program
+from tests.machinery.levels import by_level
+from tests.machinery.programs import Program
 from totora import Entry
 from totora.cli.demo.command import run_demo
 from totora.cli.demo.logs import read_log

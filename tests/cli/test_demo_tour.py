@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from tests.cli.shell import python, totora
-from tests.levels import by_level
+from tests.machinery.levels import by_level
 
 SIZE, LEFT = by_level(quick=(2, 1), ci=(5, 3))
 """The number of members after the first and the last phase of the tour."""

@@ -1,4 +1,4 @@
-"""Tests how the demo reports damaged logs, in particular moved lines and combined damages. Simple ones are in tests/processes."""
+"""Tests how the demo reports moved lines and combined damages. Simple damages are in `test_demo_damage`."""
 
 from __future__ import annotations
 

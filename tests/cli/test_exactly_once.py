@@ -13,8 +13,8 @@ import pytest
 
 from support.waiting import HANG_S, eventually_in_thread
 from tests.cli.shell import Cluster, started
-from tests.levels import by_level
-from tests.logs import read_log
+from tests.machinery.levels import by_level
+from tests.machinery.logs import read_log
 
 CHUNK_LINES = 100
 

@@ -12,7 +12,7 @@ from support.long_timeouts import TIMEOUTS
 from support.ports import free_addresses
 from support.waiting import run
 from tests.cli.shell import Cluster, Ended, running_cluster, started, totora
-from tests.nodes import QUICK
+from tests.machinery.nodes import QUICK
 from totora import Node, Settings
 
 # -- no cluster

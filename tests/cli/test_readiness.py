@@ -7,8 +7,8 @@ from pathlib import Path
 from threading import Thread
 
 from support.ports import free_addresses
-from tests.aio.certificates import Authority
 from tests.cli.shell import started, totora
+from tests.machinery.certificates import Authority
 from totora.raft.system.tls import tls_contexts
 from totora.types import format_address
 

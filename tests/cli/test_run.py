@@ -18,8 +18,8 @@ from support.ports import free_addresses
 from support.waiting import HANG_S, eventually_in_thread
 from tests.cli.in_process import invoke
 from tests.cli.shell import TOTORA, Ended, environment
-from tests.pages import ROOT, block
-from tests.programs import Program
+from tests.machinery.pages import ROOT, block
+from tests.machinery.programs import Program
 
 pytestmark = pytest.mark.ci
 

@@ -15,7 +15,7 @@ import pytest
 
 from support.waiting import HANG_S, eventually_in_thread
 from tests.cli.shell import TOTORA, Cluster, environment, running_cluster, started
-from tests.programs import Program
+from tests.machinery.programs import Program
 
 SIGNALS = [(signal.SIGINT, 130, "interrupted"), (signal.SIGTERM, 143, "terminated")]
 

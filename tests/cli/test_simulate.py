@@ -17,7 +17,7 @@ from support.waiting import HANG_S, eventually_in_thread
 from tests.cli.in_process import AGAIN, SEED, InThreads, invoke
 from tests.cli.shell import Ended, started, totora
 from tests.cli.terminal import terminal
-from tests.levels import level
+from tests.machinery.levels import level
 from tests.mutants.example import BREAKS, BROKEN, seeded_bug_environment
 from totora.cli.simulate.view import replay_words
 from totora.sim.faults import FAULTS

@@ -9,9 +9,9 @@ import pytest
 
 from support.ports import free_addresses
 from support.waiting import run
-from tests.aio.backups import copied
+from tests.classes.transactions.stock import migrated, node, program
 from tests.cli.in_process import invoke
-from tests.transactions.stock import migrated, node, program
+from tests.machinery.backups import copied
 from totora.classes.declaring.tables.attribute import RowAttribute
 from totora.classes.store.containers.rows import CHUNK_MAX
 from totora.classes.store.database import Database
@@ -63,7 +63,9 @@ def sources(tmp_path_factory):
 
 
 def state(source, name, *words):
-    return invoke("state", f"--data={source}", f"--objects=tests.transactions.stock:{name}", "--json", *words)
+    return invoke(
+        "state", f"--data={source}", f"--objects=tests.classes.transactions.stock:{name}", "--json", *words
+    )
 
 
 def require_same(source, name, keys, *words):

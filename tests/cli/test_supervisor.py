@@ -13,7 +13,7 @@ import pytest
 
 from support.waiting import HANG_S, eventually_in_thread
 from tests.cli.shell import environment, running_cluster, totora
-from tests.programs import Program
+from tests.machinery.programs import Program
 from totora.cli.support import supervisor
 
 WRAPPER = """

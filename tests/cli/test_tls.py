@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.aio.certificates import Authority
 from tests.cli.shell import Cluster, Ended, running_cluster, totora
+from tests.machinery.certificates import Authority
 
 NODES = "1=127.0.0.1:1"
 

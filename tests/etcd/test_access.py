@@ -11,10 +11,10 @@ import pytest
 
 from support.ports import free_addresses
 from support.waiting import HANG_S, LOOK_S, eventually, run
-from tests import probe
 from tests.etcd.logins import asked, enable, login
 from tests.etcd.serving import GRPC, Member
 from tests.http.clients import Client2, connected
+from tests.machinery import probe
 from totora import Node, Replicated, Settings
 from totora.classes.caller.eager import eager
 from totora.etcd import Etcd

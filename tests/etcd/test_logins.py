@@ -15,10 +15,10 @@ from typing import Any
 import pytest
 
 from support.waiting import run
-from tests.aio.certificates import Authority
 from tests.etcd.logins import asked, enable, login
 from tests.etcd.serving import Member, ask, call, serving
 from tests.http.clients import Client1, connected
+from tests.machinery.certificates import Authority
 from totora import Client, ConfigurationError, EntryTooLarge
 from totora.etcd import Etcd, EtcdError, PutRequest
 from totora.etcd.server.auth import passwords

@@ -12,9 +12,9 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from support.ports import free_addresses
 from support.waiting import HANG_S, eventually, run
-from tests import probe
 from tests.etcd.serving import ask, call, serving, subscribed
 from tests.http.clients import Client1, connected
+from tests.machinery import probe
 from totora import RaftError
 from totora.etcd.wire import kv
 from totora.etcd.wire.protobuf import encode

@@ -18,9 +18,9 @@ import pytest
 
 from support.ports import free_addresses
 from support.waiting import HANG_S, run
-from tests.aio.strangers import hello
 from tests.etcd.channel import channel, framed
 from tests.http.clients import Client1, connected
+from tests.machinery.strangers import hello
 from totora import Client
 from totora.etcd import Etcd
 from totora.etcd.wire import kv

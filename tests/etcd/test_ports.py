@@ -7,10 +7,10 @@ import pytest
 
 from support.ports import free_addresses
 from support.waiting import HANG_S, eventually, run
-from tests import probe
-from tests.aio.certificates import Authority
 from tests.etcd.serving import ask
 from tests.http.clients import connected
+from tests.machinery import probe
+from tests.machinery.certificates import Authority
 from totora import Client, ConfigurationError, Node, RaftError, Settings, Stale, tls_server_context
 from totora.etcd import Etcd
 from totora.objects import Counter

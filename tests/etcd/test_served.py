@@ -17,7 +17,7 @@ from support.waiting import eventually, run
 from tests.etcd.recorded import Recorded, recorded
 from tests.etcd.serving import ask, call, serving, subscribed
 from tests.http.clients import Client1, connected
-from tests.levels import by_level
+from tests.machinery.levels import by_level
 from totora import Address, Client, ConfigurationError, InvalidRequest
 from totora.etcd import Etcd, EtcdError
 from totora.etcd.wire import kv

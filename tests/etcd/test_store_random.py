@@ -8,7 +8,7 @@ import pytest
 
 from tests.etcd.recorded import encoded_request, recorded
 from tests.etcd.recorded.requests import restored, state
-from tests.levels import by_level
+from tests.machinery.levels import by_level
 from totora.errors import NotYet
 from totora.etcd.store import Answer, Store
 from totora.etcd.store.store import COMMANDS, QUERIES

@@ -6,7 +6,7 @@ import pytest
 
 from tests.etcd.recorded import FILES, answered, encoded_request, method_of, recorded, run
 from tests.etcd.recorded.requests import restored
-from tests.levels import by_level
+from tests.machinery.levels import by_level
 from totora.etcd.store import Store
 
 SHOWN = FILES[: by_level(quick=1, ci=len(FILES))]

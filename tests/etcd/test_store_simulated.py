@@ -10,7 +10,7 @@ from contextlib import suppress
 
 import pytest
 
-from tests.levels import by_level
+from tests.machinery.levels import by_level
 from totora import RaftError, Settings
 from totora.etcd.store import Answer, Store, keys
 from totora.etcd.wire import kv

@@ -16,7 +16,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from tests.etcd.recorded import FILES, encoded_request, recorded
-from tests.levels import by_level
+from tests.machinery.levels import by_level
 from totora.etcd.wire import auth, cluster, kv
 from totora.etcd.wire.gateway_json import from_json, plain, to_json
 from totora.etcd.wire.message import Field, InvalidMessage, Kind, Message, fields_of

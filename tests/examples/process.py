@@ -7,7 +7,7 @@ from pathlib import Path
 
 from support.waiting import eventually_in_thread
 from tests.cli.shell import environment
-from tests.programs import Program
+from tests.machinery.programs import Program
 
 ROOT = Path(__file__).parents[2]
 

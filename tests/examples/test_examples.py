@@ -11,7 +11,7 @@ import pytest
 from support.waiting import HANG_S, eventually_in_thread
 from tests.cli.shell import environment, running_cluster
 from tests.examples.process import ROOT, Process
-from tests.programs import Program
+from tests.machinery.programs import Program
 
 
 @pytest.fixture(scope="module")

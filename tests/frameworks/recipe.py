@@ -1,6 +1,6 @@
 """The files of the Django recipe, with a counter that shows whether a deployment loses or repeats a request."""
 
-from tests.pages import block, guide
+from tests.machinery.pages import block, guide
 
 PAGE = guide("web-services")
 

@@ -9,7 +9,7 @@ import pytest
 from django.core.exceptions import AppRegistryNotReady, ImproperlyConfigured
 
 from tests.frameworks.recipe import PAGE
-from tests.pages import ROOT, Terminal, block
+from tests.machinery.pages import ROOT, Terminal, block
 from totora.cli.support.exits import Failed
 from totora.cli.support.user_code import import_service
 from totora.raft.wire.exceptions import decode_exception, encode_exception

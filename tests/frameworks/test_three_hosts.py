@@ -18,8 +18,8 @@ import pytest
 from support.waiting import HANG_S, eventually_in_thread
 from tests.cli.shell import environment
 from tests.frameworks.recipe import COUNTING_STATE, COUNTING_URLS, PAGE
-from tests.hosts import IDS, Network
-from tests.pages import block, with_free_ports
+from tests.machinery.hosts import IDS, Network
+from tests.machinery.pages import block, with_free_ports
 
 PATH = f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"
 LOCAL_SCP = 'scp() { host="${!#}"; mkdir "${host%:}"; cp "${@:1:$#-1}" "${host%:}"; }\n'

@@ -16,10 +16,10 @@ from typing import Final
 import pytest
 
 from support.waiting import HANG_S, eventually, run
-from tests.aio.certificates import Authority, run_on
-from tests.aio.descriptors import exhausted_descriptors
 from tests.http.clients import Client1, Client2, connected
 from tests.http.frames import PREFACE, raw
+from tests.machinery.certificates import Authority, run_on
+from tests.machinery.descriptors import exhausted_descriptors
 from totora import Address
 from totora.http import connection, server
 from totora.http.exchange import Exchange, Handler

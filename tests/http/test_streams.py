@@ -13,8 +13,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tests.aio.certificates import Authority
 from tests.http.frames import AT_ANY_SPEED
+from tests.machinery.certificates import Authority
 from totora.http.streams import TlsStream
 
 

@@ -11,9 +11,9 @@ from prometheus_client.parser import text_string_to_metric_families
 from support.ports import free_addresses
 from support.settling import settled_leader
 from support.waiting import HANG_S, eventually
-from tests.nodes import QUICK
-from tests.pages import ROOT
-from tests.upgrades.edits import objects_of
+from tests.classes.upgrades.edits import objects_of
+from tests.machinery.nodes import QUICK
+from tests.machinery.pages import ROOT
 from totora import Client, Node
 from totora.monitoring import Monitor
 from totora.monitoring.exposition import to_text

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from support.ports import free_addresses
-from tests.nodes import QUICK
+from tests.machinery.nodes import QUICK
 from totora import Node, Settings
 from totora.objects import Counter
 

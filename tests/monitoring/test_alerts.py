@@ -18,8 +18,10 @@ import yaml
 
 from support.ports import free_addresses
 from support.waiting import HANG_S, eventually, eventually_in_thread, run
-from tests import probe
+from tests.classes.upgrades.edits import objects_of
 from tests.cli.shell import started, totora
+from tests.machinery import probe
+from tests.machinery.nodes import QUICK
 from tests.monitoring.alerting import (
     DASHBOARD,
     RULES,
@@ -29,8 +31,6 @@ from tests.monitoring.alerting import (
     samples_of,
     stretched,
 )
-from tests.nodes import QUICK
-from tests.upgrades.edits import objects_of
 from totora import Client, Overloaded, RaftError, SnapshotFailed, TransferFailed, Unavailable
 from totora.monitoring import Monitor
 from totora.raft.node.health import delays, faults

@@ -7,7 +7,7 @@ import pytest
 
 from support.ports import free_addresses
 from support.waiting import eventually, run
-from tests import probe
+from tests.machinery import probe
 from tests.monitoring.cluster import cluster
 from totora import Node
 from totora.classes.node.health.taken_times import TRACKED_MAX, TakenTimes

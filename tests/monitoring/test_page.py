@@ -10,7 +10,7 @@ import pytest
 from support.browser import Page, browser
 from support.long_timeouts import TIMEOUTS
 from support.waiting import eventually, run
-from tests import probe
+from tests.machinery import probe
 from tests.monitoring.cluster import cluster
 from totora import Settings
 from totora.monitoring import Monitor

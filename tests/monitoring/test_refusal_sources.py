@@ -3,7 +3,7 @@
 import ast
 import re
 
-from tests.pages import ROOT
+from tests.machinery.pages import ROOT
 
 SOURCE = ROOT / "src/totora"
 

@@ -14,9 +14,9 @@ from collections.abc import Iterable, Sequence
 from concurrent.futures import ProcessPoolExecutor, as_completed
 from typing import NamedTuple
 
-from tests import costs
-from tests.costs import Function
-from tests.levels import Level
+from tests.machinery import costs
+from tests.machinery.costs import Function
+from tests.machinery.levels import Level
 from tests.mutants import BUGS, Bug
 from tests.mutants.detectors import DETECTED_MIN, in_make_test, locations
 from tests.mutants.hunt import Catch, hunt, runs_allowed

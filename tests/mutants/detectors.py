@@ -9,9 +9,9 @@ from functools import cache
 from pathlib import Path
 from typing import Final
 
-from tests.costs import Costs, Function
+from tests.machinery.costs import Costs, Function
+from tests.machinery.selection import Quotas, cheapest_detector, quick_quotas
 from tests.mutants import BUGS
-from tests.selection import Quotas, cheapest_detector, quick_quotas
 
 __all__ = ["DETECTED_MIN", "in_make_test", "locations", "quotas_of"]
 

@@ -11,8 +11,8 @@ from typing import Final
 
 import pytest
 
-from tests.costs import Function
-from tests.levels import level
+from tests.machinery.costs import Function
+from tests.machinery.levels import level
 from tests.mutants import BUGS, Bug
 from totora.errors import RaftError
 

@@ -11,7 +11,7 @@ from functools import partial
 
 import pytest
 
-from tests import costs
+from tests.machinery import costs
 from tests.mutants import AREAS, BUGS, Bug
 from tests.mutants import __main__ as command_line
 from tests.mutants.bug import InvalidPatch

@@ -5,8 +5,8 @@ from pathlib import Path
 
 import msgspec
 
-from tests.upgrades.shop import ADDITIONS, ATTRIBUTE, GOLD, NOTE, OLD, run
-from tests.upgrades.transactional_edits import changed
+from tests.classes.upgrades.shop import ADDITIONS, ATTRIBUTE, GOLD, NOTE, OLD, run
+from tests.classes.upgrades.transactional_edits import changed
 
 LIMIT, FIELD, MEMBER = (ADDITIONS[each] for each in ("an attribute", "a field", "an enum member"))
 WIDE = changed(

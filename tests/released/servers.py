@@ -13,7 +13,7 @@ import pytest
 
 from support.ports import free_addresses
 from support.waiting import HANG_S, eventually_in_thread
-from tests.programs import Program
+from tests.machinery.programs import Program
 from tests.released.release import RELEASES
 from totora.types import format_address
 

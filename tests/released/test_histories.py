@@ -5,10 +5,10 @@ from pathlib import Path
 import msgspec
 import pytest
 
+from tests.classes.upgrades.shop import Shops
+from tests.machinery.simulated.releases import logged
 from tests.released.histories import ALL, HISTORIES
 from tests.released.release import python
-from tests.sim.releases import logged
-from tests.upgrades.shop import Shops
 
 pytestmark = [pytest.mark.ci, pytest.mark.parametrize("release", ["677a92c"])]
 

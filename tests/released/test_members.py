@@ -8,7 +8,7 @@ import pytest
 from support.long_timeouts import TIMEOUTS
 from support.ports import free_addresses
 from support.waiting import HANG_S
-from tests.programs import Program
+from tests.machinery.programs import Program
 from tests.released.release import python
 from totora import AlreadyInEffect, ChangeFailed, Node, Settings
 

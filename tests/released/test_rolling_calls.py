@@ -7,7 +7,7 @@ import pytest
 
 from support.ports import free_addresses
 from support.waiting import HANG_S, eventually_in_thread
-from tests.programs import Program
+from tests.machinery.programs import Program
 from tests.released.release import RULES_OF, since
 from totora import Client, NodeStatus, __version__
 from totora.raft.core.rules import RULES

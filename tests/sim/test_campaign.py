@@ -17,7 +17,7 @@ from typing import Any
 import pytest
 
 from support.waiting import eventually_in_thread
-from tests.levels import by_level
+from tests.machinery.levels import by_level
 from tests.mutants.example import BREAKS, BROKEN, seeded_bug
 from totora.sim import campaign as campaigns
 from totora.sim.campaign import Campaign, Result, Run, Summary, play

@@ -20,7 +20,7 @@ from typing import Any
 import pytest
 
 import totora.sim
-from tests import probe
+from tests.machinery import probe
 from totora.errors import CommandFailed, NodeStopped, OutcomeUnknown, Unavailable
 from totora.raft.core import election
 from totora.sim import FAULTS, Cluster, Divergence, ScriptError, Violation

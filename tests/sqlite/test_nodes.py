@@ -16,8 +16,8 @@ from support.ports import free_addresses
 from support.processes import Processes
 from support.settling import settled
 from support.waiting import HANG_S, eventually, run
-from tests.nodes import QUICK
-from tests.pages import ROOT
+from tests.machinery.nodes import QUICK
+from tests.machinery.pages import ROOT
 from tests.sqlite.files import ROWS, rows_in
 from tests.sqlite.shop import Ledger, PricedLedger
 from totora import Client, CommandFailed, LocalFailure, Node, NodeStopped, QueryFailed, Settings, Unavailable

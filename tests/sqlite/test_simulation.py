@@ -7,7 +7,7 @@ from itertools import count
 import pytest
 from msgspec import Struct
 
-from tests.levels import by_level
+from tests.machinery.levels import by_level
 from tests.sqlite.shop import Ledger, PricedLedger
 from totora import CommandFailed, Settings, evolved
 from totora.sim import Cluster, check_stored_machine

@@ -11,7 +11,7 @@ import pytest
 from support.ports import free_addresses
 from support.waiting import eventually, run
 from tests.cli.shell import totora
-from tests.nodes import QUICK
+from tests.machinery.nodes import QUICK
 from tests.sqlite.files import rows_in
 from tests.sqlite.shop import Ledger, PricedLedger
 from totora import ConfigurationError, Node

@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 from support.waiting import HANG_S
-from tests.programs import Program
+from tests.machinery.programs import Program
 from totora.testing.maelstrom_messages import LINE_BYTES_MAX, Lines
 
 

@@ -13,7 +13,7 @@ from typing import Any, Final
 import pytest
 
 from support.waiting import HANG_S
-from tests.programs import Program
+from tests.machinery.programs import Program
 from totora.testing.maelstrom_clients import _interpret
 from totora.testing.maelstrom_cluster import NetworkFaults, ProtocolViolation, halves, isolated, ring
 from totora.trace.history.linearizability import check_history

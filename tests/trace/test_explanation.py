@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from tests.levels import by_level
+from tests.machinery.levels import by_level
 from tests.trace.histories import in_real_time, is_valid_order, op, random_history
 from totora.trace.history.explanation import Part, smallest_part
 from totora.trace.history.linearizability import check_history

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from tests.levels import by_level
+from tests.machinery.levels import by_level
 from tests.trace.histories import in_real_time, is_valid_order, op, random_history
 from totora.trace.history.linearizability import check_history
 from totora.trace.history.operations import Operation, dump_history, load_history

@@ -12,7 +12,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from tests.levels import by_level
+from tests.machinery.levels import by_level
 from totora.sim import Cluster
 from totora.sim.recorder import EVENT_NAMES
 from totora.sim.recording import Recording

@@ -10,9 +10,9 @@ from functools import cache
 import msgspec
 import pytest
 
-from tests.core import cluster as cores
-from tests.levels import by_level
-from tests.sim.power_failures import append_under_faults
+from tests.machinery.levels import by_level
+from tests.raft.core import cluster as cores
+from tests.raft.node.simulated.power_failures import append_under_faults
 from totora.raft.core import effects as fx
 from totora.raft.core import events as ev
 from totora.raft.core.configuration import Change

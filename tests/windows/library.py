@@ -21,8 +21,8 @@ import pytest
 import totora
 from support.ports import free_addresses
 from support.waiting import HANG_S, eventually, run
-from tests.nodes import QUICK
-from tests.pages import block, script_arguments, with_free_ports
+from tests.machinery.nodes import QUICK
+from tests.machinery.pages import block, script_arguments, with_free_ports
 from tests.sqlite.shop import Ledger
 from tests.windows.programs import README
 from totora import Client, ConfigurationError, Node, Service

@@ -3,7 +3,7 @@
 import sys
 
 from support import long_timeouts
-from tests.pages import ROOT, block
+from tests.machinery.pages import ROOT, block
 
 README = (ROOT / "README.md").read_text("utf-8")
 SHOP = block(README, "python", "# shop.py")

@@ -14,8 +14,8 @@ import pytest
 from support.ports import free_addresses
 from support.processes import Processes
 from support.waiting import HANG_S, eventually_in_thread
-from tests.aio.certificates import Authority
-from tests.pages import ROOT
+from tests.machinery.certificates import Authority
+from tests.machinery.pages import ROOT
 from tests.windows.programs import SHOP, TOTORA, listed
 
 WINDOWS_PYTHON = (str(ROOT / "tools/windows.sh"), "python")

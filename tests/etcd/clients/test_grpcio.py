@@ -10,9 +10,9 @@ import pytest
 
 from support.ports import free_addresses
 from support.waiting import HANG_S
-from tests.aio.certificates import Authority
 from tests.cli.shell import running_cluster
 from tests.etcd.clients.servers import ENVIRONMENT
+from tests.machinery.certificates import Authority
 
 pytestmark = pytest.mark.ci
 

@@ -13,7 +13,7 @@ from support.etcd import Cluster
 from support.waiting import HANG_S, eventually_in_thread
 from tests.cli.shell import TOTORA
 from tests.etcd.clients.kubernetes import POLL_S, ControlPlane
-from tests.pages import ROOT, block, guide
+from tests.machinery.pages import ROOT, block, guide
 from totora.cli.commands.status import status
 
 pytestmark = pytest.mark.ci

@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 
-from tests.levels import by_level
+from tests.machinery.levels import by_level
 from totora.sim.simulation import WORKLOADS, Plan, Simulation, scheduled
 from totora.trace.records import Record, dump_record
 

@@ -8,7 +8,7 @@ from typing import Final, TypeAlias
 
 import pytest
 
-from tests.programs import Program
+from tests.machinery.programs import Program
 
 Run: TypeAlias = Callable[..., pytest.RunResult]
 

@@ -8,7 +8,7 @@ from typing import Final
 
 import pytest
 
-from tests.pages import block, guide
+from tests.machinery.pages import block, guide
 from tests.sim.plugin.runs import HEAD, Run, printed, run, run_pytest
 
 pytest_plugins = ["pytester"]

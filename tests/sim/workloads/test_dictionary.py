@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.levels import by_level
+from tests.machinery.levels import by_level
 from totora.classes.ready_made.dictionary import Item
 from totora.objects import Versioned
 from totora.sim.simulation import Plan, Simulation

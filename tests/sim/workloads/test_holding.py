@@ -7,7 +7,7 @@ from typing import Final
 import msgspec
 import pytest
 
-from tests.levels import by_level
+from tests.machinery.levels import by_level
 from totora.sim.simulation import Plan, Report, simulate
 
 # A run that ends early leaves coroutines that are never awaited.

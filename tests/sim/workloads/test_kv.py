@@ -13,8 +13,8 @@ from typing import Any, Final
 import msgspec
 import pytest
 
-from tests.levels import by_level
-from tests.seeds import starting_with
+from tests.machinery.levels import by_level
+from tests.machinery.seeds import starting_with
 from totora.errors import RaftError
 from totora.raft.core import proposals
 from totora.raft.core.batch import Batch

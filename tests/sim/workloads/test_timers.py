@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.levels import by_level
+from tests.machinery.levels import by_level
 from totora.sim.simulation import Plan, simulate
 
 # A run that ends early leaves coroutines that are never awaited.

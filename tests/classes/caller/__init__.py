@@ -1,0 +1,1 @@
+"""Tests of classes as the callers of a service see them."""

@@ -1,0 +1,38 @@
+"""Tests that each vote, acknowledgement and response leaves only after the sync on which it depends."""
+
+from __future__ import annotations
+
+from collections import Counter
+
+import pytest
+
+from tests.machinery.levels import by_level
+from tests.raft.node.simulated.power_failures import append_under_faults
+from tests.raft.node.simulated.witness import Witness
+from totora.sim.world import World
+
+
+@pytest.mark.parametrize(
+    "seeds", by_level(quick=[range(4)], ci=[range(n, n + 10) for n in range(0, 20, 10)]), ids=str
+)
+def test_messages_wait_for_their_sync(seeds: range) -> None:
+    """Every message and response in a run with many faults must match the data that the disks would have after
+    a power failure.
+    """
+    seen: Counter[str] = Counter()
+    for seed in seeds:
+        world = World(seed)
+        witness = Witness(world)
+        append_under_faults(world, witness.acknowledged, rounds=60)
+        seen += witness.seen
+    for kind in (
+        "Hello",
+        "Welcome",
+        "RequestVote",
+        "VoteAccepted",
+        "AppendAccepted",
+        "AppendEntries",
+        "ProposeAccepted",
+        "response",
+    ):
+        assert seen[kind] > 10, f"{kind} was seen"

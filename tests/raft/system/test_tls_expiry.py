@@ -1,0 +1,180 @@
+"""Every certificate that a process uses is watched, and a failed reload is tried again."""
+
+from __future__ import annotations
+
+import asyncio
+import datetime as dt
+import errno
+import os
+import ssl
+from collections import Counter
+from contextlib import AsyncExitStack
+
+import pytest
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes, serialization
+from cryptography.hazmat.primitives.asymmetric import ec
+
+from support.ports import free_addresses
+from support.waiting import eventually, run
+from tests.machinery.logs import events
+from totora import Client, Node, tls_contexts, tls_server_context
+from totora.etcd import Etcd
+from totora.monitoring import Monitor
+from totora.raft.system import expiry
+from totora.raft.system.certificate_fields import read_certificate
+from totora.raft.system.tls import current_context
+
+PEM = serialization.Encoding.PEM
+ROLES = "node-1", "node-2", "client", "etcd", "http", "ca", "intermediate"
+
+
+def made(name, issuer, key, *, is_ca=False, days=(-10, 100)):
+    """A certificate. All have the same key."""
+    subject, signer = (x509.Name.from_rfc4514_string(f"O=tests,CN={each}") for each in (name, issuer))
+    begins, ends = (dt.datetime.now(dt.UTC) + dt.timedelta(each) for each in days)
+    builder = x509.CertificateBuilder(
+        signer, subject, key.public_key(), x509.random_serial_number(), begins, ends
+    )
+    builder = builder.add_extension(x509.BasicConstraints(is_ca, None), critical=True)
+    if not is_ca:
+        builder = builder.add_extension(x509.SubjectAlternativeName([x509.DNSName(name)]), critical=False)
+    return builder.sign(key, hashes.SHA256())
+
+
+class Files:
+    """The certificates of all roles. That of `old` has less than a sixth of its lifetime left."""
+
+    def __init__(self, folder, old=None):
+        self.folder, self._key = folder, ec.generate_private_key(ec.SECP256R1())
+        self.key, self.ca = folder / "key", folder / "ca"
+        plain = serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
+        self.key.write_bytes(self._key.private_bytes(PEM, *plain))
+        self.write(old)
+
+    def pem(self, name, issuer, *, is_old=False):
+        days = (-100, 1) if is_old else (-10, 100)
+        return made(name, issuer, self._key, is_ca=issuer == "ca", days=days).public_bytes(PEM)
+
+    def write(self, old=None):
+        self.ca.write_bytes(self.pem("ca", "ca", is_old=old == "ca"))
+        chain = self.pem("intermediate", "ca", is_old=old == "intermediate")
+        for name in ROLES[:5]:
+            (self.folder / name).write_bytes(self.pem(name, "intermediate", is_old=old == name) + chain)
+
+    def pair(self, name):
+        return tls_contexts(self.folder / name, self.key, self.ca)
+
+    def server(self, name):
+        return tls_server_context(self.folder / name, self.key)
+
+    def own_context(self, name):
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        context.load_cert_chain(self.folder / name, self.key)
+        context.load_verify_locations(self.ca)
+        context.verify_mode = ssl.CERT_REQUIRED
+        return context
+
+
+def warned(caplog):
+    records = (record.__dict__ for record in caplog.records)
+    return [each["fields"]["names"] for each in records if each.get("event") == "certificate_expires"]
+
+
+@pytest.mark.parametrize("old", [*ROLES, None])
+def test_each_certificate_is_watched_until_it_is_renewed(old, tmp_path, caplog, monkeypatch):
+    """The connections of the peers and the client stay open, with the old certificates."""
+    monkeypatch.setattr(expiry, "CHECK_EVERY_S", 0.01)
+    monkeypatch.setattr(expiry, "WARN_EVERY_S", 0.01)
+    files, checks = Files(tmp_path, old), Counter()
+
+    def counted(context):
+        checks[context] += 1
+        return current_context(context)
+
+    monkeypatch.setattr(expiry, "current_context", counted)
+
+    async def scenario():
+        nodes = free_addresses(2)
+        async with AsyncExitStack() as stack:
+            for id in nodes:
+                node = Node(id, nodes, objects=[kv := Etcd()], tls=files.pair(f"node-{id}"))
+                await stack.enter_async_context(node)
+            await stack.enter_async_context(kv.listen("127.0.0.1:0", tls=files.server("etcd")))
+            await stack.enter_async_context(Monitor(node).listen("127.0.0.1:0", tls=files.server("http")))
+            client = await stack.enter_async_context(Client(nodes, tls=files.pair("client")[1]))
+            await client.members.list()
+            if old is not None:
+                await eventually("repeated warnings", lambda: len(warned(caplog)) > 20)
+            assert {names.removeprefix("the CA ").split()[0] for names in warned(caplog)} == {old} - {None}
+            files.write()
+            caplog.clear()
+            before = checks.copy()
+            await eventually(
+                "further checks", lambda: all(checks[each] > before[each] + 5 for each in before)
+            )
+            assert warned(caplog) == []
+
+    run(scenario())
+
+
+def warnings_about(context, caplog):
+    async def scenario():
+        watch = expiry.CertificateWatch(asyncio.get_running_loop(), [context, context])
+        watch.hold()
+        watch.release()
+
+    run(scenario())
+    return warned(caplog)
+
+
+@pytest.mark.parametrize(("old", "expected"), [("etcd", ["etcd"]), ("ca", ["the CA ca"]), (None, [])])
+def test_context_of_the_user_is_watched(old, expected, tmp_path, caplog):
+    assert warnings_about(Files(tmp_path, old).own_context("etcd"), caplog) == expected
+
+
+def test_old_copy_of_a_renewed_ca_is_no_reason_to_warn(tmp_path, caplog):
+    files = Files(tmp_path)
+    files.ca.write_bytes(files.pem("ca", "ca", is_old=True) + files.ca.read_bytes())
+    assert warnings_about(files.pair("client")[1], caplog) == []
+
+
+def test_of_a_large_bundle_only_the_own_ca_is_watched(tmp_path, caplog):
+    files = Files(tmp_path, "ca")
+    others = (files.pem(f"other-{number}", "ca", is_old=True) for number in range(expiry.AUTHORITIES_MAX))
+    files.ca.write_bytes(b"".join(others) + files.ca.read_bytes())
+    assert warnings_about(files.pair("client")[1], caplog) == ["the CA ca"]
+
+
+@pytest.mark.parametrize("days", [(-20_000, 1), (-1, 20_000), (0, 2_000_000)])
+def test_dates_are_read_in_both_formats(days):
+    """Years from 2050 on have four digits. Any other data gives None or a certificate, and no error."""
+    certificate = made("Zürich", "ca", ec.generate_private_key(ec.SECP256R1()), is_ca=True, days=days)
+    data = certificate.public_bytes(serialization.Encoding.DER)
+    found = read_certificate(data)
+    dates = certificate.not_valid_before_utc.timestamp(), certificate.not_valid_after_utc.timestamp()
+    assert (found.name, found.begins_s, found.ends_s) == ("Zürich", *dates)
+    for at in range(len(data)):
+        assert read_certificate(data[:at]) is None
+        read_certificate(data[:at] + b"\xff" + data[at + 1 :])
+
+
+@pytest.mark.parametrize("number", [errno.EMFILE, errno.EACCES, errno.EIO])
+@pytest.mark.parametrize("step", ["open", "stat", "load_cert_chain", "load_verify_locations"])
+def test_failed_reload_is_tried_again(step, number, tmp_path, monkeypatch, caplog):
+    """The files do not change again after the error."""
+
+    def fail(*_, **__):
+        raise OSError(number, os.strerror(number))
+
+    files = Files(tmp_path)
+    server, _ = files.pair("node-1")
+    (tmp_path / "new").write_bytes((tmp_path / "node-2").read_bytes())
+    (tmp_path / "new").replace(tmp_path / "node-1")
+    with monkeypatch.context() as patch:
+        patch.setattr({"open": "builtins.open", "stat": "os.stat"}.get(step, f"ssl.SSLContext.{step}"), fail)
+        during = [current_context(server) for _ in range(3)]
+    if step != "stat":
+        assert during == [server] * 3
+        assert events(caplog) == ["certificate_not_renewed"]
+    assert current_context(server) is current_context(server) is not server
