@@ -102,9 +102,9 @@ def opening(results: Results) -> str:
         ),
         _sentence(
             figures.lease_reads,
-            "With [a lease](guide/consistency.md#lease-reads), which keeps reads current unless a clock stops "
+            "With [a lease](guide/guarantees.md#lease-reads), which keeps reads current unless a clock stops "
             "or drifts by more than 10 %, it answers {} per second",
-            "The rate of [lease reads](guide/consistency.md#lease-reads)",
+            "The rate of [lease reads](guide/guarantees.md#lease-reads)",
         ),
         _sentence(
             figures.log,

@@ -189,7 +189,7 @@ def test_pages_and_examples_import_only_public_modules() -> None:
 
 
 def test_pages_agree_on_the_version() -> None:
-    for page in "README.md", "CHANGELOG.md", "docs/guide/compatibility.md":
+    for page in "README.md", "CHANGELOG.md", "docs/guide/upgrading-totora.md":
         assert __version__ in (ROOT / page).read_text(), page
 
 
@@ -205,7 +205,7 @@ def test_reference_explains_every_log_event_and_its_fields() -> None:
 
     rows = [
         row
-        for row in (ROOT / "docs/reference/log-events.md").read_text().splitlines()
+        for row in (ROOT / "docs/reference/monitoring.md").read_text().splitlines()
         if row.startswith("| `")
     ]
     missing = [

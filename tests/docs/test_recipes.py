@@ -25,7 +25,7 @@ def test_first_ledger_pays(terminal):
     assert "100" in terminal.run(block(guide("objects"), "sh", "pay.py")).splitlines()
 
 
-@pytest.mark.parametrize("page", ["fastapi", "jobs"])
+@pytest.mark.parametrize("page", ["web-services", "jobs"])
 def test_tests_of_a_recipe_pass(page, terminal, tmp_path):
     write_files(tmp_path, page)
     assert "1 passed" in terminal.run(PYTEST)
@@ -62,7 +62,7 @@ users.sign_up.using(timeout_s=60).wait("ann@example.com", "Ann")
 
 
 def test_release_is_held_taken_back_and_finalized_and_a_record_corrected(terminal, tmp_path):
-    """The path of "Learn", on three nodes."""
+    """The path through the guide to transactional classes, on three nodes."""
     page, bank = guide("upgrades"), tmp_path / "bank.py"
     old = bank.read_text()
     new = patched(old, block(guide("changing-types"), "diff", "@evolved"))
@@ -123,8 +123,8 @@ def test_release_is_held_taken_back_and_finalized_and_a_record_corrected(termina
 
 
 def test_data_is_called_corrected_and_inspected(terminal, tmp_path):
-    """The commands of the pages "Call, export and import" and "Read the state and the log" print what they show."""
-    data, inspection = guide("data"), guide("inspection")
+    """The commands of the page "Read and correct data" print what it shows."""
+    data = guide("data")
 
     def check_output(page, word):
         (shown,) = re.findall(rf"^ +\$ (totora {word} .*)\n((?: +\S.*\n)+)", page, re.MULTILINE)
@@ -136,11 +136,11 @@ def test_data_is_called_corrected_and_inspected(terminal, tmp_path):
     terminal.run(f"export TOTORA_NODES=1={host}:{port}; totora run bank:service --id 1 --data 1 2>events &")
     for arguments in "open ann 1000", "open bob 0", "transfer ann bob 100 --key r7":
         terminal.run(f"totora call --timeout 60 --objects bank:service Ledger.{arguments}")
-    check_output(inspection, "state")
-    check_output(inspection, "log")
+    check_output(data, "state")
+    check_output(data, "log")
     entry = terminal.run("totora log --objects bank:service --command open --key ann").split()[0]
     terminal.run(block(guide("backup"), "sh", "totora backup"))
-    (tmp_path / "past.py").write_text(block(inspection, "py", "state_at").replace("1203", entry))
+    (tmp_path / "past.py").write_text(block(data, "py", "state_at").replace("1203", entry))
     assert terminal.run("python past.py") == "1000\n"
 
     for _ in range(2):

@@ -128,7 +128,7 @@ def test_no_request_fails_on_hosts_that_stay_up(tmp_path, monkeypatch):
     (tmp_path / "worker.py").write_text(block(PAGE, "py", "# worker.py"))
     script = LOCAL_SCP + block(PAGE, "sh", "totora certs")
     subprocess.run(["bash", "-e", "-c", script], env=environment(PATH=PATH), check=True)
-    command = with_free_ports(block(PAGE, "sh", "totora run"))
+    command = with_free_ports(block(PAGE, "sh", "totora run shop"))
     with ExitStack() as stack:
         network = Network()
         stack.callback(network.remove)

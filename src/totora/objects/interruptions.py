@@ -1,7 +1,7 @@
 """Keeps an exception within totora's own code from leaving a lease renewed.
 
 A signal handler can raise an exception between any two steps of the main thread, also before the first line of a function.
-See docs/design/holding.md.
+See docs/design/timers.md#leases-for-locks-elections-and-jobs.
 """
 
 from __future__ import annotations

@@ -8,8 +8,8 @@
     {"type": "crashed", "t_ns": 31, "node": 1, "how": "power"}
 
 A step is one event that the core handled, with the state after it, the data to write and the messages to send. In messages,
-batches are replaced by references (indexes, term, kind, checksum). Times are simulated nanoseconds. docs/guide/traces.md
-describes the format for other implementations that write traces.
+batches are replaced by references (indexes, term, kind, checksum). Times are simulated nanoseconds.
+docs/reference/trace-format.md describes the format for other implementations that write traces.
 """
 
 from __future__ import annotations

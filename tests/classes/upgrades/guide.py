@@ -3,7 +3,9 @@
 from itertools import chain, takewhile
 from pathlib import Path
 
-PAGES = [Path(__file__).parents[3] / "docs/reference" / name for name in ("edits.md", "plain-edits.md")]
+PAGES = [
+    Path(__file__).parents[3] / "docs/reference" / name for name in ("edits.md", "plain-corner-cases.md")
+]
 
 
 def rows(title):

@@ -31,7 +31,7 @@ BUGS: Final = (
     Bug(
         "ends_forgotten_at_a_restart",
         "Items with a time to live expire at the same index on all replicas.",
-        "design/log-time.md",
+        "design/reads.md#replicated-clock",
         [(Dictionary.prepare, "if item.end_ns", "if False")],
         violates=["the dictionary is linearizable", "all dictionaries are the same"],
         workload="dict",

@@ -14,7 +14,7 @@ BUGS: Final = (
     Bug(
         "term_used_as_token",
         "The token of a leader is higher than that of each earlier leader, also after a restore.",
-        "design/backup.md",
+        "design/snapshots.md#backups-and-recovery",
         [(LeaderNotices.review, "token = role.first_index", "token = raft.current_term")],
         violates=["a later leader has a higher token"],
         tests=["test_token_rises_after_a_restore_although_the_term_falls"],

@@ -14,7 +14,15 @@ __all__ = ["BUGS"]
 
 
 def _bug(name: str, breaks: str, mistake: Mistake, violates: str, test: str) -> Bug:
-    return Bug(name, breaks, "design/overload.md", [mistake], [violates], [test], workload="overload")
+    return Bug(
+        name,
+        breaks,
+        "design/execution.md#slow-commands-and-overload",
+        [mistake],
+        [violates],
+        [test],
+        workload="overload",
+    )
 
 
 BUGS: Final = (

@@ -199,20 +199,20 @@ BUGS: Final = (
         "A record that replaces a stored one takes the values of the fields that its caller lacks.",
         (HiddenFields._completed, "sorted(names & source.used.keys())", "()"),
         "test_caller_that_lacks_a_field_does_not_reset_it",
-        "design/calls.md",
+        "design/schemas.md#calls-between-releases",
     ),
     _bug(
         "copy_is_not_reported",
         "A command is reported if it reads and deletes a record with values that a release lacks, and creates one of its class.",
         (HiddenFields.complete, "if part not in kept}", "if False}"),
         "test_leader_that_lacks_or_removes_a_field_updates_and_deletes_rows",
-        "design/calls.md",
+        "design/schemas.md#calls-between-releases",
     ),
     _bug(
         "overwritten_list_is_not_reported",
         "A command is reported if it overwrites an unread list whose records have values that its caller lacks.",
         (HiddenFields._former, "self._rows[store, key] = ", "return "),
         "test_old_caller_may_move_delete_or_overwrite_a_value",
-        "design/calls.md",
+        "design/schemas.md#calls-between-releases",
     ),
 )

@@ -1,4 +1,4 @@
-"""Tests of a session that lends its next numbers to a caller, which makes the first attempt (docs/design/own-io.md)."""
+"""Tests of a session that lends its next numbers to a caller, which makes the first attempt (docs/design/network.md)."""
 
 from __future__ import annotations
 

@@ -362,7 +362,7 @@ class Call(Wrapper[P, Awaitable[R]], Generic[P, R]):
         metadata: Metadata = _unguarded(replica, "__totora__")
         binding = metadata.binding
 
-        # The caller of a `Service` sends the request itself if nothing else is pending (docs/design/own-io.md).
+        # The caller of a `Service` sends the request itself if nothing else is pending (docs/design/network.md).
         own_io = None if binding.portal is None else own_io_of(binding.caller)
         if own_io is not None:
             try:

@@ -1,4 +1,4 @@
-"""`TimerTypes`: the schema that wrote the call of each timer, where commands run once (docs/design/calls.md).
+"""`TimerTypes`: the schema that wrote the call of each timer, where commands run once (docs/design/schemas.md).
 
 IDs rise, so one record covers all timers that a release sets for a command.
 """

@@ -3,7 +3,7 @@
     a query:    raise not_yet(self, "sold out", key=sku)
     a command:  wake(self, sku)
 
-Nothing here is replicated. Each node knows only its own waiting queries (docs/design/waiting.md).
+Nothing here is replicated. Each node knows only its own waiting queries (docs/design/reads.md#waiting-queries).
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""What the leader checks before it commits a command whose caller has another release (docs/design/calls.md)."""
+"""What the leader checks before it commits a command whose caller has another release (docs/design/schemas.md)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`HiddenFields`: keeps the values of fields that the leader or the caller of a command lacks (docs/design/calls.md).
+"""`HiddenFields`: keeps the values of fields that the leader or the caller of a command lacks (docs/design/schemas.md).
 
 They stay with the record that was read, wherever it is stored. A new record under an existing key or attribute takes those
 of the one that it replaces. A deletion removes them. If the command has read or overwritten their row, and creates a record of

@@ -1,7 +1,7 @@
 """The entry of an import or an undo: the leader checks its rows, and every node checks the records of ready-made objects.
 
 The leader's state lacks those objects. So if an entry has both kinds of records, only the nodes that apply it know whether it
-writes them (docs/design/import.md#who-checks-an-entry).
+writes them (docs/design/transactions.md#who-checks-an-entry).
 """
 
 from __future__ import annotations

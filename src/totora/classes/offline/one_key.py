@@ -1,4 +1,4 @@
-"""Selects the parts of a snapshot that are needed to show one key (docs/design/restored-state.md#reading-one-key)."""
+"""Selects the parts of a snapshot that are needed to show one key (docs/design/divergence.md#reading-one-key)."""
 
 from __future__ import annotations
 

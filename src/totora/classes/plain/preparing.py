@@ -1,7 +1,7 @@
 """Calls `prepare()` after a restore, and keeps it from changing the stored state.
 
 Replicas that have not restarted do not call it. So whatever it changes in annotated attributes would differ between
-replicas, and is undone (docs/design/restored-state.md).
+replicas, and is undone (docs/design/divergence.md#a-restored-state-behaves-like-the-original).
 """
 
 from __future__ import annotations

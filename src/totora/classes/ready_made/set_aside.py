@@ -1,4 +1,4 @@
-"""State machine of the jobs that wait for a worker with another release (docs/design/calls.md).
+"""State machine of the jobs that wait for a worker with another release (docs/design/schemas.md#calls-between-releases).
 
 They are a separate object because earlier releases do not know them (`raft.core.version_numbers`).
 """

@@ -1,4 +1,4 @@
-"""`Task`: a step that may run code of the user, which a node then keeps from its event loop (docs/design/slow-calls.md)."""
+"""`Task`: a step that may run code of the user, which a node then keeps from its event loop (docs/design/execution.md)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`QueryView`: what a query in a thread sees besides rows, while commands change the state (docs/design/slow-calls.md)."""
+"""`QueryView`: what a query in a thread sees besides rows, while commands change the state (docs/design/execution.md)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`Import`: checks all lines of a file against the types and the cluster, and then writes them (docs/design/import.md)."""
+"""`Import`: checks all lines of a file against the types and the cluster, and then writes them (docs/design/transactions.md)."""
 
 from __future__ import annotations
 

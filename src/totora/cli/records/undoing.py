@@ -1,4 +1,4 @@
-"""`Undo`: decides what happens to each record of a mistake, and then writes that (docs/design/import.md#undo)."""
+"""`Undo`: decides what happens to each record of a mistake, and then writes that (docs/design/transactions.md#undo)."""
 
 from __future__ import annotations
 

@@ -18,7 +18,7 @@ It receives these:
     refused PID                  this process must not be signalled, so it has to end by itself
     ended CODE SIGNAL KILLED     the exit code, the signal that has stopped the command or 0, and 1 after SIGKILL
 
-This file is run as a script and must not import totora, so that it starts quickly. See docs/design/wrappers.md.
+This file is run as a script and must not import totora, so that it starts quickly. See docs/design/windows.md.
 """
 
 from __future__ import annotations

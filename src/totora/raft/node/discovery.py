@@ -3,7 +3,7 @@ cluster, or a cluster to join.
 
     names -> addresses -> who is there? -> session.bootstrap -> a vote and a list in the data directory -> the node starts
 
-`raft.session.bootstrap` decides, and the directory stores the votes. See docs/design/bootstrap.md.
+`raft.session.bootstrap` decides, and the directory stores the votes. See docs/design/members.md#cluster-bootstrap.
 """
 
 from __future__ import annotations

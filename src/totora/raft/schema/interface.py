@@ -1,4 +1,4 @@
-"""`Interface`: the calls of one release, as callers and nodes describe them to each other (docs/design/calls.md)."""
+"""`Interface`: the calls of one release, as callers and nodes describe them to each other (docs/design/schemas.md)."""
 
 from __future__ import annotations
 

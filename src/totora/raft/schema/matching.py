@@ -1,4 +1,4 @@
-"""`Matching`: whether one release understands the values of another, by their names and types (docs/design/calls.md)."""
+"""`Matching`: whether one release understands the values of another, by their names and types (docs/design/schemas.md)."""
 
 from __future__ import annotations
 

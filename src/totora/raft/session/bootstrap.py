@@ -2,7 +2,7 @@
 
     look at addresses -> see who is there -> all N see the same N -> vote, durably -> all N voted for the same list -> start
 
-Nodes ask each other. Answering changes nothing. docs/design/bootstrap.md shows why no two lists can start. It depends on three
+Nodes ask each other. Answering changes nothing. docs/design/members.md shows why no two lists can start. It depends on three
 rules:
 
 * a directory votes for one list in its life, and only for a list that contains it;

@@ -1,4 +1,4 @@
-"""`RealCallThreads`: threads for code of the user that may be slow or never end (docs/design/slow-calls.md)."""
+"""`RealCallThreads`: threads for code of the user that may be slow or never end (docs/design/execution.md#slow-calls)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a node asks of the interpreter while code of the user runs beside its event loop (docs/design/slow-calls.md)."""
+"""What a node asks of the interpreter while code of the user runs beside its event loop (docs/design/execution.md#slow-calls)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`Admission`: a call of another release is converted, sent to a node that understands it, or refused (docs/design/calls.md).
+"""`Admission`: a call of another release is converted, sent to a node that understands it, or refused (docs/design/schemas.md).
 
 The node that computes the result decides. That is the leader for commands that run once, and otherwise the client's node.
 """

@@ -1,4 +1,4 @@
-"""`Puts`: the leader's checks of the values that callers encode for a `Dict`, `Set` or `Queue` (docs/design/calls.md).
+"""`Puts`: the leader's checks of the values that callers encode for a `Dict`, `Set` or `Queue` (docs/design/schemas.md).
 
 With a catalog, each gets only values of its agreed type, like a table. A later release could give any other field a new meaning.
 """

@@ -1,4 +1,4 @@
-"""`Releases`: which calls the other members understand, and when one of them should lead (docs/design/calls.md)."""
+"""`Releases`: which calls the other members understand, and when one of them should lead (docs/design/schemas.md)."""
 
 from __future__ import annotations
 

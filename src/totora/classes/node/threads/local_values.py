@@ -1,4 +1,4 @@
-"""`LocalValues`: decodes stored values for callers in the node's process (docs/design/slow-calls.md)."""
+"""`LocalValues`: decodes stored values for callers in the node's process (docs/design/execution.md#slow-calls)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Reads the code of a query, to find out whether it may use an object without rows (docs/design/slow-calls.md)."""
+"""Reads the code of a query, to find out whether it may use an object without rows (docs/design/execution.md#slow-calls)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Reads the code of a call, to find out whether it may run on the event loop (docs/design/slow-calls.md). Nothing is executed."""
+"""Reads the code of a call, to find out whether it may run on the event loop (docs/design/execution.md). Nothing is executed."""
 
 from __future__ import annotations
 

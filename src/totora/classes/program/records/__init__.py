@@ -1,1 +1,1 @@
-"""Exports and imports of records, as far as nodes take part in them (docs/design/import.md)."""
+"""Exports and imports of records, as far as nodes take part in them (docs/design/transactions.md#export-import-and-undo)."""

@@ -1,1 +1,1 @@
-"""Declared indexes of tables. Each node derives them from its rows (docs/design/indexes.md)."""
+"""Declared indexes of tables. Each node derives them from its rows (docs/design/transactions.md#indexes)."""

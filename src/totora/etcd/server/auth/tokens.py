@@ -1,4 +1,4 @@
-"""`Tokens`: issues and checks the tokens of users (docs/design/etcd-access.md).
+"""`Tokens`: issues and checks the tokens of users (docs/design/etcd-store.md#access-to-etcds-api).
 
 name.login.expiry.code    the code needs the password; the store has only a digest of the token
 name.login.code           before rules 4: the code needs the stored hash of the password

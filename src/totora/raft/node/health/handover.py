@@ -1,4 +1,4 @@
-"""`Handover`: a leader that is slow, is quarantined or has an abandoned thread hands over (docs/design/transfer.md).
+"""`Handover`: a leader that is slow, is quarantined or has an abandoned thread hands over (docs/design/failover.md).
 
 the leader asks for each member's `HealthReport` -> one of them is clearly better -> `Engine.transfer`
 """

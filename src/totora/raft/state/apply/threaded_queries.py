@@ -3,7 +3,7 @@
     a group of ready queries -> a thread, while the event loop waits -> answers
                                           `-> one takes long: it keeps the thread, and the event loop goes on
 
-See docs/design/slow-calls.md.
+See docs/design/execution.md#slow-calls.
 """
 
 from __future__ import annotations
