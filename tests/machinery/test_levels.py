@@ -118,7 +118,7 @@ def test_each_case_of_a_costly_function_has_a_turn():
     assert set().union(*runs) == set(cases)
 
 
-@pytest.mark.parametrize("folder", ["released", "aio"])
+@pytest.mark.parametrize("folder", ["released", "raft"])
 def test_ci_requires_all_data_and_the_programs_of_the_previous_release(folder):
     data = Function("released/stored/test_a.py", "test_data")
     program = Function(f"{folder}/test_a.py", "test_program")

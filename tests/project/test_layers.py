@@ -17,6 +17,11 @@ from tests.classes.effects.ledger import Ledger
 from totora import Node, Replicated, command
 from totora.objects import Dict, Locks, Queue
 
+EVERY_NODE = (
+    "/classes/plain/", "/user_code/completeness.py", "/fingerprint/interception.py",
+    "/replica/migration_run.py", "/replica/replay.py", "/replica/tentative_migration.py",
+)
+
 class Plain(Replicated):
     count: int
 
@@ -26,7 +31,7 @@ class Plain(Replicated):
 
 def cover(frame, event, _):
     code, caller = frame.f_code, frame
-    if "/every_node/" in code.co_filename:
+    if any(place in code.co_filename for place in EVERY_NODE):
         while caller and "importlib" not in caller.f_code.co_filename:
             caller = caller.f_back
         if caller is None:
@@ -65,4 +70,4 @@ def test_only_a_program_with_a_plain_class_runs_functions_of_every_node(tmp_path
 
 def test_only_classes_read_the_metadata_of_objects():
     readers = [path for path in SOURCE.rglob("*.py") if ".__totora__" in path.read_text("utf-8")]
-    assert {path.relative_to(SOURCE).parts[:2] for path in readers} == {("machines", "classes")}
+    assert {path.relative_to(SOURCE).parts[:2] for path in readers} == {("classes", "declaring")}

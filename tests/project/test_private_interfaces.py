@@ -24,6 +24,7 @@ SOURCE = Path(totora.__file__).parent
 PERMITTED = {
     # The documentation of `sys` describes it.
     "sys._getframe": (
+        "classes/node/user_code/mistakes.py",
         "raft/api/pending.py",
         "raft/state/fingerprint/",
         "raft/machine/discarded_calls.py",

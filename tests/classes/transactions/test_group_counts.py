@@ -85,5 +85,5 @@ def test_follower_applies_a_group_at_once(many):
     ],
 )
 def test_follower_leaves_out_what_it_does_not_need(many, place):
-    assert calls(many.follower, "machines/")
+    assert calls(many.follower, "classes/")
     assert not calls(many.follower, place)

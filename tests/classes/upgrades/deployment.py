@@ -11,9 +11,6 @@ from functools import cache, wraps
 from tests.classes.upgrades.edits import objects_of
 from totora import ConfigurationError, Settings, SnapshotFailed, Unavailable
 from totora.machines import Objects
-from totora.raft.client.backup import back_up
-from totora.raft.storage.backup import BackupWriter, open_backup
-from totora.raft.storage.restoring import plan, restore
 from totora.sim import World
 from totora.sim.env.disk import MemoryDisk
 from totora.sim.env.gate import Gate
@@ -77,6 +74,10 @@ class Deployment:
 
     async def backup(self):
         """A disk with a backup of node 1."""
+        # `tests.released.histories` imports this module with earlier releases, which lack `totora.raft`.
+        from totora.raft.client.backup import back_up
+        from totora.raft.storage.backup import BackupWriter
+
         folder = MemoryDisk()
         await self.hosts[3].stop()
         ports = self.hosts[3]._ports(Gate())
@@ -84,6 +85,9 @@ class Deployment:
         return folder
 
     async def restored_disk(self):
+        from totora.raft.storage.backup import open_backup
+        from totora.raft.storage.restoring import plan, restore
+
         disk = MemoryDisk()
         with open_backup(await self.backup(), "backup") as backup:
             restore(backup, plan(backup, 1), disk, self.world.fork(), SETTINGS.segment_bytes, 10**18)

@@ -43,7 +43,9 @@ def play(scenario: Callable[[World], Awaitable[R]]) -> R:
 
 
 def of_watching(calls: Counter[str]) -> int:
-    return sum(times for name, times in calls.items() if name.startswith(("aio/watching", "aio/commits")))
+    return sum(
+        times for name, times in calls.items() if name.startswith(("raft/api/watching", "raft/api/commits"))
+    )
 
 
 def test_unconsumed_watch_costs_nothing() -> None:
@@ -79,7 +81,7 @@ def test_watcher_wakes_once_per_commit() -> None:
         assert calls["raft/api/commits.py Watchers.committed"] == COMMITS
         for what in ("raft/api/commits.py Watchers.wait", "raft/state/apply/reading.py LogReader.page"):
             assert WATCHERS * (COMMITS - 1) <= calls[what] <= WATCHERS * COMMITS
-        assert of_watching(calls) <= 14 * WATCHERS * COMMITS
+        assert 0 < of_watching(calls) <= 14 * WATCHERS * COMMITS
         for each in watching:
             each.cancel()
         await world.stop_all()
