@@ -15,9 +15,7 @@ from totora import Node, Settings
 from totora.objects import Barriers, Dict, Locks, Once, Queue
 
 TTL_S = 3_600
-TRACED = tuple(
-    str(SOURCE / part) for part in ("objects", "raft/api/portal.py", "classes/declaring/wrapper.py")
-)
+TRACED = tuple(str(SOURCE / part) for part in ("objects", "raft/api/portal.py", "raft/methods/wrapper.py"))
 ON_THE_LOOP = (str(SOURCE / "objects"), str(SOURCE / "classes/store/containers/deadlines.py"))
 
 

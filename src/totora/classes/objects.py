@@ -12,8 +12,8 @@ from msgspec.structs import astuple
 
 from ..raft.core.version_numbers import joined
 from ..raft.machine.steps import Steps, complete, finish, steps_of
+from ..raft.methods.binding import Caller, Relay
 from ..raft.schema.catalog import Catalog
-from .declaring.binding import Caller, Relay
 from .declaring.call_types import CallType
 from .declaring.finished import call_hook
 from .declaring.listing import Handle, require_free

@@ -11,12 +11,12 @@ from typing import Final, Unpack
 
 from msgspec.structs import replace
 
-from ..classes.declaring.wrapper import Options, checked_options
 from ..config import SECONDS_MAX
 from ..errors import ConfigurationError, InvalidRequest
 from ..http.listening import checked_listener
 from ..objects.holding import until_answered
 from ..objects.requests import ReadyMade, Stream, reads, writes
+from ..raft.methods.wrapper import Options, checked_options
 from ..types import Address
 from .server.python_calls import PythonCalls
 from .store import Answer, Store

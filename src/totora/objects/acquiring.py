@@ -8,12 +8,12 @@ from dataclasses import dataclass
 from typing import Any, Final, Generic, ParamSpec, TypeVar, cast
 
 from ..classes.declaring.replicated import Call
-from ..classes.declaring.wrapper import Options
 from ..errors import LeaseLost, NotAppended, NotYet, OutcomeUnknown, Unavailable
 from ..ports import Clock
 from ..raft.api.cleanups import start_cleanup
 from ..raft.api.futures import new_future, settle
 from ..raft.api.owners import Owner, current_owner
+from ..raft.methods.wrapper import Options
 from ..raft.session.requests import timeout_ns_of
 from ..types import FAR_NS
 from .holding import OUTAGE_S, PAUSE_NS, End, Held, LeaseKeeper, alarm, pause

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from ..classes.declaring.wrapper import Options
 from ..classes.ready_made.barriers import Barriers as Machine
+from ..raft.methods.wrapper import Options
 from .acquiring import Acquisition
 from .holding import TTL_S, LeaseKeeper, ttl_ns_of
 from .requests import ReadyMade, waits

@@ -16,7 +16,7 @@ from types import MethodType
 from typing import Any, Concatenate, Final, ParamSpec, Protocol, TypeVar, cast
 
 from ..classes.caller.eager import error_of_start
-from ..classes.declaring.wrapper import Options
+from ..raft.methods.wrapper import Options
 from .requests import Request, _Method, writes
 
 P = ParamSpec("P")

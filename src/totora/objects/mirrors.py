@@ -17,9 +17,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final, TypeVar
 
-from ..classes.declaring.binding import Caller
 from ..classes.declaring.metadata import binding_of, object_name
-from ..classes.declaring.wrapper import Options
 from ..classes.ready_made.dictionary import Dictionary, Item
 from ..errors import (
     Compacted,
@@ -35,6 +33,8 @@ from ..errors import (
     Unavailable,
 )
 from ..raft.api.futures import new_future, own_copy, settle
+from ..raft.methods.binding import Caller
+from ..raft.methods.wrapper import Options
 from ..raft.session.requests import timeout_ns_of
 from ..raft.system.contexts import background_context
 from ..raft.system.log_messages import log_event

@@ -15,6 +15,7 @@ from ...raft.api.machine_api import (
 )
 from ...raft.api.portal import Portal
 from ...raft.client.own_io import OwnIo
+from ...raft.methods.wrapper import require_key
 from ...raft.schema.matching import Mismatch
 from ...raft.schema.translation import FromStored
 from ...raft.wire.results import KeptOutcome
@@ -24,7 +25,6 @@ from ..declaring.listing import Handle
 from ..declaring.metadata import binding_of
 from ..declaring.replicated import Replicated
 from ..declaring.state_guard import guard, unguard
-from ..declaring.wrapper import require_key
 from ..objects import Objects
 from ..ready_made.leases import RENEWAL
 from .execution import marked

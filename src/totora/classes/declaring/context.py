@@ -11,15 +11,15 @@ from uuid import UUID
 from ...errors import ConfigurationError, VersionTooNew
 from ...raft.core.rules import Rule
 from ...raft.machine.moment import Moment
+from ...raft.methods.parameters import require_arguments
 from ..transactions.randomness import Random
 from ..transactions.running import follows, running_here
 from ..transactions.sent_records import WATCHERS, check_sent
 from ..transactions.transaction import current, writing
+from .direct_options import refuse_options
 from .names import object_here, object_to_change
-from .parameters import require_arguments
 from .replicated import Call, Replicated, moment_of
 from .timers import TIMERS, Timers
-from .wrapper import refuse_options
 
 P = ParamSpec("P")
 

@@ -19,6 +19,7 @@ from ...errors import CommandFailed, InvalidRequest, KeyReused, OutcomeUnknown
 from ...raft.core.rules import Rule
 from ...raft.machine.local_failures import is_local
 from ...raft.machine.steps import Steps, in_steps
+from ...raft.methods.wrapper import require_key
 from ...raft.schema.matching import Mismatch, Purpose, matching_of
 from ...raft.wire.results import KeptOutcome, Results, encode_with_digests, listed
 from ..store.changes import KeyUsed
@@ -27,7 +28,6 @@ from ..transactions.running import require_moment
 from ..values.fingerprints import FINGERPRINT_BYTES
 from .metadata import group_of, name_of_call
 from .replicated import Replicated, command
-from .wrapper import require_key
 
 KEYS: Final = "(keys)"
 """The name of the object. No class can have it."""

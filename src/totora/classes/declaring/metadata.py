@@ -13,9 +13,9 @@ import msgspec
 from ...errors import ConfigurationError, InvalidRequest, SnapshotFailed
 from ...raft.core.version_numbers import program_of
 from ...raft.machine.waiters import Waiters
+from ...raft.methods.binding import Binding
 from ...raft.schema.catalog import ValueType
 from ..transactions.group import Group, Helpers, Owner
-from .binding import Binding
 
 
 def group_of(replica: Any) -> Group:

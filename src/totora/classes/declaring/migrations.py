@@ -10,10 +10,10 @@ from ...errors import ConfigurationError
 from ...raft.core.version_numbers import program_of
 from ...raft.deferred import is_asynchronous, is_generator
 from ...raft.machine.migration_failed import MigrationFailed
+from ...raft.methods.marks import note_mark
+from ...raft.methods.parameters import function_signature
 from ...raft.schema.evolution import require_version
 from ...raft.schema.migration_history import Migration
-from .marks import note_mark
-from .parameters import function_signature
 
 F = TypeVar("F", bound=Callable[..., None])
 

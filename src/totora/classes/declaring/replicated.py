@@ -45,6 +45,15 @@ from ...raft.core.batch import Batch, Kind
 from ...raft.core.rules import RULES, Rule
 from ...raft.core.version_numbers import joined, program_of
 from ...raft.machine.moment import Moment
+from ...raft.methods.binding import NOT_SENT, Caller, own_io_of
+from ...raft.methods.marks import note_mark, require_visible
+from ...raft.methods.parameters import (
+    own_annotations,
+    require_arguments,
+    require_parameters,
+    require_runnable,
+)
+from ...raft.methods.wrapper import Options, Wrapper
 from ...raft.schema.copies import with_copies
 from ...raft.schema.evolution import require_version
 from ..transactions.query_view import as_of_query, use_live_state
@@ -53,14 +62,11 @@ from ..transactions.sent_records import WATCHERS, check_sent
 from ..transactions.transaction import current, writing
 from ..values.attributes import NOTHING_CHANGED, AttributeChanges, state_of
 from ..values.hints import shortened
-from .binding import NOT_SENT, Caller, own_io_of
+from .direct_options import refuse_options
 from .finished import call_hook
-from .marks import note_mark, require_visible
 from .metadata import Metadata, is_ready_made
 from .migrations import migrations_of, require_plain_migrations, table_of
 from .names import object_here
-from .parameters import own_annotations, require_arguments, require_parameters, require_runnable
-from .wrapper import Options, Wrapper, refuse_options
 
 P = ParamSpec("P")
 R = TypeVar("R")

@@ -14,6 +14,7 @@ from ...raft.core.rules import Rule
 from ...raft.core.version_numbers import includes, joined, library_of, library_version, program_of
 from ...raft.deferred import DEFERRED
 from ...raft.machine.steps import Steps, Unfinished
+from ...raft.methods.parameters import require_arguments
 from ...raft.schema.depth import CALL_DEPTH_MAX
 from ...raft.schema.type_info import SetField, set_any_field, set_field
 from ...raft.wire.entries import EntryCodec, EntryReader
@@ -29,7 +30,6 @@ from .call_types import CallType
 from .finished import require_finished_call
 from .idempotency import KEYS
 from .metadata import name_of_call
-from .parameters import require_arguments
 from .timers import TIMERS
 
 

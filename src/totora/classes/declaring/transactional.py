@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, Final, Self, TypeVar
 
 from ...errors import ConfigurationError
 from ...raft.core.rules import Rule
+from ...raft.methods.parameters import own_annotations
 from ...raft.schema.evolution import require_version
 from ..store.database import ONLY_KEY
 from ..transactions.indexes.index import Index
@@ -23,7 +24,6 @@ from ..values.written.check import Checks
 from .columns import Column, InstanceDict, dict_of
 from .conversion import follow_conversion
 from .migrations import migrations_of, table_of
-from .parameters import own_annotations
 from .replicated import Call, Replicated
 from .tables.attribute import RowAttribute, require_valid_indexes, row_attributes
 from .tables.store import STORES, stores_of

@@ -7,10 +7,10 @@ from functools import partial
 from typing import Any, Final
 
 from ...classes.caller.eager import eager
-from ...classes.declaring.wrapper import Options
 from ...errors import EntryTooLarge, RaftError
 from ...raft.api.futures import new_future, settle
 from ...raft.client.client import Client
+from ...raft.methods.wrapper import Options
 from ..store import Answer, Store
 from ..store.rights import ROOT
 from ..store.store import QUERIES

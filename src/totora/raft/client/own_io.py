@@ -13,13 +13,13 @@ from queue import Empty, SimpleQueue
 from threading import get_ident
 from typing import Any, Final, Protocol, cast
 
-from ...classes.declaring.binding import NOT_SENT
 from ...errors import InvalidRequest, NodeStopped, RaftError
 from ...types import FAR_NS
 from ..api.futures import hand_over, own_copy, settle
 from ..api.interrupts import raise_interrupt
 from ..api.pending import CallFuture
 from ..api.portal import Portal
+from ..methods.binding import NOT_SENT
 from ..session.requests import LINEARIZABLE, level_of, timeout_ns_of
 from ..system.native_threads import uses_gevent
 from ..system.running_loop import current_loop

@@ -21,7 +21,6 @@ from typing import Any, Final, NoReturn, Self, TypeAlias
 
 from ...class_names import encoded_as
 from ...classes.declaring.listing import Handle
-from ...classes.declaring.marks import require_no_replaced_migrations
 from ...classes.declaring.replicated import Replicated
 from ...classes.effects.recorder import may_run_commands
 from ...classes.node.apply.local import LocalObjects
@@ -35,6 +34,7 @@ from ...stored import StoredMachine
 from ...types import Address, LogIndex, NodeId
 from ..core.batch import Batch, Kind
 from ..core.version_numbers import program_of
+from ..methods.marks import require_no_replaced_migrations
 from ..node.node import Node
 from ..service.service import Service
 from ..state.apply.checksum_entries import checksum_entry_in

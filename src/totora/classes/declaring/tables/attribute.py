@@ -14,6 +14,7 @@ import msgspec
 from ....errors import ConfigurationError, InvalidRequest
 from ....raft.machine.buckets import Buckets
 from ....raft.machine.steps import Steps, portions
+from ....raft.methods.parameters import own_annotations
 from ....raft.schema.decoding import decoder_of
 from ....raft.schema.depth import DEPTH_MAX, is_too_deep
 from ...schema.reading import Reading
@@ -31,7 +32,6 @@ from ...values.row_codec import RowCodec
 from ...values.written.check import Checks
 from ...values.written.comparison import Comparison
 from ..metadata import is_ready_made
-from ..parameters import own_annotations
 from .store import Store, stores_of
 from .table import DeclaredTable, Table
 

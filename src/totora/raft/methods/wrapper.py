@@ -7,12 +7,9 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Any, Final, Generic, ParamSpec, Protocol, Self, TypedDict, TypeVar
 
 from ...errors import ConfigurationError, InvalidRequest
-from ...raft.core.rules import Rule
-from ...raft.machine.discarded_calls import no_statement
-from ...raft.schema.copies import with_copies
-from ...raft.session.requests import Leased, Stale, level_of, timeout_ns_of
-from ..transactions.group import Group
-from ..transactions.running import running_here
+from ..machine.discarded_calls import no_statement
+from ..schema.copies import with_copies
+from ..session.requests import Leased, Stale, level_of, timeout_ns_of
 from .binding import Caller
 from .parameters import function_signature
 
@@ -137,21 +134,3 @@ class Wrapper(Generic[P, A_co]):
         """The signature of the method, for editors, `help` and frameworks."""
         signature = function_signature(self._method.function)
         return signature.replace(parameters=list(signature.parameters.values())[1:])
-
-
-def refuse_options(call: Wrapper[..., Any], group: Group | None, what: str) -> None:
-    """Raises ConfigurationError if a call that is no request has options, unless the entry has earlier rules.
-
-    group: that of the object which is called.
-    """
-    running = running_here()
-    if not call._options or (running is not None and running.rules < Rule.OWN_VIEWS):
-        return
-    if running is not None and group is not None:
-        group.depend_on(Rule.OWN_VIEWS)
-    advice = (
-        "pass the key to the outer command, or check a Table" if "key" in call._options else "remove using()"
-    )
-    raise ConfigurationError(
-        f"{what} sends no request, so it cannot have {', '.join(f'{name}=' for name in call._options)}: {advice}"
-    )

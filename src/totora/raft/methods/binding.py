@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from typing import Any, Final, Protocol, TypeVar
 
 from ...ports import Clock
-from ...raft.session.requests import Leased, Stale
+from ..session.requests import Leased, Stale
 
 R = TypeVar("R")
 

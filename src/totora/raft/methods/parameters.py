@@ -9,7 +9,7 @@ from collections.abc import Callable
 from typing import Any
 
 from ...errors import ConfigurationError
-from ...raft.deferred import require_synchronous
+from ..deferred import require_synchronous
 
 # Since Python 3.14, an annotation may name a class that is not defined yet.
 if sys.version_info >= (3, 14):

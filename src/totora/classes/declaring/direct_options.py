@@ -1,0 +1,29 @@
+"""Refuses the options of a request for a call that is executed directly."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from ...errors import ConfigurationError
+from ...raft.core.rules import Rule
+from ...raft.methods.wrapper import Wrapper
+from ..transactions.group import Group
+from ..transactions.running import running_here
+
+
+def refuse_options(call: Wrapper[..., Any], group: Group | None, what: str) -> None:
+    """Raises ConfigurationError if a call that is no request has options, unless the entry has earlier rules.
+
+    group: that of the object which is called.
+    """
+    running = running_here()
+    if not call._options or (running is not None and running.rules < Rule.OWN_VIEWS):
+        return
+    if running is not None and group is not None:
+        group.depend_on(Rule.OWN_VIEWS)
+    advice = (
+        "pass the key to the outer command, or check a Table" if "key" in call._options else "remove using()"
+    )
+    raise ConfigurationError(
+        f"{what} sends no request, so it cannot have {', '.join(f'{name}=' for name in call._options)}: {advice}"
+    )

@@ -1,0 +1,1 @@
+"""Methods with `@command` and `@query`, whose calls become requests."""
