@@ -11,12 +11,13 @@ from typing import Any, Final
 from msgspec.structs import astuple
 
 from ..raft.core.version_numbers import joined
+from ..raft.machine.listing import Listed
 from ..raft.machine.steps import Steps, complete, finish, steps_of
 from ..raft.methods.binding import Caller, Relay
 from ..raft.schema.catalog import Catalog
 from .declaring.call_types import CallType
 from .declaring.finished import call_hook
-from .declaring.listing import Handle, require_free
+from .declaring.listing import require_free
 from .declaring.metadata import binding_of, is_ready_made, require_present
 from .declaring.replicated import Replicated
 from .plain.plain_values import PlainValues
@@ -42,7 +43,7 @@ class Objects:
     The work is done by its parts `program`, `versions` and `saving`. `Program` describes the other attributes.
     """
 
-    def __init__(self, objects: Iterable[Replicated | Handle], *, needs_marks: bool = True) -> None:
+    def __init__(self, objects: Iterable[Listed], *, needs_marks: bool = True) -> None:
         self.program = program = Program(objects, needs_marks=needs_marks)
         self.versions: Final = Versions(program)
         self.saving: Final = Saving(program, self.versions)

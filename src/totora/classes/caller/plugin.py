@@ -1,37 +1,28 @@
-"""Connects replicated objects to a `Node` or `Client`. This module is the `CallerSide` of `raft.api.plugin`."""
+"""Connects replicated objects to a `Node` or `Client`. `raft.api.plugin` describes the methods."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import Any
+from typing import Any, Final
 
 import msgspec
 
-from ...errors import (
-    OutcomeUnknown,
-)
-from ...raft.api.machine_api import (
-    ValueDecoder,
-)
-from ...raft.api.portal import Portal
-from ...raft.client.own_io import OwnIo
-from ...raft.methods.wrapper import require_key
+from ...errors import OutcomeUnknown
+from ...raft.api.plugin import CallerObjects, CallerSide
+from ...raft.api.value_decoder import ValueDecoder
+from ...raft.machine.listing import Listed
+from ...raft.machine.signature import Described
+from ...raft.methods.binding import Caller, Relay
 from ...raft.schema.matching import Mismatch
 from ...raft.schema.translation import FromStored
 from ...raft.wire.results import KeptOutcome
 from ..declaring.call_types import result_schema
 from ..declaring.idempotency import read_result
-from ..declaring.listing import Handle
 from ..declaring.metadata import binding_of
-from ..declaring.replicated import Replicated
 from ..declaring.state_guard import guard, unguard
 from ..objects import Objects
 from ..ready_made.leases import RENEWAL
 from .execution import marked
-
-__all__ = ["RENEWAL", "require_key"]
-
-own_io = OwnIo
 
 
 class StoredDecoder(ValueDecoder):
@@ -43,39 +34,55 @@ class StoredDecoder(ValueDecoder):
         return decode
 
 
-stored_decoder = StoredDecoder
+class _CallerObjects:
+    def __init__(self, machine: Objects) -> None:
+        self._machine: Final = machine
 
+    def bind(self, caller: Caller, in_use: Callable[[], bool]) -> None:
+        self._machine.bind(caller, in_use)
 
-def combine(objects: Iterable[Replicated | Handle] | Objects) -> Objects:
-    return objects if isinstance(objects, Objects) else Objects(objects)
+    def attach(self, caller: Caller, in_use: Callable[[], bool], portal: Callable[[], Relay]) -> None:
+        self._machine.attach(caller, in_use, portal)
 
-
-def bind(objects: Objects, caller: Any, in_use: Callable[[], bool], *, is_starting: bool) -> None:
-    objects.bind(caller, in_use)
-    if is_starting:
+    def begin(self) -> None:
         with marked():
-            objects.begin()
+            self._machine.begin()
 
+    def share_portal(self, portal: Relay) -> None:
+        for binding in map(binding_of, self._machine.objects.values()):
+            binding.portal = binding.portal or (lambda: portal)
 
-def share_portal(objects: Objects, portal: Portal) -> None:
-    for replica in objects.objects.values():
-        binding_of(replica).portal = binding_of(replica).portal or (lambda: portal)
+    def guard_state(self, report: Callable[[str], None]) -> None:
+        for replica in self._machine.objects.values():
+            guard(replica, report)
 
-
-def guard_state(objects: Objects, warn: Callable[[str], None] | None) -> None:
-    """Report reads of the state, which a client does not have. None: stop that."""
-    for replica in objects.objects.values():
-        if warn is None:
+    def unguard_state(self) -> None:
+        for replica in self._machine.objects.values():
             unguard(replica)
-        else:
-            guard(replica, warn)
+
+    def kept_result(self, command: str, outcome: KeptOutcome) -> msgspec.Raw | OutcomeUnknown:
+        values = outcome.original or outcome.results.values
+        stored = self._machine.group.stored
+        try:
+            return msgspec.Raw(read_result(values, outcome.written, stored.result_type(command))[1:])
+        except Mismatch as why:
+            return OutcomeUnknown(
+                f"the call with this key was executed, but the result of {command} has changed since: {why}"
+            )
 
 
-def kept_result(objects: Objects, name: str, outcome: KeptOutcome) -> object:
-    values = outcome.original or outcome.results.values
-    try:
-        return msgspec.Raw(read_result(values, outcome.written, objects.group.stored.result_type(name))[1:])
-    except Mismatch as why:
-        return OutcomeUnknown(
-            f"the call with this key was executed, but the result of {name} has changed since: {why}"
-        )
+class _CallerSide:
+    renewal: str = RENEWAL
+
+    def combine(self, objects: Iterable[Listed]) -> Described:
+        return Objects(objects)
+
+    def for_caller(self, machine: Described) -> CallerObjects:
+        assert isinstance(machine, Objects), "only `Objects` has a signature with this plug-in"
+        return _CallerObjects(machine)
+
+    def decoder(self) -> ValueDecoder:
+        return StoredDecoder()
+
+
+SIDE: Final[CallerSide] = _CallerSide()

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import is_dataclass
-from typing import Final, Protocol, runtime_checkable
+from typing import Final, Protocol, cast, runtime_checkable
 
 from ...errors import ConfigurationError
 from ...raft.core.version_numbers import joined
+from ...raft.machine.listing import Listed, flattened
 from ...raft.schema.evolution import require_version
 from .replicated import Replicated
 from .state_guard import unguard
@@ -15,7 +16,7 @@ from .state_guard import unguard
 
 @runtime_checkable
 class Handle(Protocol):
-    """An object that consists of replicated objects, for example `totora.objects.Dict`. It can be passed in their place."""
+    """A `raft.machine.listing.Composite` whose parts have their full type."""
 
     @property
     def replicated(self) -> Sequence[Replicated]: ...
@@ -27,7 +28,7 @@ class Since:
     Their commands raise VersionTooNew until every member runs that version.
     """
 
-    def __init__(self, version: int, *objects: Replicated | Handle) -> None:
+    def __init__(self, version: int, *objects: Listed) -> None:
         self.objects: Final = objects
         self.replicated: Final = tuple(_flat(objects))
         for replica in self.replicated:
@@ -44,7 +45,7 @@ class Removed:
     An addition that you have taken back needs no code. Give its name as `totora status` shows it: `Removed(3, "Coupons")`.
     """
 
-    def __init__(self, version: int, *objects: Replicated | Handle | str) -> None:
+    def __init__(self, version: int, *objects: Listed | str) -> None:
         require_version(version, "Removed")
         self.version: Final = version
         self.names: Final = [each for each in objects if isinstance(each, str)]
@@ -66,15 +67,7 @@ class Baseline:
         self.replicated: Final[Sequence[Replicated]] = ()
 
 
-def as_list(objects: Iterable[Replicated | Handle]) -> list[Replicated | Handle]:
-    """Raises ConfigurationError for a single object or a custom state machine."""
-    if isinstance(objects, Replicated | Handle):
-        raise ConfigurationError(f"{objects!r} is one object: pass a list of objects, objects=[...]")
-    _refuse_state_machine(objects)
-    return list(objects)
-
-
-def replicas_of(objects: Iterable[Replicated | Handle]) -> list[Replicated]:
+def replicas_of(objects: Iterable[Listed]) -> list[Replicated]:
     """The replicated objects of a list, ready for a new owner. Raises ConfigurationError."""
     replicas = list(_flat(objects))
     for replica in replicas:
@@ -101,29 +94,9 @@ def _enter(replica: Replicated) -> None:
             own.name = str(vars(replica).get("_name", own.name))
 
 
-def _flat(objects: Iterable[Replicated | Handle]) -> Iterator[Replicated]:
-    """The replicated objects in a list of objects. Raises ConfigurationError for anything else."""
-    for replica in objects:
-        if isinstance(replica, Replicated):
-            yield replica
-        elif isinstance(replica, type) and (
-            issubclass(replica, Replicated) or hasattr(replica, "replicated")
-        ):
-            raise ConfigurationError(f"{replica.__name__} is a class: pass an object of this class")
-        elif isinstance(replica, Handle):
-            yield from replica.replicated
-        else:
-            _refuse_state_machine(replica)
-            raise ConfigurationError(f"{replica!r} is no replicated object: derive its class from Replicated")
-
-
-def _refuse_state_machine(given: object) -> None:
-    kind = given if isinstance(given, type) else type(given)
-    if hasattr(kind, "apply") and not isinstance(given, Iterable):
-        raise ConfigurationError(
-            f"{kind.__name__} is a custom state machine, but only objects can be given here: pass it as "
-            "`machine=` to Node or check_upgrade"
-        )
+def _flat(objects: Iterable[Listed]) -> Iterator[Replicated]:
+    """Like `flattened`. Only `Replicated` has the mark of a `Replica`."""
+    return cast("Iterator[Replicated]", flattened(objects))
 
 
 def require_free(replica: Replicated) -> None:

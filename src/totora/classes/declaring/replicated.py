@@ -45,6 +45,7 @@ from ...raft.core.batch import Batch, Kind
 from ...raft.core.rules import RULES, Rule
 from ...raft.core.version_numbers import joined, program_of
 from ...raft.machine.moment import Moment
+from ...raft.machine.plugin import Plugin
 from ...raft.methods.binding import NOT_SENT, Caller, own_io_of
 from ...raft.methods.marks import note_mark, require_visible
 from ...raft.methods.parameters import (
@@ -56,6 +57,7 @@ from ...raft.methods.parameters import (
 from ...raft.methods.wrapper import Options, Wrapper
 from ...raft.schema.copies import with_copies
 from ...raft.schema.evolution import require_version
+from ..plugin import PLUGIN
 from ..transactions.query_view import as_of_query, use_live_state
 from ..transactions.running import HERE, RUNNING, Running, require_moment, running_here
 from ..transactions.sent_records import WATCHERS, check_sent
@@ -100,6 +102,7 @@ class Replicated:
     2})`. Here `items` was called `stock` before, and `weight` was removed in version 2 of the program.
     """
 
+    __totora_plugin__: ClassVar[Plugin] = PLUGIN
     __totora_changes__: ClassVar[AttributeChanges] = NOTHING_CHANGED
     __totora_transactional__: ClassVar[bool] = False
     __totora_converted__: ClassVar[int] = 1

@@ -13,6 +13,7 @@ from ...config import Settings
 from ...errors import Compacted, ConfigurationError, OutOfRange, StorageError
 from ...raft.api.machine_api import codec_of
 from ...raft.core.batch import Batch
+from ...raft.machine.listing import Listed
 from ...raft.machine.signature import signature_of
 from ...raft.offline.past import Past, _rest_of, open_past
 from ...raft.service.service import Service
@@ -23,8 +24,6 @@ from ...raft.storage.snapshot_format import Damage
 from ...raft.wire.entries import EntryCodec
 from ...types import LogIndex
 from ..caller.execution import marked
-from ..declaring.listing import Handle
-from ..declaring.replicated import Replicated
 from ..node.apply.applier import ObjectsApplier
 from ..node.apply.local import LocalObjects
 from ..objects import Objects
@@ -33,7 +32,7 @@ from .one_key import KeyIn, Selection
 
 def state_at(
     source: str | PathLike[str],
-    objects: Service | Iterable[Replicated | Handle],
+    objects: Service | Iterable[Listed],
     index: LogIndex | None = None,
 ) -> LogIndex:
     """Bring your objects into the state that they had after an entry. Call their methods with `direct` then::

@@ -11,6 +11,7 @@ from ...errors import ConfigurationError
 from ...raft.core.rules import Rule
 from ...raft.core.version_numbers import joined, library_version, program_of
 from ...raft.machine.checksums import fingerprint
+from ...raft.machine.listing import NOTHING_TO_REPLICATE, Listed, as_list
 from ...raft.machine.signature import Signature
 from ...raft.schema.catalog import Catalog, Command, ObjectTypes
 from ...raft.schema.interface import Interface
@@ -20,7 +21,7 @@ from ...raft.wire.exceptions import ANY_EXCEPTION
 from ..declaring.call_types import CallType
 from ..declaring.events import EventReader
 from ..declaring.idempotency import KEYS, Keys
-from ..declaring.listing import Baseline, Handle, Removed, Since, as_list, replicas_of
+from ..declaring.listing import Baseline, Removed, Since, replicas_of
 from ..declaring.metadata import as_owner, is_ready_made, lifetime_of, object_name
 from ..declaring.migrations import migrations_of
 from ..declaring.replicated import Replicated, is_plain, methods_of
@@ -30,6 +31,7 @@ from ..declaring.tables.store import tables_of
 from ..declaring.timer_types import TimerTypes
 from ..declaring.timers import Timers
 from ..declaring.transactional import Transactional
+from ..plugin import PLUGIN
 from ..ready_made.leases import LeaseHolder, Leases
 from ..ready_made.queues import Queue
 from ..snapshots.contents import removals
@@ -57,7 +59,7 @@ class Program:
     unique_indexes: the names of those of all classes.
     """
 
-    def __init__(self, objects: Iterable[Replicated | Handle], *, needs_marks: bool) -> None:
+    def __init__(self, objects: Iterable[Listed], *, needs_marks: bool) -> None:
         self._needs_marks: Final = needs_marks
         given = as_list(objects)
         replicas = replicas_of(given)
@@ -92,9 +94,7 @@ class Program:
             kind for kind in self.commands.values() if object_name(kind.replica) in self.listed
         ]
         if not listed_commands:
-            raise ConfigurationError(
-                "there is nothing to replicate: mark a method of an object with @command"
-            )
+            raise ConfigurationError(NOTHING_TO_REPLICATE)
 
         # Who can execute them.
         self.has_transactions: Final = any(isinstance(each, Transactional) for each in replicas)
@@ -167,7 +167,7 @@ class Program:
             lambda command: self.commands[type(command)].returns,
             lambda query: self.queries[type(query)].returns,
             frozenset((ANY_EXCEPTION, *(kind.__module__.partition(".")[0] for kind in classes))),
-            has_objects=True,
+            plugin=PLUGIN,
             version=version,
             since={message: kind.since for message, kind in self.commands.items() if kind.since > 1},
             removed={kind.message: kind.removed for kind in commands if kind.removed},

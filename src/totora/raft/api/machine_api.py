@@ -10,7 +10,7 @@ from functools import cache, partial
 from itertools import count
 from threading import get_ident
 from types import UnionType
-from typing import TYPE_CHECKING, Any, Final, Generic, Never, Self, get_args, get_origin
+from typing import TYPE_CHECKING, Any, Final, Generic, Never, Self
 
 import msgspec
 
@@ -26,9 +26,9 @@ from ...errors import (
 )
 from ...ports import Clock
 from ..core.version_numbers import includes, joined, library_version
-from ..machine.signature import Signature
+from ..machine.signature import Described, Signature
+from ..methods.wrapper import require_key
 from ..schema.copies import copied
-from ..schema.decoding import reader_of
 from ..schema.depth import CALL_DEPTH_MAX, TOO_DEEP, is_too_deep
 from ..schema.schema_reader import schema_of
 from ..schema.translation import WithoutLaterFields
@@ -38,13 +38,14 @@ from ..session.requests import LINEARIZABLE, Leased, Result, Stale, level_of
 from ..wire.client import QUERY_BYTES_MAX, VersionAnswer
 from ..wire.entries import AnyEntries, EntryCodec
 from ..wire.exceptions import decode_typed
-from ..wire.results import KeptOutcome, RecordedFailure, TypedResult, decode_results, listed
+from ..wire.results import KeptOutcome, RecordedFailure, TypedResult, decode_results
 from .backend import RENEWAL_RESULT_NS, Deliver, ResultQueue
 from .delayed import Delayed
 from .futures import asked, failed, new_future, running_loop, settle, submitted
 from .log_api import Callers, LogApi
 from .pending import CallFuture
-from .plugin import caller_side
+from .plugin import CallerObjects, caller_side
+from .value_decoder import ValueDecoder
 
 if TYPE_CHECKING:
     # Of the checkers' own, for defaults, which `typing` has from 3.13 on: `Node[str]` is a node of any machine, or of none.
@@ -62,36 +63,6 @@ else:
     T = TypeVar("T")
 
 
-class ValueDecoder:
-    """Decodes values, each to its type."""
-
-    def __init__(self) -> None:
-        self._decoders: dict[Any, Callable[[bytes | msgspec.Raw], Any]] = {}
-
-    def decode_all(self, values: Sequence[msgspec.Raw], kind: Any) -> list[Any]:
-        """Decode values of one type together. Raises ValueError if one has another type."""
-        decoded: list[Any] = self.decode(listed(values), list[kind])
-        return decoded
-
-    def decode(self, value: bytes | msgspec.Raw, kind: Any) -> Any:
-        """Raises ValueError if the value has another type."""
-        decoder = self._decoders.get(kind)
-        if decoder is None:
-            decoder = self._decoders[kind] = self._make(kind)
-        return decoder(value)
-
-    def _make(self, kind: Any) -> Callable[[bytes | msgspec.Raw], Any]:
-        own_reader = getattr(get_origin(kind), "__totora_reader__", None)
-        try:
-            decode = (own_reader and own_reader(*get_args(kind))) or reader_of(kind)
-        except (TypeError, NotImplementedError):  # msgspec does not support the type, so decode plain data.
-            return msgspec.msgpack.Decoder().decode
-        return self._adapted(kind, decode)
-
-    def _adapted(self, kind: Any, decode: Callable[[Any], Any]) -> Callable[[Any], Any]:
-        return decode
-
-
 class MachineApi(LogApi[T], Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
     """Sends commands and queries to a state machine, in addition to requests to the log.
 
@@ -104,7 +75,7 @@ class MachineApi(LogApi[T], Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         entry_type: type[T] | UnionType | None,
         signature: Signature | None,
         settings: Settings | None,
-        objects: Any = None,
+        objects: Described | None = None,
         *,
         any_entries: bool = False,
     ) -> None:
@@ -116,18 +87,16 @@ class MachineApi(LogApi[T], Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         super().__init__(entries, settings)
         self._signature = signature
         self._has_objects = signature is not None and signature.has_objects
-        self._renewal = caller_side().RENEWAL if self._has_objects else None
-        self._require_key = caller_side().require_key if self._has_objects else None
-        self._objects = objects
+        side = None if signature is None or signature.plugin is None else caller_side(signature.plugin)
+        self._renewal: Final = None if side is None else side.renewal
+        self._objects: Final = None if side is None or objects is None else side.for_caller(objects)
         self._has_begun = False
-        if objects is not None:
-            self._bind_objects(objects, is_starting=False)
+        if self._objects is not None:
+            self._bind_objects(self._objects, is_starting=False)
         self._queries: EntryCodec[Any] | None = None
         """Encodes queries; None: the backend takes them as they are."""
         self._check_of: Final[Callable[[type], Callable[[Any], bytes] | None]] = cache(_check_of)
-        self._decoder: Final[ValueDecoder] = (
-            caller_side().stored_decoder() if self._has_objects else ValueDecoder()
-        )
+        self._decoder: Final = ValueDecoder() if side is None else side.decoder()
         self._results: ResultQueue | None = None
         """None: results are decoded at once, because this is a client, or has no replicated objects."""
         self._calls: Callers[T] | None = None
@@ -148,13 +117,15 @@ class MachineApi(LogApi[T], Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
             self._bind_objects(self._objects, is_starting=True)
         self._has_begun = True
 
-    def _bind_objects(self, objects: Any, *, is_starting: bool) -> None:
-        caller_side().bind(objects, self, self._uses_objects, is_starting=is_starting)
+    def _bind_objects(self, objects: CallerObjects, *, is_starting: bool) -> None:
+        objects.bind(self, self._uses_objects)
+        if is_starting:
+            objects.begin()
 
     def __enter__(self) -> Self:
         super().__enter__()
         if self._objects is not None and (portal := self._portal) is not None:
-            caller_side().share_portal(self._objects, portal)
+            self._objects.share_portal(portal)
         return self
 
     def _uses_objects(self) -> bool:
@@ -339,11 +310,11 @@ class MachineApi(LogApi[T], Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
             send(timeout_s)
 
     def _encode_with_key(self, command: T, call: bytes, key: str) -> bytes:
-        if self._signature is None or self._signature.with_key is None or self._require_key is None:
+        if self._signature is None or self._signature.with_key is None:
             raise ConfigurationError(
                 "idempotency keys are for replicated objects, not for other state machines"
             )
-        self._require_key(key)
+        require_key(key)
         return self._encode(self._signature.with_key(key, command, call))
 
     def _inner_outcome(self, command: object, outcome: object, index: int = 0) -> object:
@@ -356,7 +327,7 @@ class MachineApi(LogApi[T], Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         if not outcome.written or self._objects is None:
             return decode_results(outcome.results, index, self._signature.packages)[0]
         # An earlier call with this key has stored its result, whose type may have changed since.
-        return caller_side().kept_result(self._objects, type(command).__name__, outcome)
+        return self._objects.kept_result(type(command).__name__, outcome)
 
     def _send_if_known(
         self,
@@ -571,12 +542,3 @@ def _commands_of(signature: Signature | None) -> Any:
             "the type of the commands is missing: annotate the argument of apply() in the state machine, or pass entry_type="
         )
     return signature.command
-
-
-def together(objects: object, machine: object) -> Any:
-    """Combine replicated objects into one state machine. Raises ConfigurationError if there is another one."""
-    if objects is None:
-        return None
-    if machine is not None:
-        raise ConfigurationError("a cluster has one state machine: pass machine= or objects=, not both")
-    return caller_side().combine(objects)

@@ -1,37 +1,86 @@
-"""The only place where the library names replicated objects. It loads them if a program passes some.
-
-A client loads only the side of the caller. The optional parts of a node are in `raft.node.plugin`.
-"""
+"""What a `Node` or `Client` needs of a `Plugin` to send the calls of replicated objects."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from importlib import import_module
+from collections.abc import Callable, Iterable
+from pkgutil import resolve_name
 from typing import Any, Protocol, cast
 
+import msgspec
+
+from ...errors import ConfigurationError, OutcomeUnknown
+from ..machine.listing import NOTHING_TO_REPLICATE, Listed, as_list, plugin_of
+from ..machine.plugin import Plugin
+from ..machine.signature import Described, Signature
+from ..methods.binding import Caller, Relay
 from ..wire.results import KeptOutcome
-from .portal import Portal
+from .value_decoder import ValueDecoder
+
+
+class CallerObjects(Protocol):
+    """The objects of one node or client."""
+
+    def bind(self, caller: Caller, in_use: Callable[[], bool]) -> None:
+        """Send their calls through `caller`, see `Binding`. Raises ConfigurationError if another one uses them."""
+
+    def attach(self, caller: Caller, in_use: Callable[[], bool], portal: Callable[[], Relay]) -> None:
+        """Like `bind`, even if a node executes them."""
+
+    def begin(self) -> None:
+        """Reset those that were used before. Raises ConfigurationError if that is not possible."""
+
+    def share_portal(self, portal: Relay) -> None:
+        """Let other event loops call them through this portal, unless they have one."""
+
+    def guard_state(self, report: Callable[[str], None]) -> None:
+        """Report each use of their state, which a client does not have."""
+
+    def unguard_state(self) -> None:
+        """Undo `guard_state`."""
+
+    def kept_result(self, command: str, outcome: KeptOutcome) -> msgspec.Raw | OutcomeUnknown:
+        """The result that was stored for an idempotency key, converted to the present result type of the command."""
+        ...
 
 
 class CallerSide(Protocol):
-    """What `Node` and `Client` do with their argument `objects`. RENEWAL: the command that may pass the others."""
+    """renewal: the name of the command that renews leases, and therefore may overtake other commands."""
 
-    RENEWAL: str
+    renewal: str
 
-    def combine(self, objects: Any) -> Any: ...
-    def bind(self, objects: Any, caller: Any, in_use: Callable[[], bool], *, is_starting: bool) -> None: ...
-    def share_portal(self, objects: Any, portal: Portal) -> None: ...
-    def guard_state(self, objects: Any, warn: Callable[[str], None] | None) -> None: ...
-    def stored_decoder(self) -> Any: ...
-    def require_key(self, key: object) -> None: ...
-    def kept_result(self, objects: Any, name: str, outcome: KeptOutcome) -> object: ...
-    def own_io(self, *parts: Any, is_idle: Callable[[], bool]) -> Any: ...
+    def combine(self, objects: Iterable[Listed]) -> Described:
+        """The state machine that consists of these objects. Raises ConfigurationError."""
+        ...
+
+    def for_caller(self, machine: Described) -> CallerObjects:
+        """The objects in a result of `combine`."""
+        ...
+
+    def decoder(self) -> ValueDecoder:
+        """A new decoder for their results."""
+        ...
 
 
-def caller_side() -> CallerSide:
-    return cast(CallerSide, import_module("totora.classes.caller.plugin"))
+def caller_side(plugin: Plugin) -> CallerSide:
+    return cast(CallerSide, resolve_name(plugin.caller))
 
 
-def node_side() -> Any:
+def together(objects: Iterable[Listed] | Described | None, machine: object) -> Described | None:
+    """The state machine for the argument `objects`. Raises ConfigurationError, also if there is another one."""
+    if objects is None:
+        return None
+    if machine is not None:
+        raise ConfigurationError("a cluster has one state machine: pass machine= or objects=, not both")
+    signature = getattr(objects, "signature", None)
+    if isinstance(signature, Signature) and signature.has_objects:  # They are combined already.
+        return cast(Described, objects)
+    listed = as_list(cast("Iterable[Listed]", objects))
+    plugin = plugin_of(listed)
+    if plugin is None:
+        raise ConfigurationError(NOTHING_TO_REPLICATE)
+    return caller_side(plugin).combine(listed)
+
+
+def node_side(plugin: Plugin) -> Any:
     """A module with `check`, `LocalObjects` and `ObjectsRuntime`."""
-    return import_module("totora.classes.node.runtime")
+    return resolve_name(plugin.node)

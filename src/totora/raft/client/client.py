@@ -16,11 +16,12 @@ from ...ports import Ports, StateMachine
 from ...stored import StoredMachine
 from ...types import Address, NodeId, NodeStatus, RepairStatus, SnapshotStatus, UpgradeStatus
 from ..api.leadership import no_member
-from ..api.machine_api import MachineApi, together
+from ..api.machine_api import MachineApi
 from ..api.pending import must_be_awaited
-from ..api.plugin import caller_side
+from ..api.plugin import CallerObjects, together
 from ..api.portal import Portal
-from ..machine.signature import signature_of
+from ..machine.listing import Listed
+from ..machine.signature import Described, signature_of
 from ..system.native_threads import is_own_thread
 from ..system.network import AsyncioNetwork
 from ..system.real import real_ports
@@ -29,11 +30,9 @@ from .client_link import ClientLink
 from .client_stream import STATUS_TIMEOUT_S, status_of
 from .leader_requests import compare, finalize
 from .one_node import acknowledge, repair, take_snapshot
+from .own_io import OwnIo
 
 if TYPE_CHECKING:
-    from ...classes.declaring.listing import Handle
-    from ...classes.declaring.replicated import Replicated
-    from ...classes.objects import Objects
     from ..api.machine_api import AnswerT_co, QueryT_contra, ResultT_co, T
 else:
     from ...ports import AnswerT_co, QueryT_contra, ResultT_co
@@ -78,14 +77,14 @@ class Client(MachineApi[T, ResultT_co, QueryT_contra, AnswerT_co]):
             | StoredMachine[T, ResultT_co, QueryT_contra, AnswerT_co]
         ]
         | None = None,
-        objects: Iterable[Replicated | Handle] | Objects | None = None,
+        objects: Iterable[Listed] | Described | None = None,
         tls: ssl.SSLContext | None = None,
         insecure_plaintext: bool = False,
         settings: Settings | None = None,
         ports: Callable[[], Ports] | None = None,
     ) -> None:
         whole = together(objects, machine)
-        described: Any = machine if whole is None else whole
+        described: object = machine if whole is None else whole
         signature = None if described is None else signature_of(described)
         super().__init__(entry_type, signature, settings, whole, any_entries=True)
         if signature is not None:
@@ -100,7 +99,7 @@ class Client(MachineApi[T, ResultT_co, QueryT_contra, AnswerT_co]):
         self._open_ports: Ports
         self._ports = ports or (lambda: _client_ports(tls, self._nodes))
         self._link: ClientLink | None = None
-        self._own_io: Any = None
+        self._own_io: OwnIo | None = None
 
     @must_be_awaited(instead="a `with` block")
     async def start(self) -> None:
@@ -120,7 +119,7 @@ class Client(MachineApi[T, ResultT_co, QueryT_contra, AnswerT_co]):
         self._running = self._link
         if self._objects is not None and is_own_thread() and isinstance(ports.network, AsyncioNetwork):
             ports.network.shares_sockets = True
-            self._own_io = caller_side().own_io(
+            self._own_io = OwnIo(
                 self._link,
                 self,
                 self._started_portal,
@@ -142,13 +141,13 @@ class Client(MachineApi[T, ResultT_co, QueryT_contra, AnswerT_co]):
                 self._own_io.drop_reader()
             await self._link.close()
 
-    def _bind_objects(self, objects: Objects, *, is_starting: bool) -> None:
+    def _bind_objects(self, objects: CallerObjects, *, is_starting: bool) -> None:
         super()._bind_objects(objects, is_starting=is_starting)
         if is_starting:
-            caller_side().guard_state(objects, _warn)
+            objects.guard_state(_warn)
 
-    def _release_objects(self, objects: Objects) -> None:
-        caller_side().guard_state(objects, None)
+    def _release_objects(self, objects: CallerObjects) -> None:
+        objects.unguard_state()
 
     def _has_ended(self) -> bool:
         return self._link is None or not self._link.is_open

@@ -16,6 +16,7 @@ from ..schema.schema_reader import schema_of
 from ..schema.type_info import classes_in
 from ..schema.value_forms import Form
 from .checksums import fingerprint
+from .plugin import Plugin
 
 
 class Signature(msgspec.Struct, frozen=True):
@@ -25,8 +26,7 @@ class Signature(msgspec.Struct, frozen=True):
     query: the type of its queries.
     result_of, answer_of: return the result type of a command or query.
     packages: the packages whose errors a process may create again when it receives them from a node.
-    has_objects: the state machine consists of replicated objects. Then callers get its errors unchanged, not within
-        `CommandFailed` or `QueryFailed`, and states have checksums.
+    plugin: that of the replicated objects of which it consists; None: it is a custom state machine.
     version: the latest version that it knows.
     since: the version that added a command, by type, if it is later than 1.
     sent_since: the version from which callers send a command, by type, if its promises depend on rules of totora.
@@ -50,7 +50,7 @@ class Signature(msgspec.Struct, frozen=True):
     result_of: Callable[[Any], Any]
     answer_of: Callable[[Any], Any]
     packages: frozenset[str]
-    has_objects: bool = False
+    plugin: Plugin | None = None
     version: int = 1
     since: Mapping[type, int] = {}
     sent_since: Mapping[type, int] = {}
@@ -67,6 +67,11 @@ class Signature(msgspec.Struct, frozen=True):
     needs_marks: bool = True
     interface: Interface | None = None
     is_stored: bool = False
+
+    @property
+    def has_objects(self) -> bool:
+        """If so, callers get errors unchanged, not within `CommandFailed` or `QueryFailed`, and states have checksums."""
+        return self.plugin is not None
 
 
 @runtime_checkable

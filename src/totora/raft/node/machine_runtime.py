@@ -134,8 +134,8 @@ def local_machine_of(
 ) -> LocalMachine:
     """The implementation for this kind of state machine. Raises ConfigurationError."""
     kind = LocalMachine
-    if signature.has_objects:
-        kind = node_side().LocalObjects
+    if signature.plugin is not None:
+        kind = node_side(signature.plugin).LocalObjects
     elif signature.is_stored:
         kind = LocalStored
     elif (index := _required_index(machine)) is not None:
@@ -165,8 +165,8 @@ def runtime_of(
     local: LocalMachine, around: Surroundings, node: NodeContext, links: NodeLinks
 ) -> MachineRuntime:
     """The runtime that belongs to this implementation of `LocalMachine`."""
-    if local.signature.has_objects:
-        runtime: MachineRuntime = node_side().ObjectsRuntime(local, around, node, links)
+    if local.signature.plugin is not None:
+        runtime: MachineRuntime = node_side(local.signature.plugin).ObjectsRuntime(local, around, node, links)
         return runtime
     if isinstance(local, LocalStored):
         return StoredRuntime(local, around, node, links)

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from os import PathLike
 from types import TracebackType, UnionType
-from typing import TYPE_CHECKING, Any, Final, Literal, Self, TypeVar
+from typing import TYPE_CHECKING, Final, Literal, Self, TypeVar
 
 from ...config import Settings, checked_member, require_safety, with_execute_on
 from ...errors import ConfigurationError, NodeStopped, RaftError
@@ -19,14 +19,15 @@ from ..api.body import Body
 from ..api.discovery_names import Discovery
 from ..api.futures import failed, new_call_future, settle
 from ..api.leadership import LeaderFeed, Leaders, Leading
-from ..api.machine_api import MachineApi, together
+from ..api.machine_api import MachineApi
 from ..api.pending import must_be_awaited
-from ..api.plugin import node_side
+from ..api.plugin import node_side, together
 from ..api.portal import Portal
 from ..client.client_stream import STATUS_TIMEOUT_S, status_of
 from ..core.version_numbers import program_of
 from ..machine.hooks import require_runnable_hooks
-from ..machine.signature import signature_of
+from ..machine.listing import Listed
+from ..machine.signature import Described, signature_of
 from ..state.apply.applier import Applier
 from ..state.apply.local_machine import LocalMachine
 from ..state.replica.opening import close_workers, open_node, with_snapshots
@@ -42,9 +43,6 @@ from .requests.requests import Requests
 from .runtime import Runtime
 
 if TYPE_CHECKING:
-    from ...classes.declaring.listing import Handle
-    from ...classes.declaring.replicated import Replicated
-    from ...classes.objects import Objects
     from ..api.machine_api import AnswerT_co, QueryT_contra, ResultT_co, T
 else:
     from ...ports import AnswerT_co, QueryT_contra, ResultT_co
@@ -98,7 +96,7 @@ class Node(MachineApi[T, ResultT_co, QueryT_contra, AnswerT_co]):
         machine: StateMachine[T, ResultT_co, QueryT_contra, AnswerT_co]
         | StoredMachine[T, ResultT_co, QueryT_contra, AnswerT_co]
         | None = None,
-        objects: Iterable[Replicated | Handle] | Objects | None = None,
+        objects: Iterable[Listed] | Described | None = None,
         data_dir: str | PathLike[str] | None = None,
         join: bool = False,
         bind: Address | None = None,
@@ -114,11 +112,11 @@ class Node(MachineApi[T, ResultT_co, QueryT_contra, AnswerT_co]):
                 f"machine={machine.__name__} is a class: pass an object, {machine.__name__}()"
             )
         whole = together(objects, machine)
-        described: Any = machine if whole is None else whole
+        described: object = machine if whole is None else whole
         signature = None if described is None else signature_of(described)
         settings = with_execute_on(settings, execute_on)
-        if signature is not None and signature.has_objects:
-            node_side().check(described, whole, settings)
+        if signature is not None and signature.plugin is not None:
+            node_side(signature.plugin).check(described, whole, settings)
         elif signature is not None and not signature.is_stored:
             require_runnable_hooks(described)
         super().__init__(entry_type, signature, settings, whole)

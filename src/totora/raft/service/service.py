@@ -30,6 +30,7 @@ from ...ports import Ports
 from ...types import Address, NodeId, format_address
 from ..api.cleanups import finish_cleanups
 from ..api.leadership import no_member
+from ..api.plugin import CallerObjects
 from ..api.portal import Portal
 from ..client.client import Client
 from ..core.version_numbers import program_of
@@ -335,10 +336,10 @@ class _ServiceClient(Client[Any]):
         assert self._objects is not None, "a service has objects"
         self._objects.attach(self, self._uses_objects, portal)
 
-    def _bind_objects(self, objects: Objects, *, is_starting: bool) -> None:
+    def _bind_objects(self, objects: CallerObjects, *, is_starting: bool) -> None:
         pass
 
-    def _release_objects(self, objects: Objects) -> None:
+    def _release_objects(self, objects: CallerObjects) -> None:
         pass
 
     @property

@@ -6,7 +6,7 @@ import pytest
 from pydantic import BaseModel
 
 from totora import Page
-from totora.raft.api.machine_api import ValueDecoder
+from totora.raft.api.value_decoder import ValueDecoder
 from totora.raft.schema.decoding import decoder_of
 from totora.raft.schema.models import encode
 

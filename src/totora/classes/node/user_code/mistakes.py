@@ -25,6 +25,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from ....errors import LocalFailure, describe_error
 from ....raft.api.pending import warning_of_dropped_calls
 from ....raft.machine.buckets import Buckets
+from ....raft.machine.listing import Listed
 from ....raft.machine.steps import finish
 from ....raft.schema.decoding import decoder_of
 from ....raft.schema.models import encode
@@ -34,7 +35,6 @@ from ....raft.system.log_messages import log_event
 from ....raft.wire.texts import escaped
 from ....types import NodeId
 from ...declaring.call_types import CallType
-from ...declaring.listing import Handle
 from ...declaring.metadata import is_ready_made, object_name
 from ...declaring.replicated import Call, Replicated
 from ...objects import Objects
@@ -107,9 +107,7 @@ def warning_of_mistakes(objects: Objects, execute_on: str | None) -> Generator[N
         raise RuntimeWarning("\n".join(errors))
 
 
-def checked_objects(
-    node: NodeId, replicas: Iterable[Replicated | Handle], execute_on: str | None = None
-) -> Objects:
+def checked_objects(node: NodeId, replicas: Iterable[Listed], execute_on: str | None = None) -> Objects:
     """The state machine for `--dev`, whose node has no peers. It logs the event `unsafe_command` for each mistake."""
 
     def log(mistake: _Mistake) -> None:

@@ -1,0 +1,12 @@
+"""The entry points by which the Raft library reaches this package."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from ..raft.machine.plugin import Plugin
+
+PLUGIN: Final = Plugin(
+    caller="totora.classes.caller.plugin:SIDE",
+    node="totora.classes.node.runtime",
+)

@@ -1,0 +1,77 @@
+"""What the library knows of the items of `objects=[...]`: enough to refuse other values, and to find their `Plugin`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from typing import ClassVar, Final, Protocol, TypeAlias, TypeGuard, runtime_checkable
+
+from ...errors import ConfigurationError
+from .plugin import Plugin
+
+NOTHING_TO_REPLICATE: Final = "there is nothing to replicate: mark a method of an object with @command"
+
+
+class Replica(Protocol):
+    """An object of a class that derives from `Transactional` or `Replicated`."""
+
+    __totora_plugin__: ClassVar[Plugin]
+
+
+@runtime_checkable
+class Composite(Protocol):
+    """An object that consists of replicated objects, for example a `Dict`. It can be passed in their place."""
+
+    @property
+    def replicated(self) -> Sequence[Replica]: ...
+
+
+Listed: TypeAlias = Replica | Composite
+
+
+def is_listed(given: object) -> TypeGuard[Listed]:
+    """Whether this can be an item of `objects=[...]`."""
+    return _is_replica(given) or isinstance(given, Composite)
+
+
+def as_list(objects: Iterable[Listed]) -> list[Listed]:
+    """Raises ConfigurationError for a single object or a custom state machine."""
+    if is_listed(objects):
+        raise ConfigurationError(f"{objects!r} is one object: pass a list of objects, objects=[...]")
+    _refuse_state_machine(objects)
+    return list(objects)
+
+
+def plugin_of(objects: Sequence[Listed]) -> Plugin | None:
+    """None: the list contains no replicated object. Raises the errors of `flattened`."""
+    return next((each.__totora_plugin__ for each in flattened(objects) if _is_replica(each)), None)
+
+
+def flattened(objects: Iterable[object]) -> Iterator[Replica]:
+    """The replicated objects in a list. Raises ConfigurationError for anything else."""
+    for each in objects:
+        if _is_replica(each):
+            yield each
+        elif isinstance(each, type) and (_has_plugin(each) or hasattr(each, "replicated")):
+            raise ConfigurationError(f"{each.__name__} is a class: pass an object of this class")
+        elif isinstance(each, Composite):
+            yield from each.replicated
+        else:
+            _refuse_state_machine(each)
+            raise ConfigurationError(f"{each!r} is no replicated object: derive its class from Replicated")
+
+
+def _is_replica(given: object) -> TypeGuard[Replica]:
+    return _has_plugin(given.__class__)  # Unlike `type`, this sees through a proxy, as `isinstance` does.
+
+
+def _has_plugin(kind: type) -> bool:
+    return hasattr(kind, "__totora_plugin__")
+
+
+def _refuse_state_machine(given: object) -> None:
+    kind = given if isinstance(given, type) else type(given)
+    if hasattr(kind, "apply") and not isinstance(given, Iterable):
+        raise ConfigurationError(
+            f"{kind.__name__} is a custom state machine, but only objects can be given here: pass it as "
+            "`machine=` to Node or check_upgrade"
+        )

@@ -1,0 +1,19 @@
+"""`Plugin`: the private interface by which replicated objects extend the library, which names none of their modules.
+
+Each object brings the plug-in with it (`listing`), and so does the `Signature` of their state machine. A layer of the library
+describes what it needs as a protocol in its own module `plugin`.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Plugin:
+    """Where each protocol is implemented, as `module:name`. A side is imported when it is used, so a client loads no node."""
+
+    caller: str
+    """A `raft.api.plugin.CallerSide`."""
+    node: str
+    """See `raft.node.plugin`."""
