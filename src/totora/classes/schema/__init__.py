@@ -1,1 +1,1 @@
-"""Stored values as JSON."""
+"""Reads stored values with the types of another release."""

@@ -9,8 +9,8 @@ from typing import Any, Final
 import click
 
 from ...classes.objects import Objects
-from ...classes.schema.json_values import JsonForm
 from ...errors import RaftError
+from ...raft.schema.json_values import JsonForm
 from ..records.cluster import client_of
 from ..records.methods import arguments_of, callees
 from ..support.cluster_options import ClusterOptions, cluster_options

@@ -13,8 +13,8 @@ from ...classes.declaring.metadata import value_types_of
 from ...classes.declaring.replicated import Replicated
 from ...classes.ready_made.dead_letters import DeadLetters
 from ...classes.ready_made.delays import Delays
-from ...classes.schema.json_values import JsonForm
 from ...raft.schema.json_scalars import dump, write_bytes
+from ...raft.schema.json_values import JsonForm
 from ...raft.wire.entries import EntryCodec
 from ..support.text import to_json
 

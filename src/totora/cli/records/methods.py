@@ -16,10 +16,10 @@ from ...classes.declaring.metadata import is_ready_made, object_name, value_type
 from ...classes.declaring.replicated import Method, Replicated, methods_of
 from ...classes.objects import Objects
 from ...classes.ready_made.plain import Counter
-from ...classes.schema.json_values import JsonForm
 from ...objects import Dict, Queue, Set
 from ...raft.methods.parameters import function_signature
 from ...raft.schema.json_scalars import parse
+from ...raft.schema.json_values import JsonForm
 
 
 class Callee(NamedTuple):

@@ -9,9 +9,9 @@ from typing import Any, Final, NamedTuple, TypeAlias
 
 from msgspec import inspect as mi
 
-from ...classes.schema.json_places import in_order_of_definition, is_array, members_of
-from ...classes.schema.json_values import JsonForm
+from ...raft.schema.json_places import in_order_of_definition, is_array, members_of
 from ...raft.schema.json_scalars import dump
+from ...raft.schema.json_values import JsonForm
 from ...raft.schema.type_info import RecordInfo, TextType, type_info
 
 Cell: TypeAlias = int | float | str | bytes | None

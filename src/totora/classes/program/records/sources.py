@@ -16,6 +16,7 @@ from ....raft.core.version_numbers import program_of
 from ....raft.machine.steps import Steps, collect, drain
 from ....raft.schema.decoding import decoder_of
 from ....raft.schema.depth import DEPTH_MAX, is_too_deep
+from ....raft.schema.json_values import JsonForm
 from ....raft.schema.models import encode
 from ....raft.schema.schema import Schema
 from ....raft.schema.schema_reader import schema_of
@@ -28,7 +29,6 @@ from ...declaring.tables.attribute import RowAttribute, row_attributes
 from ...declaring.tables.store import Store, stores_of
 from ...ready_made.dictionary import Dictionary
 from ...ready_made.plain import Counter, Members
-from ...schema.json_values import JsonForm
 from ...store.changes import ReturnedRecord
 from ...store.containers.rows import Rows
 from ...store.database import ONLY_KEY

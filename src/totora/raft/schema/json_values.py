@@ -19,11 +19,11 @@ import msgspec
 from msgspec import UNSET
 from msgspec import inspect as mi
 
-from ...raft.schema.decoding import checking_decoder_of, decoder_of, validating_decoder_of
-from ...raft.schema.evolution import evolution_of
-from ...raft.schema.type_info import ModelType, RecordInfo, class_of, type_info, walk
+from .decoding import checking_decoder_of, decoder_of, validating_decoder_of
+from .evolution import evolution_of
 from .json_comparison import require_same
 from .json_places import SORTED, UNTYPED, Invalid, Places, Purpose, members_of
+from .type_info import ModelType, RecordInfo, class_of, type_info, walk
 
 _Convert: TypeAlias = Callable[[Any], Any]
 

@@ -17,10 +17,10 @@ from msgspec import UNSET
 from msgspec import inspect as mi
 
 from ...class_names import encoded_as
-from ...raft.schema.defaults import default_of, is_constant
-from ...raft.schema.evolution import evolution_of
-from ...raft.schema.field_types import as_text, field_type
-from ...raft.schema.json_scalars import (
+from .defaults import default_of, is_constant
+from .evolution import evolution_of
+from .field_types import as_text, field_type
+from .json_scalars import (
     MARKS,
     PAIRS,
     TEXT_TYPES,
@@ -32,8 +32,8 @@ from ...raft.schema.json_scalars import (
     write_float,
     write_untyped,
 )
-from ...raft.schema.models import UNSET_KEY, first_names
-from ...raft.schema.type_info import ModelType, RecordInfo, TextType, class_of, fields_of
+from .models import UNSET_KEY, first_names
+from .type_info import ModelType, RecordInfo, TextType, class_of, fields_of
 
 _Convert: TypeAlias = Callable[[Any], Any]
 

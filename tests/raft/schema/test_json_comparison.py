@@ -13,11 +13,11 @@ from tests.classes.offline.samples import SAMPLES, Cat
 from tests.classes.offline.shop import running
 from totora import evolved
 from totora.classes.program.records.sources import sources_of
-from totora.classes.schema.json_values import JsonForm
 from totora.cli.records.line_format import Formats
 from totora.cli.support.exits import Failed
 from totora.objects import Dict, Set
 from totora.raft.schema.json_scalars import parse
+from totora.raft.schema.json_values import JsonForm
 from totora.raft.schema.models import encode
 
 

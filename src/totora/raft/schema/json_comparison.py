@@ -14,8 +14,8 @@ from typing import Any, Final, NamedTuple, TypeAlias
 from msgspec import inspect as mi
 from msgspec.msgpack import Ext
 
-from ...raft.schema.json_scalars import dump
 from .json_places import Invalid, Place, Record, within
+from .json_scalars import dump
 
 _Fields: TypeAlias = frozenset[tuple[Record, str]]
 
