@@ -13,13 +13,13 @@ from totora import Context, Events, Removed, Replicated, command
 from totora.classes.caller.execution import marked
 from totora.classes.declaring import idempotency
 from totora.classes.declaring.events import EncodedEvents, event_logs_of
-from totora.classes.declaring.metadata import name_of_call
 from totora.classes.snapshots.capture import Capture
 from totora.classes.store.changes import KeyUsed
 from totora.classes.values.attributes import state_of
 from totora.objects import Queue
 from totora.raft.machine.steps import STEP_ITEMS, finish
 from totora.raft.state.apply.parts import StateParts, parts_of
+from totora.raft.wire.object_entries import name_of_call
 from totora.raft.wire.results import encode_with_digests
 
 DAY_NS = 86_400 * 10**9

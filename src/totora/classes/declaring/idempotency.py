@@ -21,15 +21,17 @@ from ...raft.machine.local_failures import is_local
 from ...raft.machine.steps import Steps, in_steps
 from ...raft.methods.wrapper import require_key
 from ...raft.schema.matching import Mismatch, Purpose, matching_of
+from ...raft.wire import object_entries
+from ...raft.wire.object_entries import name_of_call
 from ...raft.wire.results import KeptOutcome, Results, encode_with_digests, listed
 from ..store.changes import KeyUsed
 from ..store.containers.backlog import Backlog
 from ..transactions.running import require_moment
 from ..values.fingerprints import FINGERPRINT_BYTES
-from .metadata import group_of, name_of_call
+from .metadata import group_of
 from .replicated import Replicated, command
 
-KEYS: Final = "(keys)"
+KEYS: Final = object_entries.KEYS
 """The name of the object. No class can have it."""
 
 KEYS_MAX: Final = 250_000

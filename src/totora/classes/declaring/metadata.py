@@ -8,8 +8,6 @@ from itertools import count
 from operator import attrgetter
 from typing import Any, Final, NamedTuple, Protocol
 
-import msgspec
-
 from ...errors import ConfigurationError, InvalidRequest, SnapshotFailed
 from ...raft.core.version_numbers import program_of
 from ...raft.machine.waiters import Waiters
@@ -24,18 +22,6 @@ def group_of(replica: Any) -> Group:
     if own.group is None:
         raise ConfigurationError(f"{own.name} is not attached to a node or client")
     return own.group
-
-
-class _Tagged(msgspec.Struct, array_like=True):
-    tag: str
-
-
-_DECODE_TAG: Final = msgspec.msgpack.Decoder(_Tagged).decode
-
-
-def name_of_call(call: bytes) -> str:
-    """The name of the command in an encoded call. Raises ValueError."""
-    return _DECODE_TAG(call).tag
 
 
 def is_ready_made(kind: type) -> bool:

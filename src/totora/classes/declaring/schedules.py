@@ -14,12 +14,13 @@ from ...errors import InvalidRequest
 from ...raft.core.rules import Rule
 from ...raft.core.version_numbers import library_version
 from ...raft.machine.steps import Steps, in_steps
+from ...raft.wire.object_entries import name_of_call
 from ...raft.wire.texts import escaped
 from ...types import FAR_NS
 from ..store.changes import TimerFailed
 from ..store.containers.backlog import Backlog
 from ..transactions.running import require_moment
-from .metadata import group_of, name_of_call
+from .metadata import group_of
 from .replicated import Replicated, command, query
 
 SCHEDULES: Final = "(schedules)"

@@ -18,6 +18,7 @@ from ...raft.methods.parameters import require_arguments
 from ...raft.schema.depth import CALL_DEPTH_MAX
 from ...raft.schema.type_info import SetField, set_any_field, set_field
 from ...raft.wire.entries import EntryCodec, EntryReader
+from ...raft.wire.object_entries import name_of_call
 from ..transactions.group import Group
 from ..transactions.nesting import require_depth
 from ..transactions.running import HERE, follows, require_moment, running_here
@@ -29,7 +30,6 @@ from ..values.written.messages import MessageCodec
 from .call_types import CallType
 from .finished import require_finished_call
 from .idempotency import KEYS
-from .metadata import name_of_call
 from .timers import TIMERS
 
 

@@ -14,8 +14,9 @@ from msgspec.structs import replace
 from ...raft.schema.interface import CallMatch, CallTypes, Interface
 from ...raft.schema.matching import ALL_VERSIONS, InForce, Mismatch, Purpose, reads
 from ...raft.schema.schema import Schema
+from ...raft.wire.object_entries import name_of_call
 from ..store.changes import TimerTyped
-from .metadata import group_of, name_of_call
+from .metadata import group_of
 from .replicated import Replicated
 from .schedules import SCHEDULES
 from .timers import OWN_IDS, TIMERS

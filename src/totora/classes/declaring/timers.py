@@ -20,16 +20,18 @@ from ...raft.core.version_numbers import library_of
 from ...raft.machine.deadlines import Deadlines
 from ...raft.machine.moment import Moment
 from ...raft.machine.steps import Steps, in_steps, portions
+from ...raft.wire import object_entries
+from ...raft.wire.object_entries import name_of_call
 from ..store.changes import TimerCancelled, TimeRead, TimerRepeats, TimerSet
 from ..store.containers.backlog import Backlog
 from ..transactions.running import require_moment, running_here
 from ..transactions.transaction import at_commit, current, staged
 from .late_chains import LateChains
-from .metadata import group_of, name_of_call
+from .metadata import group_of
 from .replicated import Replicated, command
 from .schedules import SCHEDULES, Schedules, failure_of
 
-TIMERS: Final = "(timers)"
+TIMERS: Final = object_entries.TIMERS
 """The name of the object. No class can have it."""
 
 POSTPONE_NS: Final = 5_000_000_000

@@ -21,7 +21,7 @@ from ...raft.schema.fitting import Fitting, Unfit
 from ...raft.schema.matching import Mismatch, Purpose, matching_of
 from ...raft.schema.models import encode
 from ...raft.schema.schema import Record, Schema
-from ..declaring.metadata import name_of_call
+from ...raft.wire.object_entries import name_of_call
 from ..store.changes import EventEmitted, JobAdded, TimerRepeats, TimerSet, TimerTyped
 from ..store.database import Version
 from ..transactions.draft import Draft, Encoded, RowStore

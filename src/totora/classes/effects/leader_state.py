@@ -15,9 +15,9 @@ import msgspec
 from ...errors import EntryTooLarge
 from ...raft.schema.catalog import VALUES
 from ...raft.schema.interface import CallMatch
+from ...raft.wire.object_entries import name_of_call
 from ..declaring.events import COUNTERS as EVENT_COUNTERS
 from ..declaring.events import event_logs_of
-from ..declaring.metadata import name_of_call
 from ..declaring.timers import COUNTERS as TIMER_COUNTERS
 from ..program.program import Program
 from ..ready_made.queues import Queue

@@ -11,7 +11,7 @@ import msgspec
 from ...raft.core.rules import Rule
 from ...raft.core.version_numbers import library_of
 from ...raft.schema.interface import CallMatch
-from ..declaring.metadata import name_of_call
+from ...raft.wire.object_entries import name_of_call
 from ..declaring.timers import OWN_IDS, next_run
 from ..program.program import Program
 from ..store.changes import Change, TimerCancelled, TimerRepeats, TimerSet, TimerTyped

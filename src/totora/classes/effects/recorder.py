@@ -19,10 +19,11 @@ from ...raft.schema.interface import CallMatch, refusal_in
 from ...raft.schema.matching import Mismatch
 from ...raft.schema.models import encode
 from ...raft.wire.exceptions import Raised, encode_exception, encode_typed
+from ...raft.wire.object_entries import name_of_call
 from ...raft.wire.texts import escaped
 from ..declaring.call_types import CallType
 from ..declaring.idempotency import KEYS, full_fingerprint, id_of_type
-from ..declaring.metadata import as_owner, name_of_call, object_name
+from ..declaring.metadata import as_owner, object_name
 from ..declaring.schedules import CANCEL, failure_of
 from ..declaring.timers import POSTPONE_NS, REPEATING_IDS, TIMERS
 from ..program.program import Program

@@ -17,9 +17,10 @@ from ...raft.machine.steps import Steps
 from ...raft.schema.additions import LEASES, addable_objects, parts_of_queue, queues_in
 from ...raft.schema.catalog import Catalog
 from ...raft.wire.entries import EntryReader
+from ...raft.wire.object_entries import name_of_call
 from ..declaring.call_types import CallType
 from ..declaring.listing import Since
-from ..declaring.metadata import as_owner, name_of_call, object_name
+from ..declaring.metadata import as_owner, object_name
 from ..declaring.replicated import Replicated, methods_of
 from ..declaring.stored_calls import StoredCalls
 from ..declaring.timer_types import TIMER_TYPES

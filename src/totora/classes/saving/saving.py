@@ -13,7 +13,8 @@ from ...raft.core.version_numbers import includes, program_of
 from ...raft.schema.additions import LEASES
 from ...raft.schema.catalog import Catalog
 from ...raft.schema.models import encode
-from ..declaring.metadata import lifetime_of, name_of_call, object_name
+from ...raft.wire.object_entries import name_of_call
+from ..declaring.metadata import lifetime_of, object_name
 from ..declaring.replicated import Replicated
 from ..plain.plain_values import PlainValues
 from ..plain.unsaved import Watched, require_saved

@@ -22,13 +22,10 @@ from ...raft.core.batch import Batch, Kind
 from ...raft.core.rules import Rule
 from ...raft.core.version_numbers import library_of
 from ...raft.wire.exceptions import Raised
+from ...raft.wire.object_entries import FIRST_PIECE, is_first_piece
 from ...raft.wire.results import listed
 from .changes import Change, TypeAgreed, UnchangedKeys
 
-GROUP_MAX: Final = 256
-"""One list of effects is for at most so many proposals, and so for at most so many batches."""
-
-_FIRST: Final = 1
 _LAST: Final = 2
 _RANGES: Final = 4
 
@@ -99,13 +96,8 @@ def pieces_of(items: Sequence[bytes], piece_bytes: int, *, are_ranges: bool = Fa
     whole = memoryview(listed(items))
     step = piece_bytes - 1
     for start in range(0, len(whole), step):
-        flags = (0 if start else _FIRST) | (0 if start + step < len(whole) else _LAST)
+        flags = (0 if start else FIRST_PIECE) | (0 if start + step < len(whole) else _LAST)
         yield bytes((flags | (_RANGES if are_ranges else 0),)) + whole[start : start + step]
-
-
-def is_first_piece(piece: bytes) -> bool:
-    """An empty piece counts too, because nothing before it matters."""
-    return not piece or bool(piece[0] & _FIRST)
 
 
 def is_last_piece(piece: bytes) -> bool:
@@ -194,7 +186,7 @@ class EffectsReader:
             self.clear()
         if not piece:
             return
-        is_first = piece[0] & _FIRST != 0
+        is_first = piece[0] & FIRST_PIECE != 0
         is_last = piece[0] & _LAST != 0
         data: bytes | bytearray = piece[1:]
         if not (is_first and is_last):  # A single piece needs no buffer.

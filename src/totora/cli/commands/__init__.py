@@ -79,7 +79,6 @@ _MODULES: Final = {
     "etcd": "..etcd.command",
     "once": ".lock",
     "restore": ".backup",
-    "serve": ".node",
     "simulate": "..simulate.command",
     "verify": ".offline",
 }

@@ -9,7 +9,7 @@ from collections.abc import Generator
 from contextlib import contextmanager
 from dataclasses import asdict
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import click
 
@@ -29,6 +29,7 @@ from ...raft.system.rate_limit import RateLimiter
 from ...raft.system.real import real_ports
 from ...raft.system.shared_directory import shared_disk
 from ...types import Address, NodeId, NodeStatus, format_address
+from .. import extensions
 from ..etcd.flags import Flags
 from ..etcd.members import data_directory, founders
 from ..support.cluster_copy import nodes_to_copy
@@ -38,10 +39,6 @@ from ..support.options import INDEX, OutputPath, json_option, parse_address, par
 from ..support.points import point_option
 from ..support.running import new_client, run, why_failed
 from ..support.text import ADD_OTHERS, NEW_NUMBERS, count, to_json
-
-if TYPE_CHECKING:
-    from ..support.etcd_import import Imported
-
 
 PROGRESS_EVERY_NS: Final = 5_000_000_000
 """How often the command says that a node is still saving its state."""
@@ -254,9 +251,7 @@ def restore(
             raise click.UsageError(f"{file} is a snapshot of etcd: --at needs a backup of totora")
         node_id, members = _members(node_id, address, nodes, flags)
         _require_new(data)
-        from ..support.etcd_import import Imported  # It takes long to load.
-
-        imported = Imported(file, bump=bump_revision, verify=not skip_hash_check)
+        imported = extensions.etcd_snapshot(file, bump=bump_revision, verify=not skip_hash_check)
         if write:
             imported.write(data, node_id, members, flags.text("initial-cluster-token", "etcd-cluster"))
         _print_import(file, imported, data, node_id, members, write, as_json)
@@ -356,7 +351,7 @@ def _require_file(file: Path) -> None:
 
 def _print_import(
     file: Path,
-    imported: Imported,
+    imported: extensions.EtcdSnapshot,
     data: Path,
     id: NodeId,
     members: dict[NodeId, Address],

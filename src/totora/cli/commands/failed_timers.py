@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import click
 
-from ...classes.declaring.metadata import name_of_call
 from ...classes.declaring.schedules import Failure, Schedules
 from ...classes.objects import Objects
 from ...errors import InvalidRequest
-from ..inspection.calls import CallReader
+from ...raft.wire.object_entries import name_of_call
+from ..inspection.typed_calls import TypedCallReader
 from ..inspection.values import time_of
 from ..records.cluster import client_of
 from ..support.cluster_options import ClusterOptions, cluster_options
@@ -32,7 +32,7 @@ def failed_timers(options: ClusterOptions, name: str, retry: str | None, discard
     if retry is not None and discard is not None:
         raise Unusable("give --retry or --discard, not both")
     whole, which = Objects(import_objects(name)), discard if retry is None else retry
-    schedules, calls = whole.program.schedules, CallReader(whole)
+    schedules, calls = whole.program.schedules, TypedCallReader(whole)
     change, done = (schedules.discard, "discarded ") if retry is None else (schedules.retry, "retrying ")
 
     def show(prefix: str, id: int, runs: int, failure: Failure) -> None:

@@ -1,4 +1,4 @@
-"""`totora node` runs a node with a log of text; `totora serve` runs one with keys, locks and jobs."""
+"""`totora node` runs a node with a log of text. `totora run` and `totora serve` share `run_node`."""
 
 from __future__ import annotations
 
@@ -8,9 +8,6 @@ from typing import Any, Final, NoReturn, TypeAlias
 
 import click
 
-from ...classes.declaring.listing import Handle, Since
-from ...classes.declaring.replicated import Replicated
-from ...classes.objects import Objects
 from ...config import Settings
 from ...errors import ConfigurationError
 from ...ports import Ports
@@ -18,26 +15,21 @@ from ...raft.api.discovery_names import Discovery
 from ...raft.node.health.program import ProgramState
 from ...raft.node.node import Node
 from ...raft.system.descriptors import raise_limit
+from .. import extensions
 from ..support.children import first_of
 from ..support.exits import Failed
 from ..support.listeners import ListenerOptions, require_separate_ports
 from ..support.log_printer import LogPrinter
-from ..support.node_options import NodeOptions, etcd_options, node_options
+from ..support.node_options import NodeOptions, node_options
 from ..support.node_running import exiting_on_signal, reporting, until_stopped
 from ..support.options import Security, require_encryption
 from ..support.running import run
-from ..support.served_objects import served_objects
 from ..support.supervised import NodeCommand, note_start
 
 _Server: TypeAlias = AbstractAsyncContextManager[object]
 """Opens an additional port of a node."""
 
-_RUNS: Final = """Run one node until SIGTERM or Ctrl-C, and log its events on stderr.
-"""
-
-_SERVES: Final = """
-The node has a dictionary (totora kv), locks and elections (totora lock, totora elect), a job queue and barriers. Python
-services use them with totora.objects.Batteries. With --etcd, the node also serves clients of etcd, such as etcdctl and Patroni.
+RUNS_HELP: Final = """Run one node until SIGTERM or Ctrl-C, and log its events on stderr.
 """
 
 DISCOVERY_AND_JSON_HELP: Final = """
@@ -50,43 +42,23 @@ peer, term, leader, address and cause.
 """
 
 
-@click.command(cls=NodeCommand, help=_RUNS + DISCOVERY_AND_JSON_HELP)
+@click.command(cls=NodeCommand, help=RUNS_HELP + DISCOVERY_AND_JSON_HELP)
 @node_options
 def node(**values: Any) -> None:
-    """See `_RUNS`."""
+    """See `RUNS_HELP`."""
     options = NodeOptions(**values)
-    with _own_directory(options):
+    with own_directory(options):
         run_node(options, None, Settings())
-
-
-@click.command(cls=NodeCommand, help=_RUNS + _SERVES + DISCOVERY_AND_JSON_HELP)
-@node_options
-@etcd_options
-@click.option(
-    "--etcd-quota-bytes",
-    type=click.IntRange(1, 1 << 62),
-    metavar="N",
-    help="Maximum size of etcd's keys and values, with their history. Default: 2 GiB.",
-)
-def serve(etcd_quota_bytes: int | None, **values: Any) -> None:
-    """See `_SERVES`."""
-    from ...etcd.api import Etcd
-    from ...etcd.store.store import QUOTA_BYTES
-
-    options = NodeOptions(**values)
-    store = Etcd(quota_bytes=etcd_quota_bytes or QUOTA_BYTES)
-    with _own_directory(options):
-        run_node(options, served_objects(store), Settings())
 
 
 def run_node(
     options: NodeOptions,
-    objects: Sequence[Replicated | Handle] | None,
+    objects: Sequence[Any] | None,
     defaults: Settings,
     companion: Callable[[Node[Any]], Coroutine[Any, Any, int]] | None = None,
     *,
     program: ProgramState | None = None,
-    combine: Callable[[Sequence[Replicated | Handle]], Objects] = Objects,
+    combine: Callable[[Sequence[Any]], Any] = list,
     ports: Callable[[], Ports] | None = None,
 ) -> NoReturn:
     """Run a node until SIGTERM or Ctrl-C, and raise SystemExit. Otherwise raises the error that stopped it.
@@ -94,7 +66,7 @@ def run_node(
     objects: None: a log of text.
     companion: runs while the node does. If it returns an exit code, the node stops.
     program: the state of the companion, which the node publishes.
-    combine: makes the state machine of the objects.
+    combine: makes the argument `objects` of the node.
     """
     id, members = options.members()
     settings, security, bind = options.settings(defaults), options.security, options.bind
@@ -141,26 +113,13 @@ def run_node(
         raise SystemExit(run(running, "in order"))
 
 
-def _etcd_server(options: NodeOptions, objects: Sequence[Replicated | Handle]) -> _Server:
+def _etcd_server(options: NodeOptions, objects: Sequence[Any]) -> _Server:
     """The server for etcd's API. Raises UsageError."""
     if options.etcd is None:
         if options.etcd_advertise or options.etcd_name or options.etcd_token_ttl:
             raise click.UsageError("--etcd-advertise, --etcd-name and --etcd-token-ttl need --etcd HOST:PORT")
         return nullcontext()
-    from ...etcd.api import Etcd
-
-    groups = (each.objects if isinstance(each, Since) else [each] for each in objects)
-    stores = [each for group in groups for each in group if isinstance(each, Etcd)]
-    if len(stores) != 1:
-        raise click.UsageError("--etcd needs one totora.etcd.Etcd() among the objects of the service")
-    return stores[0].listen(
-        options.etcd.address,
-        tls=options.etcd.context(options.security),
-        insecure_plaintext=options.security.insecure_plaintext,
-        advertise=options.etcd_advertise,
-        name=options.etcd_name,
-        token_ttl_s=options.etcd_token_ttl,
-    )
+    return extensions.etcd_server(options, options.etcd, objects)
 
 
 def _monitor(security: Security, http: ListenerOptions | None) -> Callable[[Node[Any]], _Server]:
@@ -174,7 +133,7 @@ def _monitor(security: Security, http: ListenerOptions | None) -> Callable[[Node
 
 
 @contextmanager
-def _own_directory(options: NodeOptions) -> Generator[None]:
+def own_directory(options: NodeOptions) -> Generator[None]:
     """Replace the error that describes how to change the types of a program, for commands that have none."""
     try:
         yield

@@ -11,7 +11,7 @@ from ...classes.declaring.schedules import Pending, PendingPage, Schedules
 from ...classes.objects import Objects
 from ...errors import InvalidRequest, VersionTooNew
 from ...types import NUMBER_MAX
-from ..inspection.calls import CallReader
+from ..inspection.typed_calls import TypedCallReader
 from ..inspection.values import time_of
 from ..records.cluster import client_of
 from ..support.cluster_options import ClusterOptions, cluster_options
@@ -68,7 +68,7 @@ def _parse(text: str) -> _Which:
 
 
 async def _list(options: ClusterOptions, whole: Objects, command: str) -> None:
-    calls = CallReader(whole)
+    calls = TypedCallReader(whole)
     is_found = False
     async for timer in _all_pending(whole.program.schedules, command):
         is_found = True

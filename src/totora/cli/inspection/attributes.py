@@ -27,8 +27,8 @@ from ...raft.schema.schema import Schema
 from ...raft.schema.translation import FromStored
 from ...raft.wire.entries import EntryReader
 from ...raft.wire.results import Results
-from .calls import CallReader
-from .values import UNTYPED, WantedKey, decode_untyped, decoded_by, key_text, shown_as, time_of, values_of
+from .typed_calls import TypedCallReader, values_of
+from .values import UNTYPED, WantedKey, decode_untyped, decoded_by, key_text, shown_as, time_of
 
 
 class View(NamedTuple):
@@ -89,8 +89,8 @@ class AttributeReader:
         self._results: Final[dict[bytes, Callable[[bytes], Any]]] = {}
 
     @cached_property
-    def _calls(self) -> CallReader:
-        return CallReader(self._whole)
+    def _calls(self) -> TypedCallReader:
+        return TypedCallReader(self._whole)
 
     def view(self, replica: Replicated, attribute: Attribute) -> View | None:
         """None: the attribute does not have the wanted key."""

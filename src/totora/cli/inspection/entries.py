@@ -3,56 +3,79 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterator, Sequence
-from typing import Any, Final
+from collections.abc import Callable, Iterator, Sequence
+from typing import Any, Final, Protocol
 
 import msgspec
 
-from ...classes.objects import Objects
-from ...classes.store.effects import Effects
+from ...raft.core.batch import Batch, Kind
 from ...types import LogIndex, Term
 from ..support.exits import Failed
 from ..support.text import count, escape, is_colorful, to_json
 from .calls import Call, CallReader
-from .effects import Effect, EffectsFormat, effect_text, outcome_text
+from .effect_text import Effect, effect_text, outcome_text
 from .names import is_selected, require_known
-from .pairing import EffectsOfCalls
 from .values import WantedKey, decode_untyped
 
 EFFECTS_SHOWN_MAX: Final = 20
 """The text shows so many effects of a call, and all rows that --key selects. JSON has all of them."""
 
 
-class EntryPrinter:
-    """whole: the user's objects, if they are given.
+class CallEffects(Protocol):
+    """What a call did at the leader, as JSON."""
 
+    def outcome(self, call: Call | None) -> dict[str, Any] | None: ...
+    def changes(self) -> Iterator[Effect]: ...
+
+
+class LogDecoder(Protocol):
+    """Decodes what only a log of replicated objects has. objects, commands: the names in the user's program."""
+
+    objects: list[str]
+    commands: list[str]
+    calls: CallReader
+
+    def add(self, batch: Batch) -> None: ...
+    def effects_of(self, index: LogIndex) -> CallEffects | None: ...
+
+
+class EntryPrinter:
+    """Pass each batch to `add` before you print its entries.
+
+    new_decoder: is called only if the user has given objects (`has_objects`), or the log has effects.
     owners, commands, key: with one of these, only the calls that match all are printed.
-    effects: it needs the batches of the entries.
     """
 
     def __init__(
         self,
-        whole: Objects | None,
+        new_decoder: Callable[[], LogDecoder],
         owners: Sequence[str],
         commands: Sequence[str],
         key: str | None,
         *,
+        has_objects: bool,
         as_json: bool,
     ) -> None:
-        tags = (tag.rpartition(".") for tag in (whole.program.stored.commands if whole else ()))
+        self._new_decoder: Final = new_decoder
+        self._decoder = decoder = new_decoder() if has_objects else None
+        tags = (tag.rpartition(".") for tag in (decoder.commands if decoder else ()))
         self._names: Final = {(owner, name): None for owner, _, name in tags}
         """The commands of the objects and of the entries, because another release may have written those."""
-        self._objects: Final = dict.fromkeys(whole.objects if whole else ())
-        self._calls: Final = CallReader(whole)
-        self.effects: Final = EffectsOfCalls()
-        self._format: Final = EffectsFormat(whole, self._calls)
-        self._has_objects, self._as_json = whole is not None, as_json
+        self._objects: Final = dict.fromkeys(decoder.objects if decoder else ())
+        self._calls: Final = decoder.calls if decoder else CallReader()
+        self._has_objects, self._as_json = has_objects, as_json
         self._owners, self._commands = owners, commands
         self._has_read_call = False
         self._key: Final = None if key is None else WantedKey(key)
-        self.needs_calls: Final = bool(whole or owners or commands or self._key)
+        self.needs_calls: Final = bool(has_objects or owners or commands or self._key)
         """Whether the options are for a log of calls."""
         self._prefix: Final = "\x1b[2m{:>8} {:>5}  \x1b[0m" if is_colorful(sys.stdout) else "{:>8} {:>5}  "
+
+    def add(self, batch: Batch) -> None:
+        if self._decoder is None and batch.kind == Kind.EFFECTS:
+            self._decoder = self._new_decoder()
+        if self._decoder is not None:
+            self._decoder.add(batch)
 
     def require_known_names(self) -> None:
         """Raises BadParameter if neither the objects nor the entries so far have a selected name."""
@@ -81,7 +104,7 @@ class EntryPrinter:
         self._has_read_call = True
         if call is not None and self._has_objects:
             self._objects[call.object] = self._names[call.object, call.command] = None
-        effects = self.effects.of(index)
+        effects = None if self._decoder is None else self._decoder.effects_of(index)
         if not self._is_selected(call, effects):
             return
         if self._as_json:
@@ -89,8 +112,8 @@ class EntryPrinter:
             if call is not None:
                 entry["call"] = call
             if effects is not None:
-                entry["outcome"] = self._format.outcome(call, effects)
-                entry["effects"] = list(self._format.effects(effects))
+                entry["outcome"] = effects.outcome(call)
+                entry["effects"] = list(effects.changes())
             line = to_json(entry)
         elif call is not None and (self._has_objects or call.key is not None):
             line = self._line(index, term, str(call))
@@ -102,16 +125,16 @@ class EntryPrinter:
             for text in list(self._details(call, effects)) or ["changed nothing"]:
                 sys.stdout.write(f"{'':18}{escape(text)}\n")
 
-    def _details(self, call: Call | None, effects: Effects) -> Iterator[str]:
+    def _details(self, call: Call | None, effects: CallEffects) -> Iterator[str]:
         left_out = 0
-        for position, effect in enumerate(self._format.effects(effects)):
+        for position, effect in enumerate(effects.changes()):
             if position < EFFECTS_SHOWN_MAX or self._has_key(effect):
                 yield effect_text(effect)
             else:
                 left_out += 1
         if left_out:
             yield f"and {count(left_out, 'more effect')}, which --json shows"
-        if (text := outcome_text(self._format.outcome(call, effects))) is not None:
+        if (text := outcome_text(effects.outcome(call))) is not None:
             yield text
 
     def _has_key(self, effect: Effect) -> bool:
@@ -120,7 +143,7 @@ class EntryPrinter:
     def _line(self, index: LogIndex, term: Term, text: str) -> str:
         return f"{self._prefix.format(index, term)}{escape(text)}"
 
-    def _is_selected(self, call: Call | None, effects: Effects | None) -> bool:
+    def _is_selected(self, call: Call | None, effects: CallEffects | None) -> bool:
         if call is None:
             return not (self._owners or self._commands or self._key)
         return (
@@ -129,7 +152,7 @@ class EntryPrinter:
             and (
                 self._key is None
                 or call.has(self._key)
-                or (effects is not None and any(map(self._has_key, self._format.effects(effects))))
+                or (effects is not None and any(map(self._has_key, effects.changes())))
             )
         )
 

@@ -1,4 +1,4 @@
-"""`EffectsOfCalls`: finds the effects that belong to each call of a log, also if the reader begins in the middle."""
+"""`EffectsOfCalls`: finds the effects that belong to each call of a log."""
 
 from __future__ import annotations
 
@@ -6,17 +6,12 @@ from typing import Final
 
 from ...classes.store.changes import Change
 from ...classes.store.effects import (
-    GROUP_MAX,
     Effects,
     EffectsReader,
     OwnChanges,
     decode_noted_items,
-    is_first_piece,
 )
-from ...errors import Compacted, OutOfRange
-from ...raft.api.backend import Backend
-from ...raft.core.batch import Batch, Kind
-from ...raft.core.rules import Rule
+from ...raft.core.batch import Batch
 from ...types import LogIndex
 
 
@@ -51,27 +46,3 @@ class EffectsOfCalls:
     def of(self, index: LogIndex) -> Effects | None:
         """None: every node executes this call of the latest batch, or the log no longer has its effects."""
         return None if self._effects is None else self._effects[index - self._last_index - 1]
-
-    async def begin_at(self, log: Backend, index: LogIndex) -> None:
-        """Read the earlier batches of a cluster on which the calls from this index on depend."""
-        for batch in await batches_before(log, index):
-            self.add(batch)
-
-
-async def batches_before(log: Backend, index: LogIndex) -> list[Batch]:
-    """The earlier batches from the first piece of the effects on which the calls from this index on may depend."""
-    earlier: list[Batch] = []
-    calls = 0
-    while index > 1 and calls <= GROUP_MAX:
-        try:
-            (batch, *_), _ = await log.load_page(index - 1, index - 1, None)
-        except (Compacted, OutOfRange):
-            break
-        if batch.rules < Rule.EFFECTS or batch.kind not in (Kind.ENTRIES, Kind.EFFECTS):
-            break
-        earlier.append(batch)
-        if batch.kind == Kind.EFFECTS and is_first_piece(batch.only_payload()):
-            return earlier[::-1]
-        index = batch.first_index
-        calls = calls + 1 if batch.kind == Kind.ENTRIES else 0
-    return []

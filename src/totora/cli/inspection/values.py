@@ -9,13 +9,8 @@ from typing import Any, Final
 
 import msgspec
 
-from ...classes.declaring.metadata import value_types_of
-from ...classes.declaring.replicated import Replicated
-from ...classes.ready_made.dead_letters import DeadLetters
-from ...classes.ready_made.delays import Delays
 from ...raft.schema.json_scalars import dump, write_bytes
 from ...raft.schema.json_values import JsonForm
-from ...raft.wire.entries import EntryCodec
 from ..support.text import to_json
 
 UNTYPED: Final = JsonForm(Any)
@@ -52,12 +47,6 @@ def decoded_by(decode: Callable[[bytes], Any], hint: Any) -> Callable[[bytes], A
 
 
 decode_untyped: Final = decoded_by(msgspec.msgpack.decode, Any)
-
-
-def values_of(replica: Replicated) -> Callable[[bytes], Any] | None:
-    """Returns a function that decodes the values of a dictionary, a set or a queue; None: the object is none of these."""
-    own = value_types_of(replica.queue if isinstance(replica, DeadLetters | Delays) else replica)
-    return None if own.stored is None else decoded_by(EntryCodec(own.hint).decode, own.hint)
 
 
 def time_of(utc_ns: int) -> object:

@@ -14,7 +14,7 @@ from typing import Any, Final, NamedTuple
 import msgspec
 
 from ...classes.declaring.idempotency import KEYS
-from ...classes.declaring.metadata import is_ready_made, name_of_call
+from ...classes.declaring.metadata import is_ready_made
 from ...classes.declaring.timers import TIMERS
 from ...classes.objects import Objects
 from ...classes.program.records.records import RECORDS, decode_undo
@@ -43,6 +43,7 @@ from ...raft.core.batch import Batch, Kind
 from ...raft.core.rules import Rule
 from ...raft.core.version_numbers import program_of
 from ...raft.schema.models import encode
+from ...raft.wire.object_entries import name_of_call
 from ...types import LogIndex
 from ..inspection.calls import Call, CallReader
 from ..inspection.pairing import EffectsOfCalls
@@ -113,7 +114,7 @@ class LaterChanges:
         self._touches: Final = touches
         self._mistake: Final = mistake
         self._effects: Final = EffectsOfCalls()
-        self._calls: Final = CallReader(None)
+        self._calls: Final = CallReader()
         self._uploads: Final = Uploads()
         self._last_batch: LogIndex = 0
         self._version_at_end = 0

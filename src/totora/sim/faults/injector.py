@@ -20,7 +20,7 @@ import msgspec
 from ...errors import RaftError
 from ...raft.system.running_loop import current_loop
 from ...types import NodeId
-from ..checks.new_cluster import DataCopy
+from ..checks.data_copy import DataCopy
 from ..env.clock import MS, S
 from ..env.sampling import pick
 from ..world import Host, World

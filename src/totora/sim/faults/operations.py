@@ -15,7 +15,7 @@ from ...raft.client.backup import back_up
 from ...raft.storage import rescue, restoring
 from ...raft.storage.backup import BackupWriter, open_backup
 from ...trace.spec.rules import Violation, require
-from ..checks.new_cluster import DataCopy
+from ..checks.data_copy import DataCopy
 from ..env.clock import EPOCH_NS, S
 from ..env.disk import MemoryDisk
 from ..env.sampling import pick

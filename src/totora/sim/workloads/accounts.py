@@ -15,7 +15,7 @@ from typing import Any, Final, Literal, NamedTuple, TypeAlias, cast
 import msgspec
 
 from ...classes.declaring.context import Context
-from ...classes.declaring.metadata import as_owner, name_of_call
+from ...classes.declaring.metadata import as_owner
 from ...classes.declaring.replicated import Replicated, command, query
 from ...classes.declaring.tables.table import Table
 from ...classes.declaring.transactional import Transactional
@@ -24,6 +24,7 @@ from ...classes.transactions.local import LocalTransaction
 from ...errors import ConfigurationError, InvalidRequest
 from ...objects.events import Events
 from ...objects.queues import Queue
+from ...raft.wire.object_entries import name_of_call
 from ...types import Entry, NodeId
 from ..env.gate import spend_command_time
 from ..env.sampling import pick

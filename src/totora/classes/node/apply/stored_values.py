@@ -26,9 +26,10 @@ from ....raft.schema.translation import FromStored
 from ....raft.schema.type_info import classes_in
 from ....raft.state.apply.value_checks import StoredValues
 from ....raft.state.fingerprint.program import fingerprint_of
+from ....raft.wire.object_entries import name_of_call
 from ...caller.execution import marked
 from ...declaring.events import EncodedEvents, EventLog, event_logs_of
-from ...declaring.metadata import name_of_call, value_types_of
+from ...declaring.metadata import value_types_of
 from ...declaring.replicated import Replicated
 from ...declaring.tables.attribute import row_attributes
 from ...declaring.tables.store import Store, stores_of

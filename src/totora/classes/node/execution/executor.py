@@ -28,12 +28,12 @@ from ....raft.core.summary import HOLDER_MASK
 from ....raft.core.version_numbers import library_of
 from ....raft.node.peers import Peers
 from ....raft.state.observers import Observer
+from ....raft.wire.object_entries import GROUP_MAX
 from ....types import LogIndex, Term
 from ...effects.leader_state import LeaderState
 from ...effects.recorder import Recorder, roles_of
 from ...effects.timer_pauses import TimerPauses
 from ...objects import Objects
-from ...store.effects import GROUP_MAX
 from ..replica.confirmation import Confirmation
 from ..replica.context import ObjectsContext
 from .appender import Appender

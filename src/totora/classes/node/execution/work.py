@@ -11,7 +11,7 @@ from ....raft.core.batch import join_payloads, split_payloads
 from ....raft.core.events import Proposed
 from ....raft.core.summary import HOLDER_MASK
 from ....raft.session.groups import LENGTH_BYTES
-from ...declaring.metadata import name_of_call
+from ....raft.wire.object_entries import name_of_call
 
 
 class Failure(NamedTuple):

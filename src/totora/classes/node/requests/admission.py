@@ -23,10 +23,10 @@ from ....raft.schema.matching import Matching, Mismatch
 from ....raft.session.forwarded import check_shape
 from ....raft.state.replica.context import Context
 from ....raft.wire.handshake import Hello
+from ....raft.wire.object_entries import name_of_call
 from ....raft.wire.results import EncodedAnswer, encode_answer, listed
 from ....types import NodeId
 from ...declaring.idempotency import inner_call, with_inner_call
-from ...declaring.metadata import name_of_call
 from ...program.program import Program
 from .puts import Puts
 from .releases import Releases

@@ -16,8 +16,8 @@ from ....raft.node.requests.requests import Requests
 from ....raft.session.groups import LENGTH_BYTES, Appended
 from ....raft.state.apply.progress import ignore
 from ....raft.state.observers import Observer
+from ....raft.wire.object_entries import name_of_call
 from ....types import LogIndex
-from ...declaring.metadata import name_of_call
 from ...declaring.timers import REPEATING_IDS, TIMERS
 from ...effects.timer_pauses import TimerPauses
 from ...program.program import Program

@@ -14,6 +14,7 @@ from ....raft.core.rules import Rule
 from ....raft.core.version_numbers import library_version
 from ....raft.machine.steps import Steps, in_steps
 from ....raft.schema.schema import Schema
+from ....raft.wire import object_entries
 from ...declaring.metadata import group_of, waiters_of
 from ...declaring.replicated import Replicated, command, query
 from ...store.changes import Name, RecordChange, ReturnedRecord
@@ -23,7 +24,7 @@ from .exports import PIECE_BYTES, Exports, Page
 from .sources import Record, Source, sources_of
 from .uploads import Uploads
 
-RECORDS: Final = "(records)"
+RECORDS: Final = object_entries.RECORDS
 """The name of the object. No class can have it."""
 
 CHANGES_MAX: Final = 1_000

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple, cast
 
 from ....classes.caller.execution import Execution
 from ....classes.declaring.call_types import CallType
-from ....classes.declaring.metadata import name_of_call, numbers_of, waiters_of
+from ....classes.declaring.metadata import numbers_of, waiters_of
 from ....classes.declaring.state_version import StateVersion
 from ....classes.node.user_code.passive import is_passive, is_passive_value
 from ....classes.node.user_code.query_code import may_use_plain_objects
@@ -30,6 +30,7 @@ from ....types import LogIndex
 from ...machine.waiters import Wakes, topic_of
 from ...system.rate_limit import RateLimiter
 from ...wire.client import error_of, failure
+from ...wire.object_entries import name_of_call
 from ...wire.results import EncodedAnswer, encode_answer
 from ..supervision.naming import REPEAT_NS, Activity
 from ..supervision.supervisor import WAIT_NS, SupervisedCall, Supervisor, Terms

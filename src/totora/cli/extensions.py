@@ -1,0 +1,46 @@
+"""The parts of commands that only replicated objects or etcd need.
+
+The commands that operate a cluster need only the Raft library. But a log may have the effects of objects, a file may be a
+snapshot of etcd, and a node may get --etcd. The data or an option selects such a part, so it is loaded by name, like a command.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from contextlib import AbstractAsyncContextManager
+from importlib import import_module
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Protocol, cast
+
+from ..types import Address, NodeId
+
+if TYPE_CHECKING:  # Each command needs only some of these modules.
+    from .inspection.entries import LogDecoder
+    from .support.listeners import ListenerOptions
+    from .support.node_options import NodeOptions
+
+
+class EtcdSnapshot(Protocol):
+    """A snapshot of etcd that was checked and read. contents: a dataclass with the fields for --json."""
+
+    contents: Any
+
+    def write(self, data: Path, id: NodeId, nodes: Mapping[NodeId, Address], token: str) -> None: ...
+    def lines(self) -> list[str]: ...
+
+
+def log_decoder(objects: Sequence[object] | None) -> LogDecoder:
+    module = import_module(".inspection.objects_log", __package__)
+    return cast("LogDecoder", module.ObjectsLog(objects))
+
+
+def etcd_snapshot(file: Path, *, bump: int, verify: bool) -> EtcdSnapshot:
+    module = import_module(".support.etcd_import", __package__)
+    return cast("EtcdSnapshot", module.Imported(file, bump=bump, verify=verify))
+
+
+def etcd_server(
+    options: NodeOptions, port: ListenerOptions, objects: Sequence[object]
+) -> AbstractAsyncContextManager[object]:
+    module = import_module(".support.etcd_server", __package__)
+    return cast("AbstractAsyncContextManager[object]", module.etcd_server(options, port, objects))

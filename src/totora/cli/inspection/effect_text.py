@@ -1,0 +1,43 @@
+"""The effects and the outcome of a call as lines of text, from their JSON form."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from ..support.text import to_json
+
+Effect = dict[str, Any]
+"""One effect as JSON. Its `kind` decides the other fields (docs/reference/commands.md)."""
+
+
+def outcome_text(outcome: dict[str, Any] | None) -> str | None:
+    """An outcome as a line that is not escaped yet. None: there is nothing to say."""
+    match outcome:
+        case {"repeated": True}:
+            return "was not executed, because its key was used before"
+        case {"message": message}:
+            return f"raised {message}"
+        case {"result": result} if result is not None:
+            return f"returned {to_json(result)}"
+        case _:
+            return None
+
+
+def effect_text(effect: Effect) -> str:
+    """An effect as a line that is not escaped yet."""
+    place = f"{effect.get('object')}.{effect.get('attribute')}"
+    place += f"[{to_json(effect['key'])}]" if "key" in effect else ""
+    return _TEXTS[effect["kind"]].format_map(effect | {"place": place, "value": to_json(effect.get("value"))})
+
+
+_TEXTS: Final = {
+    "write": "{place} = {value}",
+    "delete": "deleted {place}",
+    "clear": "cleared {place}",
+    "job": "put job {id} into {object}: {value}",
+    "event": "emitted event {position} of {place}: {value}",
+    "timer": "set timer {id} for {due}: {call}",
+    "cancel": "cancelled timer {id}",
+    "fire": "ran timer {id}",
+    "import": "if no record of a ready-made object has changed meanwhile:",
+}

@@ -1,0 +1,31 @@
+"""The extension for --etcd: it serves etcd's API from the store among the objects of a node."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import AbstractAsyncContextManager
+
+import click
+
+from ...classes.declaring.listing import Since
+from ...etcd.api import Etcd
+from .listeners import ListenerOptions
+from .node_options import NodeOptions
+
+
+def etcd_server(
+    options: NodeOptions, port: ListenerOptions, objects: Sequence[object]
+) -> AbstractAsyncContextManager[object]:
+    """Raises UsageError."""
+    groups = (each.objects if isinstance(each, Since) else [each] for each in objects)
+    stores = [each for group in groups for each in group if isinstance(each, Etcd)]
+    if len(stores) != 1:
+        raise click.UsageError("--etcd needs one totora.etcd.Etcd() among the objects of the service")
+    return stores[0].listen(
+        port.address,
+        tls=port.context(options.security),
+        insecure_plaintext=options.security.insecure_plaintext,
+        advertise=options.etcd_advertise,
+        name=options.etcd_name,
+        token_ttl_s=options.etcd_token_ttl,
+    )

@@ -1,0 +1,35 @@
+"""What a reader of any log needs to recognise the entries of replicated objects (docs/design/execution.md#the-log)."""
+
+from __future__ import annotations
+
+from typing import Final
+
+import msgspec
+
+# The names of the objects of totora whose calls contain other calls or records.
+KEYS: Final = "(keys)"
+RECORDS: Final = "(records)"
+TIMERS: Final = "(timers)"
+
+GROUP_MAX: Final = 256
+"""One list of effects is for at most so many proposals, and so for at most so many batches."""
+
+FIRST_PIECE: Final = 1
+"""The flag in the first byte of an entry that begins a list of effects."""
+
+
+class _Tagged(msgspec.Struct, array_like=True):
+    tag: str
+
+
+_DECODE_TAG: Final = msgspec.msgpack.Decoder(_Tagged).decode
+
+
+def name_of_call(call: bytes) -> str:
+    """The name of the command in an encoded call. Raises ValueError."""
+    return _DECODE_TAG(call).tag
+
+
+def is_first_piece(piece: bytes) -> bool:
+    """An empty piece counts too, because nothing before it matters."""
+    return not piece or bool(piece[0] & FIRST_PIECE)
