@@ -10,12 +10,13 @@ from pathlib import Path
 from types import FrameType
 from typing import Any, Final
 
-import totora
+from support.source import SOURCE, source_path
 from totora.config import Settings
 from totora.sim.world import World
 
-LAYERS: Final = ("core", "session", "wire", "storage", "aio")
-SOURCE: Final = Path(totora.__file__).parent
+LAYERS: Final = ("core", "session", "wire", "storage", "system", "links", "api", "client", "state", "node")
+"""The packages of `totora.raft` on the path of an entry."""
+
 COMMITS: Final = 4_096
 SEGMENT_BYTES: Final = 4 << 20
 """Large enough that no segment is completed during a count."""
@@ -49,22 +50,23 @@ class Count:
         """The calls per batch, by layer."""
         counts: Counter[str] = Counter(dict.fromkeys(LAYERS, 0))
         for name, times in self.calls.items():
-            counts[name.split("/")[0]] += times
+            counts[name.split("/")[1]] += times
         return {layer: round(times / self.batches, 1) for layer, times in counts.items()}
 
 
 class Profiler:
-    """Counts calls of the Python functions in these layers. Built-in functions cost far less, and do not count."""
+    """Counts calls of the Python functions in `LAYERS` and `folders`. Built-in functions cost far less, and do not count."""
 
-    def __init__(self, layers: tuple[str, ...] = LAYERS) -> None:
-        self._layers = layers
+    def __init__(self, *folders: str) -> None:
+        self._folders = [source_path(f"raft/{layer}") for layer in LAYERS]
+        self._folders += map(source_path, folders)
         self.calls: Counter[str] = Counter()
         self._names: dict[Any, str | None] = {}
 
     def _name(self, code: Any) -> str | None:
         if code not in self._names:
             path = Path(code.co_filename)
-            inside = path.is_relative_to(SOURCE) and path.relative_to(SOURCE).parts[0] in self._layers
+            inside = any(map(path.is_relative_to, self._folders))
             where = f"{path.relative_to(SOURCE)}:{code.co_firstlineno} {code.co_qualname}" if inside else None
             self._names[code] = where
         return self._names[code]

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any, Final
 
 BOUNDS_PERCENT: Final = {"core": 100.0, "session": 95.0, "storage": 95.0}
-PACKAGE: Final = "src/totora/"
+PACKAGE: Final = "src/totora/raft/"
 
 
 def percent(files: dict[str, Any]) -> float:

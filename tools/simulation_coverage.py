@@ -14,7 +14,7 @@ from typing import Any, Final, get_args
 from coverage import Coverage
 
 PACKAGE: Final = "src/totora/"
-LAYERS: Final = ("core", "session", "storage", "aio/server")
+LAYERS: Final = ("raft/core", "raft/session", "raft/storage", "raft/node", "raft/state", "classes/node")
 REPORT: Final = Path("build/simulation-coverage.json")
 GAPS: Final = Path("build/simulation-gaps.txt")
 
@@ -34,6 +34,8 @@ def play(runs: int) -> int:
 
 def main(runs: int) -> int:
     """Print the branch coverage of each layer. Returns 1 if a run failed."""
+    for layer in LAYERS:
+        assert Path(PACKAGE, layer).is_dir(), f"the source has {layer}"
     coverage = Coverage(data_file=None, source=[PACKAGE + layer for layer in LAYERS])
     with coverage.collect():
         failed = play(runs)
@@ -42,7 +44,7 @@ def main(runs: int) -> int:
     for layer in LAYERS:
         sums = [file["summary"] for path, file in files.items() if path.startswith(f"{PACKAGE}{layer}/")]
         taken, total = (sum(each[name] for each in sums) for name in ("covered_branches", "num_branches"))
-        print(f"  {layer:<11} {100 * taken / total:5.1f} %  ({taken} of {total} branches)")
+        print(f"  {layer:<12} {100 * taken / total:5.1f} %  ({taken} of {total} branches)")
     with GAPS.open("w") as gaps:
         coverage.report(file=gaps, show_missing=True, skip_covered=True)
     print(f"unreached lines and branches: {GAPS}")

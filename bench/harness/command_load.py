@@ -31,6 +31,12 @@ PERIODS: Final = (
     "SLEEP_CHECK_NS",
     "SLOW_NS",
 )
+RUNTIME: Final = (
+    *(f"totora.raft.{name}." for name in ("client", "links", "node", "state", "system")),
+    "totora.classes.node.",
+    "totora.aio.",  # All of these, up to release 0.7.0.
+)
+"""The packages whose `PERIODS` are extended."""
 
 _Send: TypeAlias = Callable[[str, int], Awaitable[object]]
 
@@ -46,9 +52,12 @@ class Shop(Replicated):
 
 def _extend_periods() -> None:
     """Under Valgrind a run takes minutes. It must not get more periodic work or shorter slices for that."""
+    extended: set[str] = set()
     for name, module in list(sys.modules.items()):
-        for period in vars(module).keys() & PERIODS if name.startswith("totora.raft.") else ():
+        for period in vars(module).keys() & PERIODS if name.startswith(RUNTIME) else ():
             setattr(module, period, getattr(module, period) * 1_000)
+            extended.add(period)
+    assert "SLICE_NS" in extended, "the applier is in one of the packages"
 
 
 def _instrument(switch: str) -> None:

@@ -16,10 +16,10 @@ from pathlib import Path
 from typing import Any, Final
 
 from bench.harness.options import argument_parser
+from support.counts import LAYERS
 
 __all__ = ["main", "shares"]
 
-LAYERS: Final = ("core", "session", "wire", "storage", "aio")
 CALLERS: Final = "the load's own"
 BUILT_IN: Final = "built-in functions, the system's calls among them"
 
@@ -42,8 +42,8 @@ def shares(path: Path) -> dict[str, float]:
 def _layer(file: str) -> str:
     parts = Path(file).parts
     if "totora" in parts:
-        inside = parts[len(parts) - parts[::-1].index("totora")]
-        return inside if inside in LAYERS else "totora's rest"
+        inside = parts[len(parts) - parts[::-1].index("totora") :]
+        return inside[1] if inside[0] == "raft" and inside[1] in LAYERS else "totora's rest"
     return BUILT_IN if file == "~" else CALLERS
 
 

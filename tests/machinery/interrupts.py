@@ -2,11 +2,6 @@
 
 import asyncio
 import sys
-from pathlib import Path
-
-import totora
-
-SOURCE = Path(totora.__file__).parent
 
 
 class AlarmError(Exception):

@@ -8,15 +8,18 @@ from itertools import count
 import pytest
 
 from support.ports import free_addresses
+from support.source import source_path
 from support.waiting import HANG_S, eventually_in_thread
-from tests.machinery.interrupts import SOURCE, AlarmError, Injector
+from tests.machinery.interrupts import AlarmError, Injector
 from tests.machinery.marks import LEAVES_COROUTINES
 from totora import Node, Settings
 from totora.objects import Barriers, Dict, Locks, Once, Queue
 
 TTL_S = 3_600
-TRACED = tuple(str(SOURCE / part) for part in ("objects", "raft/api/portal.py", "raft/methods/wrapper.py"))
-ON_THE_LOOP = (str(SOURCE / "objects"), str(SOURCE / "classes/store/containers/deadlines.py"))
+TRACED = tuple(
+    str(source_path(part)) for part in ("objects", "raft/api/portal.py", "raft/methods/wrapper.py")
+)
+ON_THE_LOOP = (str(source_path("objects")), str(source_path("raft/machine/deadlines.py")))
 
 
 class Program:

@@ -5,8 +5,8 @@ from __future__ import annotations
 import json
 import re
 from collections import Counter
-from importlib import import_module
 from pathlib import Path
+from pkgutil import resolve_name
 
 import pytest
 
@@ -31,11 +31,7 @@ def test_code_of_each_rule_exists(name: str) -> None:
     """The page names a module and a function for each rule. They are in the source."""
     if not (path := CAPTIONS[name].code):
         return
-    package, module, *inner = path.split(".")
-    found = import_module(f"totora.{package}.{module}")
-    for part in inner:
-        found = getattr(found, part)
-    assert callable(found)
+    assert callable(resolve_name(f"totora.{path}"))
 
 
 def test_each_explanation_is_one_sentence() -> None:

@@ -6,9 +6,17 @@ from pathlib import Path
 
 import pytest
 
-import totora
+from support.source import SOURCE, source_path
 
-SOURCE = Path(totora.__file__).parent
+EVERY_NODE = (
+    "classes/plain",
+    "classes/node/replica/migration_run.py",
+    "classes/node/replica/tentative_migration.py",
+    "classes/node/user_code/completeness.py",
+    "raft/state/fingerprint/interception.py",
+    "raft/state/replica/replay.py",
+)
+"""The code that serves only execution on every node."""
 
 SCENARIO = """
 import asyncio, sys, threading
@@ -16,11 +24,6 @@ from support.ports import free_addresses
 from tests.classes.effects.ledger import Ledger
 from totora import Node, Replicated, command
 from totora.objects import Dict, Locks, Queue
-
-EVERY_NODE = (
-    "/classes/plain/", "/user_code/completeness.py", "/fingerprint/interception.py",
-    "/replica/migration_run.py", "/replica/replay.py", "/replica/tentative_migration.py",
-)
 
 class Plain(Replicated):
     count: int
@@ -31,7 +34,7 @@ class Plain(Replicated):
 
 def cover(frame, event, _):
     code, caller = frame.f_code, frame
-    if any(place in code.co_filename for place in EVERY_NODE):
+    if code.co_filename.startswith(paths):
         while caller and "importlib" not in caller.f_code.co_filename:
             caller = caller.f_back
         if caller is None:
@@ -53,9 +56,9 @@ async def main(directory, kind):
             await ledger.fill(10, "x")
             await ledger.all_receipts()
 
-covered = set()
+covered, paths = set(), tuple(sys.argv[3:])
 sys.settrace(cover), threading.settrace(cover)
-asyncio.run(main(*sys.argv[1:]))
+asyncio.run(main(*sys.argv[1:3]))
 print(*sorted(covered))
 """
 
@@ -63,7 +66,7 @@ print(*sorted(covered))
 @pytest.mark.ci
 @pytest.mark.parametrize("kind", ["transactional", "plain"])
 def test_only_a_program_with_a_plain_class_runs_functions_of_every_node(tmp_path, kind):
-    command = [sys.executable, "-c", SCENARIO, str(tmp_path / "data"), kind]
+    command = [sys.executable, "-c", SCENARIO, str(tmp_path / "data"), kind, *map(source_path, EVERY_NODE)]
     covered = subprocess.check_output(command, cwd=Path(__file__).parents[2], text=True).split()
     assert "Scan.steps" in covered if kind == "plain" else covered == []
 

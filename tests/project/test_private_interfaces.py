@@ -6,20 +6,17 @@ import ast
 import asyncio
 import dis
 import sys
-from pathlib import Path
 
 import pydantic
 import pydantic_core
 import pytest
 
-import totora
+from support.source import SOURCE, source_path
 from totora.raft.machine import bytecode
 from totora.raft.schema import models
 from totora.raft.state.fingerprint import interception
 from totora.raft.wire import exceptions
 from totora.sim.env.clock import VirtualLoop
-
-SOURCE = Path(totora.__file__).parent
 
 PERMITTED = {
     # The documentation of `sys` describes it.
@@ -53,6 +50,12 @@ def foreign_names(tree):
     for node in ast.walk(tree):
         if isinstance(node, ast.Attribute) and isinstance(node.value, ast.Name) and node.value.id in imported:
             yield f"{imported[node.value.id]}.{node.attr}"
+
+
+def test_permitted_files_exist():
+    for files in PERMITTED.values():
+        for file in files:
+            source_path(file)
 
 
 def test_source_imports_no_private_name():

@@ -11,12 +11,19 @@ from unittest.mock import patch
 
 from totora import Client, ConfigurationError, DecodeFailed, RaftError, Settings
 from totora.machines import Objects
-from totora.raft.client.backup import back_up
-from totora.raft.core import versions
-from totora.raft.storage import restoring
-from totora.raft.storage.backup import BackupWriter, open_backup
 from totora.sim import Host, World
 from totora.sim.env.disk import MemoryDisk
+
+try:
+    from totora.raft.client.backup import back_up
+    from totora.raft.core import versions
+    from totora.raft.storage import restoring
+    from totora.raft.storage.backup import BackupWriter, open_backup
+except ModuleNotFoundError:  # This also runs with release 0.7.0.
+    from totora.aio.remote.backup import back_up
+    from totora.core import versions
+    from totora.storage import restoring
+    from totora.storage.backup import BackupWriter, open_backup
 
 # Heartbeats are rare, because they would take most of the processor time.
 SETTINGS = Settings(

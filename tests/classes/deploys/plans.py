@@ -13,7 +13,11 @@ from difflib import unified_diff
 from tests.classes.deploys.edits import ADDITIONS, KINDS, PARTS, Edit, edited
 from tests.classes.deploys.programs import smallest
 from tests.classes.deploys.source import outline
-from totora.raft.core.rules import RULES
+
+try:
+    from totora.raft.core.rules import RULES
+except ModuleNotFoundError:  # This also runs with release 0.7.0.
+    from totora.core.rules import RULES
 
 
 @dataclass(frozen=True)

@@ -12,6 +12,7 @@ from unittest.mock import patch
 SHORTCUTS = {
     # Measuring the delay of the event loop ten times a second is most of the work of an idle node.
     "totora.raft.node.health.delays.PROBE_NS": 10**9,
+    "totora.aio.server.health.delays.PROBE_NS": 10**9,  # The same in release 0.7.0.
 }
 
 

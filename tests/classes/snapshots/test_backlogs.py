@@ -159,9 +159,9 @@ def small_limits(monkeypatch):
         "store.containers.rows.CHUNK_MAX": 4,
         "store.containers.backlog.RECENT_MAX": 2,
         "snapshots.fragments.FRAGMENT_ITEMS": 7,
-        "every_node.scan.CHUNK_VALUES_MAX": 7,
+        "plain.scan.CHUNK_VALUES_MAX": 7,
     }.items():
-        monkeypatch.setattr(f"totora.machines.{name}", value)
+        monkeypatch.setattr(f"totora.classes.{name}", value)
 
 
 def count_calls(work):

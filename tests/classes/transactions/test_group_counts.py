@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+from functools import cache
+
 import pytest
 
 from support.group_counts import GroupCount, Work, count_group
+from support.source import SOURCE, source_path
 
 
 @pytest.fixture(scope="module")
@@ -19,6 +22,20 @@ def many() -> GroupCount:
 
 def calls(work: Work, place: str = "") -> float:
     return sum(times for name, times in work.calls.items() if place in name)
+
+
+@cache
+def source_text() -> str:
+    return "".join(path.read_text() for path in SOURCE.rglob("*.py"))
+
+
+def require_exists(place: str) -> None:
+    """A file, class or function that was renamed would count as never called."""
+    if "/" in place:
+        source_path(place)
+    else:
+        for name in filter(None, place.split(".")):
+            assert f"def {name}(" in source_text() or f"class {name}" in source_text(), place
 
 
 def test_calls_for_a_single_command(single):
@@ -51,6 +68,7 @@ def test_calls_for_a_single_command(single):
 def test_plain_write_calls_no_part_without_work(single, place):
     """The leader applies each write at once. A periodic check may fall into the count, but it comes far less often."""
     assert calls(single.leader, "Observers.applied") >= 1
+    require_exists(place)
     assert not [name for name, times in single.leader.calls.items() if place in name and times > 0.25]
 
 
@@ -77,7 +95,7 @@ def test_follower_applies_a_group_at_once(many):
     "place",
     [
         "classes/transactions/transaction.py",
-        "execution/job.py",
+        "classes/node/execution/job.py",
         "Executor.applied",
         "encode_with_digests",
         "Calls.applied",
@@ -86,4 +104,5 @@ def test_follower_applies_a_group_at_once(many):
 )
 def test_follower_leaves_out_what_it_does_not_need(many, place):
     assert calls(many.follower, "classes/")
+    require_exists(place)
     assert not calls(many.follower, place)

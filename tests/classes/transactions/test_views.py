@@ -12,6 +12,7 @@ from typing import Annotated
 
 import pytest
 
+from support.source import source_path
 from tests.classes.transactions.bank import STEPS, started, state_of
 from tests.classes.transactions.machines import Machine, Running, holder, with_table
 from totora import ConfigurationError, Events, Table, TableView, Transactional, command, query
@@ -44,13 +45,14 @@ def test_command_can_be_abandoned_at_any_line_before_its_commit(monkeypatch):
     machine.call(bank.run, [("timer", "", 0), *(("put", f"{key:02}", key) for key in range(6))], -1)
     steps = [(step, "04", 1) for step in ("cancel", *dict.fromkeys(STEPS))]
     before, former = state_of(bank, machine), sys.gettrace()
+    traced = str(source_path("classes")), str(source_path("raft/machine"))
 
     def abandon_after(lines):
         def trace(frame, event, _):
             nonlocal lines
             if frame.f_code is LocalTransaction.commit.__code__:
                 sys.settrace(None)
-            elif "/totora/machines/" in frame.f_code.co_filename:
+            elif frame.f_code.co_filename.startswith(traced):
                 if event == "line" and (lines := lines - 1) < 0:
                     raise CallInterrupted
                 return trace

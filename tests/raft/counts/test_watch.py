@@ -9,6 +9,7 @@ from collections.abc import Awaitable, Callable
 from typing import Final, TypeVar
 
 from support.counts import Profiler
+from support.source import SOURCE, source_path
 from tests.machinery.simulated.clients import client_elsewhere
 from totora.raft.client.client_link import POLL_NS
 from totora.raft.wire import codec
@@ -43,9 +44,8 @@ def play(scenario: Callable[[World], Awaitable[R]]) -> R:
 
 
 def of_watching(calls: Counter[str]) -> int:
-    return sum(
-        times for name, times in calls.items() if name.startswith(("raft/api/watching", "raft/api/commits"))
-    )
+    files = source_path("raft/api/watching.py"), source_path("raft/api/commits.py")
+    return sum(times for name, times in calls.items() if SOURCE / name.split()[0] in files)
 
 
 def test_unconsumed_watch_costs_nothing() -> None:

@@ -17,8 +17,9 @@ import trustme
 from msgspec.structs import replace
 
 from support.ports import free_addresses
+from support.source import SOURCE
 from support.waiting import HANG_S, eventually_in_thread
-from tests.machinery.interrupts import SOURCE, AlarmError, Injector
+from tests.machinery.interrupts import AlarmError, Injector
 from totora import Node, Replicated, Service, Settings, Stale, command, query, tls_contexts
 from totora.errors import (
     ConfigurationError,

@@ -386,7 +386,8 @@ def test_simulator_is_imported_lazily(pytester: pytest.Pytester) -> None:
         def test_it():
             loaded = {name for name in sys.modules if name.startswith("totora.")}
             assert "totora.sim.pytest_plugin" in loaded
-            assert not {"totora.raft", "totora.sim.cluster", "totora.sim.determinism.guard", "totora.sim.world"} & loaded
+            assert not {"totora.raft", "totora.classes"} & loaded
+            assert not {"totora.sim.cluster", "totora.sim.determinism.guard", "totora.sim.world"} & loaded
     """)
     run_pytest(pytester, is_new=True).assert_outcomes(passed=1)
 

@@ -1,6 +1,6 @@
 """Lets the tables of a class act as the dictionaries of the plain class that other members still run.
 
-`every_node.transaction` does the same for its commands (docs/design/transactions.md#conversion).
+`plain.transaction` does the same for its commands (docs/design/transactions.md#conversion).
 """
 
 from __future__ import annotations

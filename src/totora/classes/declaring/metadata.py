@@ -55,7 +55,7 @@ class Saved:
 
     derived: the attributes that `prepare()` sets.
     uncompared: the stored names of the attributes that differ between replicas, because a change by `prepare()` was kept
-        (`every_node.preparing`).
+        (`plain.preparing`).
     changed_by_prepare: those whose change at the last restore is reported, whether it was undone or not.
     unsaved: other attributes that commands change although no snapshot contains them.
     set_up_in_place: a row with a change before the first use that no assignment stored, and that 0.4.0 lost; empty: none.

@@ -1,1 +1,1 @@
-"""Saves and restores a whole program. It alone combines `snapshots` with `every_node`."""
+"""Saves and restores a whole program. It alone combines `snapshots` with `plain`."""

@@ -1,4 +1,4 @@
-"""What a snapshot needs to know about values that are not stored as rows. `every_node` finds it out."""
+"""What a snapshot needs to know about values that are not stored as rows. `plain` finds it out."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ class Findings:
 
 
 class Inspector(Protocol):
-    """See `every_node.plain_values.PlainValues`."""
+    """See `plain.plain_values.PlainValues`."""
 
     def are_unshared(self, items: list[Any]) -> bool: ...
 

@@ -70,7 +70,7 @@ class Helpers(Protocol):
 
 
 class Owner(Protocol):
-    """What a transaction knows of the object whose method was called (`classes.metadata.Metadata`)."""
+    """What a transaction knows of the object whose method was called (`declaring.metadata.Metadata`)."""
 
     group: Group | None
     helpers: Helpers | None

@@ -1,7 +1,7 @@
 """`Transaction`: one command, query or migration of transactional objects (docs/design/transactions.md).
 
 The leader executes commands with this class, and every node executes queries with it. Subclasses add the other cases:
-`local` has those without a log, and `every_node.transaction` those of entries that every node executes.
+`local` has those without a log, and `plain.transaction` those of entries that every node executes.
 """
 
 from __future__ import annotations
@@ -119,7 +119,7 @@ class Transaction:
     """Whether the same key always gives the same object, also if the value cannot be changed or comes from a scan."""
 
     resolves_names: bool = True
-    """Whether a global name of an object means this node's object with that name (`classes.names`)."""
+    """Whether a global name of an object means this node's object with that name (`declaring.names`)."""
 
     refuses_shared_parts: bool = True
     """Whether two rows must not share a record inside their values. They must never share the whole value."""

@@ -1,7 +1,7 @@
 """`Builder`: decodes stored values that msgspec cannot restore, because it calls the code of their classes.
 
 That code may reject a value: a command has changed a field after the check, or the check reads the time. And in
-a state with cycles (`every_node.cycles`), it would run before the references are restored. It also
+a state with cycles (`plain.cycles`), it would run before the references are restored. It also
 decodes `wide_values`, which msgspec does not know.
 """
 

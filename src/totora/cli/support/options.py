@@ -39,7 +39,7 @@ class OutputPath(click.Path):
     """A file or directory that the command may create."""
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
-        from ...raft.system.platforms import forbidden_character  # `--help` starts faster without `aio`.
+        from ...raft.system.platforms import forbidden_character  # `--help` starts faster without `raft`.
 
         if (character := forbidden_character(str(value))) is not None:
             self.fail(f"Windows does not allow {character!r} in the name of a file", param, ctx)

@@ -176,7 +176,7 @@ def test_no_time_entries_without_deadlines() -> None:
     with locks() as cluster:
         leader = cluster.leader()
         cluster.apply(Take("x", "ann", 0.5))
-        cluster.advance(12)  # the leader has published the result of the command (`aio.comparing`)
+        cluster.advance(12)  # the leader has published the result of the command (`replica.comparing`)
         last_index = cluster.status(leader).last_index
         cluster.advance(60)
         assert cluster.status(leader).last_index == last_index

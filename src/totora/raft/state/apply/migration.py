@@ -21,7 +21,7 @@ class Migrator:
     """The version in force of one state machine. It changes only at a batch, so it changes at the same entry on all nodes.
 
     on_migrated: called with a batch at which a migration of the user has run.
-    tried: the next batch, if the state has the effect of its migrations already (`every_node.tentative_migration`).
+    tried: the next batch, if the state has the effect of its migrations already (`TentativeMigration`).
     recorded: the effects of the migrations of the next batch, if the leader alone has run them.
     """
 
