@@ -8,5 +8,5 @@ from ..raft.machine.plugin import Plugin
 
 PLUGIN: Final = Plugin(
     caller="totora.classes.caller.plugin:SIDE",
-    node="totora.classes.node.runtime",
+    node="totora.classes.node.plugin:SIDE",
 )

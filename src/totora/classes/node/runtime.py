@@ -8,7 +8,6 @@ from functools import partial
 
 import msgspec
 
-from ...config import Settings
 from ...ports import Ports
 from ...raft.api.backend import Backend, ResultQueue
 from ...raft.core.batch import Batch
@@ -29,14 +28,12 @@ from ...raft.state.replica.node_context import NodeContext
 from ...raft.state.supervision.supervisor import Supervisor
 from ...types import NodeId, NodeStatus
 from ..effects.timer_pauses import TimerPauses
-from ..objects import Objects
 from ..transactions.lost_changes import LostChange
 from .apply.applier import ObjectsApplier
-from .apply.local import LocalObjects, runs_once
+from .apply.local import LocalObjects
 from .execution.executor import Executor
 from .execution.migration import LeaderMigration
 from .health.application import Application
-from .hooks import require_runnable_objects
 from .job_types import JobTypes
 from .replica.confirmation import Confirmation
 from .replica.context import ObjectsContext
@@ -217,10 +214,3 @@ def with_execution(
         busiest_commands=executor.usage.busiest_commands(now),
         paused_timers=timers.describe_pauses(executor.timer_pauses) if timers and is_leader else (),
     )
-
-
-def check(machine: object, objects: Objects | None, settings: Settings) -> None:
-    """Refuse a program before anything is opened. Raises ConfigurationError."""
-    require_runnable_objects(machine)
-    if objects is not None:
-        runs_once(objects, settings)

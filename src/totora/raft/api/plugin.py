@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from pkgutil import resolve_name
-from typing import Any, Protocol, cast
+from typing import Protocol, cast
 
 import msgspec
 
@@ -79,8 +79,3 @@ def together(objects: Iterable[Listed] | Described | None, machine: object) -> D
     if plugin is None:
         raise ConfigurationError(NOTHING_TO_REPLICATE)
     return caller_side(plugin).combine(listed)
-
-
-def node_side(plugin: Plugin) -> Any:
-    """A module with `check`, `LocalObjects` and `ObjectsRuntime`."""
-    return resolve_name(plugin.node)

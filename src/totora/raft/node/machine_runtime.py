@@ -3,14 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from inspect import Parameter
 from typing import Any
 
-from ...errors import ConfigurationError
 from ...types import NodeStatus
 from ..api.backend import Backend, ResultQueue
-from ..api.plugin import node_side
-from ..machine.signature import Signature, index_parameter
 from ..state.apply.applier import Applier
 from ..state.apply.local_machine import LocalMachine
 from ..state.apply.progress import Surroundings
@@ -28,11 +24,10 @@ from ..state.stored.failed_commands import FailureRecorder
 from ..state.stored.local import LocalStored
 from ..state.stored.saver import StoredSaver
 from ..state.stored.state import StoredState
-from ..wire.entries import EntryCodec
 from .health.faults import Fault
 from .health.metrics import Metric
 from .node_links import NodeLinks
-from .plugin import Admitting, Executing, Migrations, Supervising
+from .optional_parts import Admitting, Executing, Migrations, Supervising
 from .requests.requests import Requests
 
 
@@ -129,29 +124,6 @@ class StoredRuntime(MachineRuntime):
         return self._engines.difference
 
 
-def local_machine_of(
-    machine: object, codec: EntryCodec[Any], signature: Signature, *, is_dry_run: bool
-) -> LocalMachine:
-    """The implementation for this kind of state machine. Raises ConfigurationError."""
-    kind = LocalMachine
-    if signature.plugin is not None:
-        kind = node_side(signature.plugin).LocalObjects
-    elif signature.is_stored:
-        kind = LocalStored
-    elif (index := _required_index(machine)) is not None:
-        raise ConfigurationError(
-            f"{type(machine).__name__}.apply needs `{index.name}`, but only a machine that keeps its data on disk gets "
-            "the index of a command: give it a method applied_index(), or remove the parameter"
-        )
-    return kind(machine, codec, signature, is_dry_run=is_dry_run)
-
-
-def _required_index(machine: object) -> Parameter | None:
-    """A decorator may supply further arguments itself, so only the parameters of the outermost function count."""
-    index = index_parameter(machine, follow_wrapped=False)
-    return index if index is not None and index.default is index.empty else None
-
-
 def restore_of(local: LocalMachine) -> Restore:
     """What the opening of the data directory needs of this state machine."""
     state = local.state
@@ -159,15 +131,3 @@ def restore_of(local: LocalMachine) -> Restore:
     return Restore(
         state.restore, local.program, local.takes_snapshots, state.may_refuse, state.values, own_data
     )
-
-
-def runtime_of(
-    local: LocalMachine, around: Surroundings, node: NodeContext, links: NodeLinks
-) -> MachineRuntime:
-    """The runtime that belongs to this implementation of `LocalMachine`."""
-    if local.signature.plugin is not None:
-        runtime: MachineRuntime = node_side(local.signature.plugin).ObjectsRuntime(local, around, node, links)
-        return runtime
-    if isinstance(local, LocalStored):
-        return StoredRuntime(local, around, node, links)
-    return MachineRuntime(local, around, node, links)

@@ -21,7 +21,7 @@ from ..api.futures import failed, new_call_future, settle
 from ..api.leadership import LeaderFeed, Leaders, Leading
 from ..api.machine_api import MachineApi
 from ..api.pending import must_be_awaited
-from ..api.plugin import node_side, together
+from ..api.plugin import together
 from ..api.portal import Portal
 from ..client.client_stream import STATUS_TIMEOUT_S, status_of
 from ..core.version_numbers import program_of
@@ -38,7 +38,8 @@ from .health.delays import Second
 from .health.faults import Faults, PortRefusal
 from .health.measures import Event
 from .health.metrics import Metric, RisingCounters
-from .machine_runtime import local_machine_of, restore_of
+from .machine_runtime import restore_of
+from .plugin import local_machine_of, node_side
 from .requests.requests import Requests
 from .runtime import Runtime
 

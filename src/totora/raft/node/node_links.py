@@ -16,8 +16,8 @@ from ..state.earlier_releases import types_taken_from
 from ..state.replica.node_context import NodeContext
 from ..wire.codec import WireMessage
 from ..wire.handshake import Hello, Local, Refusal, Welcome
+from .optional_parts import PeerReleases
 from .peers import Peers
-from .plugin import PeerReleases
 from .requests.client_access import ClientAccess
 from .requests.salvage import Salvage
 

@@ -1,84 +1,80 @@
-"""The optional parts that a `MachineRuntime` can add to a node. Only replicated objects have them."""
+"""Chooses the parts of a node for its kind of state machine. Those for replicated objects come from a `NodeSide`."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import Protocol
+from inspect import Parameter
+from pkgutil import resolve_name
+from typing import Any, Protocol
 
-from ...types import LogIndex, NodeId, Term
-from ..core.batch import Batch
-from ..core.messages import InterfaceReport, Propose
-from ..machine.migration_failed import MigrationFailed
-from ..schema.interface import Interface
-from ..session.arrivals import Admits, Executes
-from ..wire.handshake import Hello
-
-
-class Executing(Executes, Protocol):
-    """Executes commands at the leader, before they are in the log."""
-
-    @property
-    def is_busy(self) -> bool: ...
-    @property
-    def running_ns(self) -> int: ...
-    @property
-    def late_calls(self) -> int: ...
-    def review(self) -> None: ...
-    def take_outcomes(self, index: LogIndex, term: Term) -> list[object] | None: ...
+from ...config import Settings
+from ...errors import ConfigurationError
+from ..machine.plugin import Plugin
+from ..machine.signature import Signature, index_parameter
+from ..state.apply.local_machine import LocalMachine
+from ..state.apply.progress import Surroundings
+from ..state.replica.node_context import NodeContext
+from ..state.stored.local import LocalStored
+from ..wire.entries import EntryCodec
+from .machine_runtime import MachineRuntime, StoredRuntime
+from .node_links import NodeLinks
 
 
-class Admitting(Admits, Protocol):
-    """Converts or refuses the calls of other releases."""
+class NodeSide(Protocol):
+    """What a node needs to run a kind of state machine that the library does not know."""
 
-    def interface_of(self, hello: Hello, described: bytes) -> Interface | None: ...
-    def from_other_release(self, message: Propose, caller: Interface) -> Propose: ...
-    def query(
-        self, query: bytes, caller: Interface, remaining_ns: int, respond: Callable[[object], None]
-    ) -> tuple[bytes, Callable[[object], None]]: ...
+    def check(self, machine: object, objects: object | None, settings: Settings) -> None:
+        """Refuse a program before anything is opened. Raises ConfigurationError.
 
-
-class PeerReleases(Protocol):
-    """Learns which calls the other members understand."""
+        objects: those that the node will bind; None: it binds none.
+        """
+        ...
 
     @property
-    def yields(self) -> bool: ...
-    def link_up(self, peer: NodeId, digest: int) -> None: ...
-    def link_lost(self, peer: NodeId) -> None: ...
-    def received(self, peer: NodeId, report: InterfaceReport) -> None: ...
-
-
-class Attempt(Protocol):
-    is_over: bool
-
-    def start(self) -> None: ...
-    def review(self) -> None: ...
-
-
-class Migrations(Protocol):
-    """Runs migrations at the leader, before their version is in the log."""
-
-    def can_run_alone(self, version: int) -> bool: ...
-    def alone(
-        self,
-        batch: Batch,
-        is_wanted: Callable[[], bool],
-        failed: Callable[[MigrationFailed], object],
-        succeeded: Callable[[], None],
-    ) -> Attempt: ...
-    def tentative(
-        self,
-        batch: Batch,
-        decide: Callable[[MigrationFailed | None, str | None], bool],
-        is_wanted: Callable[[], bool],
-    ) -> Attempt: ...
-
-
-class Supervising(Protocol):
-    """Has threads that run code of the user."""
+    def local_kind(self) -> type[LocalMachine]:
+        """Calls, saves and restores the state machine. It is created with the `Node`."""
+        ...
 
     @property
-    def lingering(self) -> int: ...
-    @property
-    def abandoned_ns(self) -> int: ...
-    def note_stop(self, cause: BaseException | None) -> None: ...
-    def stop(self) -> None: ...
+    def runtime_kind(self) -> type[MachineRuntime]:
+        """Has the applier and the `optional_parts`. It is created at the start, and gets an object of `local_kind`."""
+        ...
+
+
+def node_side(plugin: Plugin) -> NodeSide:
+    """Load this side of a plug-in. A client never needs it."""
+    side: NodeSide = resolve_name(plugin.node)
+    return side
+
+
+def local_machine_of(
+    machine: object, codec: EntryCodec[Any], signature: Signature, *, is_dry_run: bool
+) -> LocalMachine:
+    """The implementation for this kind of state machine. Raises ConfigurationError."""
+    kind = LocalMachine
+    if signature.plugin is not None:
+        kind = node_side(signature.plugin).local_kind
+    elif signature.is_stored:
+        kind = LocalStored
+    elif (index := _required_index(machine)) is not None:
+        raise ConfigurationError(
+            f"{type(machine).__name__}.apply needs `{index.name}`, but only a machine that keeps its data on disk gets "
+            "the index of a command: give it a method applied_index(), or remove the parameter"
+        )
+    return kind(machine, codec, signature, is_dry_run=is_dry_run)
+
+
+def _required_index(machine: object) -> Parameter | None:
+    """A decorator may supply further arguments itself, so only the parameters of the outermost function count."""
+    index = index_parameter(machine, follow_wrapped=False)
+    return index if index is not None and index.default is index.empty else None
+
+
+def runtime_of(
+    local: LocalMachine, around: Surroundings, node: NodeContext, links: NodeLinks
+) -> MachineRuntime:
+    """The runtime that belongs to this implementation of `LocalMachine`."""
+    if local.signature.plugin is not None:
+        return node_side(local.signature.plugin).runtime_kind(local, around, node, links)
+    if isinstance(local, LocalStored):
+        return StoredRuntime(local, around, node, links)
+    return MachineRuntime(local, around, node, links)

@@ -67,9 +67,10 @@ from .health.measures import Measures
 from .health.metrics import Metric, collect
 from .leader_notices import LeaderNotices
 from .log_maintenance import LogMaintenance
-from .machine_runtime import MachineRuntime, StoredRuntime, runtime_of
+from .machine_runtime import MachineRuntime, StoredRuntime
 from .node_links import NodeLinks
 from .peers import Peers
+from .plugin import runtime_of
 from .requests.client_access import ClientAccess
 from .requests.requests import Requests
 from .requests.salvage import Salvage

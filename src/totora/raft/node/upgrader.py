@@ -36,8 +36,8 @@ from ..state.replica.full_comparison import PAUSE_NS, FullComparison
 from ..state.replica.node_context import NodeContext
 from ..state.replica.replica import Replica
 from ..wire.texts import escaped
+from .optional_parts import Attempt, Migrations
 from .peers import Peers
-from .plugin import Attempt, Migrations
 
 FAILURE_BYTES_MAX: Final = 1_000
 """The log keeps this much of the description of a failed migration."""

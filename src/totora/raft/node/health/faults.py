@@ -11,7 +11,7 @@ from typing import Final, Literal, NamedTuple, TypeAlias, get_args
 from ...state.replica.node_context import NodeContext
 from ...state.replica.replica import Replica
 from ...state.replica.snapshots import Snapshots
-from ..plugin import Executing
+from ..optional_parts import Executing
 from .delays import SECOND_NS
 from .measures import Measures
 from .metrics import Metric, Sample, counter, gauge

@@ -15,7 +15,7 @@ from ...core.roles import Leader
 from ...core.rules import Rule
 from ...state.replica.divergence import Auditor
 from ...state.replica.node_context import NodeContext
-from ..plugin import Executing, Supervising
+from ..optional_parts import Executing, Supervising
 from .delays import SECOND_NS, SLOW_NS, WINDOW, Delays
 
 SPEEDUP_MIN: Final = 4

@@ -66,7 +66,7 @@ from ...wire.client import (
     failure,
 )
 from ...wire.results import encode_for_client
-from ..plugin import Admitting
+from ..optional_parts import Admitting
 from .comparisons import Comparisons
 from .flushing import Flusher
 from .running_queries import RunningQueries

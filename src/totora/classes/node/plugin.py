@@ -1,0 +1,25 @@
+"""The `NodeSide` of replicated objects."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from ...config import Settings
+from ...raft.node.plugin import NodeSide
+from ..objects import Objects
+from .apply.local import LocalObjects, runs_once
+from .hooks import require_runnable_objects
+from .runtime import ObjectsRuntime
+
+
+class _ObjectsSide:
+    local_kind: Final = LocalObjects
+    runtime_kind: Final = ObjectsRuntime
+
+    def check(self, machine: object, objects: object | None, settings: Settings) -> None:
+        require_runnable_objects(machine)
+        if isinstance(objects, Objects):
+            runs_once(objects, settings)
+
+
+SIDE: Final[NodeSide] = _ObjectsSide()
