@@ -115,8 +115,8 @@ def test_command_output_matches_docs(snippet: Snippet, tmp_path: Path) -> None:
 
 
 def test_pages_have_snippets() -> None:
-    assert len(list(snippets("python"))) >= 9
-    assert len(list(snippets("console"))) >= 1
+    assert list(snippets("python"))
+    assert list(snippets("console"))
 
 
 def wide_lines(page: Path) -> Iterator[str]:

@@ -1,63 +1,104 @@
-"""The modules, functions and files that ARCHITECTURE.md names exist, so that a reader can follow its paths."""
+"""ARCHITECTURE.md and the docstrings of the packages describe the source as it is."""
 
 import re
-from functools import cache, reduce
-from importlib import import_module
+from functools import cache
 from pathlib import Path
 
-ROOT = Path(__file__).parents[2]
-SOURCE = ROOT / "src" / "totora"
-TEXT = (ROOT / "ARCHITECTURE.md").read_text()
+import pytest
 
-STEP = re.compile(r"\| `([a-z_.]+)` \| `([\w.]+)` \|")
-"""A module and a function in adjacent columns of a table."""
+from support.source import SOURCE
+
+OVERVIEW = Path(__file__).parents[2] / "ARCHITECTURE.md"
+PACKAGES = sorted(SOURCE.rglob("__init__.py"))
+
+LISTED = re.compile(r"^- `(\w+)`: (.+)", re.MULTILINE)
+"""A module and its description, in the docstring of its package."""
+
+
+@cache
+def read(path):
+    return path.read_text("utf-8")
+
+
+def docstring(path):
+    return read(path).split('"""')[1]
+
+
+@cache
+def modules_in(folder):
+    """Return the file of each module and package, by its name."""
+    files = {path.stem: path for path in folder.glob("*.py") if path.stem != "__init__"}
+    return files | {path.parent.name: path for path in folder.glob("*/__init__.py")}
 
 
 @cache
 def source_of_classes():
     """Return the source of the files that define a class, by its name."""
     found = {}
-    for path in SOURCE.rglob("*.py"):
-        text = path.read_text()
-        for name in re.findall(r"^class (\w+)", text, re.MULTILINE):
+    for text in map(read, SOURCE.rglob("*.py")):
+        for name in re.findall(r"\nclass (\w+)", text):
             found[name] = found.get(name, "") + text
     return found
 
 
-def test_each_step_of_a_path_exists():
-    steps = STEP.findall(TEXT)
-    assert len(steps) > 50
-    missing = []
-    for module, function in steps:
-        try:
-            reduce(getattr, function.split("."), import_module(f"totora.{module}"))
-        except (ImportError, AttributeError):
-            missing.append((module, function))
-    assert missing == []
+def defines(text, name):
+    return re.search(rf"^ *((async def|def|class) {name}\b|{name}(:| =))", text, re.MULTILINE) is not None
 
 
-def test_each_member_of_a_class_exists():
-    members = re.findall(r"`(_?[A-Z]\w+)\.(\w+)`", TEXT)
-    assert len(members) > 50
-    sources = source_of_classes()
-    missing = [
-        (name, member) for name, member in members if not re.search(rf"\b{member}\b", sources.get(name, ""))
+def exists(reference, folder=SOURCE):
+    """Whether the source has this path, `Class.member` or `package.module.name`. It may begin in `folder`."""
+    if "/" in reference or reference.endswith(".py"):
+        return (SOURCE / reference).exists() or (folder / reference).exists()
+    first, *rest = reference.removeprefix("totora.").split(".")
+    file = modules_in(SOURCE).get(first) or modules_in(folder).get(first)
+    while file and file.stem == "__init__" and rest:
+        file = modules_in(file.parent).get(rest.pop(0))
+    text = read(file) if file else source_of_classes().get(first)
+    return text is not None and all(defines(text, name) for name in rest)
+
+
+def references(text):
+    return re.findall(r"`([\w/]+(?:/|(?:\.\w+)+))`", text)
+
+
+@pytest.mark.parametrize(
+    "reference", ["raft/core/", "ports.py", "raft.core", "raft.core.raft.Raft.step", "Raft.step"]
+)
+def test_wrong_reference_is_noticed(reference):
+    assert references(f"See `{reference}`.") == [reference]
+    assert exists(reference)
+    assert not exists(f"x{reference}")
+    assert not exists(f"{reference}x")
+
+
+def test_references_of_the_overview_exist():
+    assert [name for name in references(read(OVERVIEW)) if not exists(name)] == []
+
+
+def test_map_has_each_main_folder():
+    main = [path.parent for path in PACKAGES if path.parents[1] in (SOURCE, SOURCE / "raft")]
+    names = [folder.relative_to(SOURCE).as_posix() for folder in main]
+    assert [name for name in names if f"`{name}/" not in read(OVERVIEW)] == []
+
+
+def test_references_of_packages_exist():
+    named = [(path, name) for path in PACKAGES for name in references(LISTED.sub("", docstring(path)))]
+    assert [(path, name) for path, name in named if not exists(name, path.parent)] == []
+
+
+def test_each_package_lists_exactly_its_modules():
+    listed = {path.parent / name for path in PACKAGES for name, _ in LISTED.findall(docstring(path))}
+    present = {path.parent / name for path in PACKAGES for name in modules_in(path.parent)}
+    assert listed == present, "each module needs a line in __init__.py: - `name`: what it does."
+
+
+def test_description_names_only_what_its_module_contains():
+    wrong = [
+        (file, name)
+        for path in PACKAGES
+        for module, description in LISTED.findall(docstring(path))
+        if (file := modules_in(path.parent).get(module))
+        for name in re.findall(r"`(\w+)`", description)
+        if name not in read(file)
     ]
-    assert missing == []
-
-
-def test_each_module_exists():
-    packages = "|".join(path.name for path in SOURCE.iterdir() if path.is_dir())
-    names = re.findall(rf"`((?:{packages})(?:\.[a-z_0-9]+)+)`", TEXT)
-    assert len(names) > 50
-    paths = {name: SOURCE.joinpath(*name.split(".")) for name in names}
-    assert [
-        name for name, path in paths.items() if not (path.is_dir() or path.with_suffix(".py").exists())
-    ] == []
-
-
-def test_each_file_exists():
-    names = re.findall(r"`([\w./]+\.py)`", TEXT)
-    assert len(names) > 20
-    folders = (SOURCE, SOURCE / "machines", SOURCE / "core")
-    assert [name for name in names if not any((folder / name).exists() for folder in folders)] == []
+    assert wrong == []

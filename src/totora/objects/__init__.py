@@ -1,4 +1,21 @@
-"""Replicated objects that are ready to use. Pass them to `Node(..., objects=[...])` and `Client(..., objects=[...])`."""
+"""Replicated objects that are ready to use. Pass them to `Node(..., objects=[...])` and `Client(..., objects=[...])`.
+
+- `acquiring`: gets a lock, a job or the like, and gives it back if its caller is gone by then.
+- `barriers`: processes wait for each other.
+- `batteries`: the objects that `totora serve` provides.
+- `collections`: `Dict` and `Set`: a replicated dictionary and a replicated set, with values of one type.
+- `events`: what happens in a user's object, for listeners in any process.
+- `feed`: the one subscription of a node or client to the events of an object, which all its listeners share.
+- `holding`: the leases of this process for locks, jobs and elections.
+- `interruptions`: keeps an exception within totora's own code from leaving a lease renewed.
+- `locks`: locks, semaphores and elections for all processes that use a cluster.
+- `mirrors`: a copy of a part of a `Dict` in this process, which a task keeps up to date.
+- `once`: runs a job once per period among all hosts.
+- `paging`: reads items, such as jobs and holders, page by page.
+- `queues`: a replicated job queue.
+- `requests`: methods and iterators of objects such as `Dict` and `Queue`, for both asyncio tasks and threads.
+- `values`: conversion of the values of dictionaries, sets and queues.
+"""
 
 from ..classes.ready_made.locks import Holder
 from ..classes.ready_made.plain import Counter

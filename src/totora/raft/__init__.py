@@ -1,1 +1,22 @@
-"""The Raft library."""
+"""The Raft library: a replicated log, and state machines on it. ARCHITECTURE.md is its overview.
+
+- `api`: what `Node` and `Client` share: requests and results with their types, over a `Backend`.
+- `channels`: starts a node with channels for requests and responses, for threads and any event loop.
+- `client`: a client process: its connection to a node, and its requests until they have an outcome.
+- `core`: the Raft algorithm as in the paper: deterministic, without I/O, clocks or global random numbers.
+- `deferred`: finds functions whose call does not run their body, such as generators.
+- `links`: connections between nodes, over TCP or UDP, and connections of clients to a node.
+- `machine`: what a node needs for any state machine.
+- `methods`: methods with `@command` and `@query`, whose calls become requests.
+- `node`: one running node: carries out the effects of the engine, and serves clients.
+- `offline`: reads the data of a stopped node, or a backup.
+- `schema`: the types of user data: their schemas, their compatibility between programs, and lossless encoding.
+- `service`: a client that connects at its first call.
+- `session`: orders writes and messages, and gives each request exactly one outcome.
+- `state`: keeps the state machine of a node in step with its log.
+- `storage`: stores the log, the hard state and snapshots.
+- `system`: the operating system: disk, network, names, TLS, clock, threads, and the log messages of a node.
+- `wire`: the network protocol: frames, message encoding and the handshake.
+
+*Own* means of this node, process or release, as opposed to another one.
+"""

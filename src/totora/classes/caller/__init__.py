@@ -1,1 +1,6 @@
-"""The side of the caller."""
+"""Connects replicated objects to the node or client through which a program calls them.
+
+- `eager`: runs a coroutine up to its first suspension, like the eager tasks of Python 3.12.
+- `execution`: marks the thread in which a state machine executes something.
+- `plugin`: connects replicated objects to a `Node` or `Client`.
+"""

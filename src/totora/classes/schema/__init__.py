@@ -1,1 +1,4 @@
-"""Reads stored values with the types of another release."""
+"""Reads stored values with the types of another release.
+
+- `reading`: gives a stored value the meaning that it had for the releases that wrote it.
+"""

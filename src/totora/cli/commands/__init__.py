@@ -1,4 +1,37 @@
-"""`totora`: the table of commands. The module of a command is loaded when the command is called, so that help stays quick."""
+"""`totora`: the table of commands. The module of a command is loaded when the command is called, so that help stays quick.
+
+- `acknowledge`: tells nodes that an operator has seen the differences that they have found.
+- `append`: appends lines of text in their order, many at a time.
+- `backup`: copies a cluster to a file, and makes a new cluster from one.
+- `call`: runs a command or a query of your objects.
+- `certs`: creates a CA, and creates and renews the certificates of nodes and clients.
+- `check_history`: checks whether a history of operations is linearizable.
+- `check_trace`: checks a trace of any Raft implementation against the specification.
+- `check_upgrade`: tells whether a new release of your program would start with the same state.
+- `compare`: compares the states of all members.
+- `export`: writes the records of a running cluster as JSON Lines, or into an SQLite file.
+- `failed_timers`: lists, retries and discards the timers whose commands have raised an error.
+- `finalize`: puts a held release in force, or tries a failed migration again.
+- `health`: checks a node that was started with --http, for systemd, containers and scripts.
+- `import_records`: writes the records of a file to a running cluster.
+- `kv`: keys and values in a cluster of `totora serve`.
+- `lock`: runs a command under a lock, after an election, or once per period.
+- `log`: prints the entries of the log.
+- `members`: lists and changes the members of a cluster.
+- `node`: `totora node` runs a node with a log of text.
+- `offline`: `totora verify` reads the data directory of a stopped node.
+- `recover`: makes a new cluster from the data directory of one surviving node.
+- `repair`: replaces the state of a node with that of another member.
+- `replay`: shows a trace of any Raft implementation as a page for the browser.
+- `run`: runs a node for the user's `Service`, and the web server beside it.
+- `serve`: `totora serve` runs a node with keys, locks and jobs.
+- `snapshot`: makes nodes take a snapshot and compact their logs.
+- `state`: prints the state of your objects, now or as it was after any entry.
+- `status`: prints the state of each node, and problems of the cluster.
+- `timers`: lists and cancels pending timers.
+- `transfer`: transfers leadership.
+- `undo`: returns the records that some entries have written to their former state.
+"""
 
 from __future__ import annotations
 

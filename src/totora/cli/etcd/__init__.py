@@ -1,1 +1,12 @@
-"""`totora etcd`: translates the configuration of etcd into a node that serves its API."""
+"""`totora etcd`: translates the configuration of etcd into a node that serves its API.
+
+- `command`: `totora etcd` runs a node with the configuration of etcd.
+- `config_file`: reads etcd's configuration file.
+- `configuration`: what etcd's flags mean for a node and for the server of etcd's API.
+- `flags`: the values of etcd's flags, read as Go reads them.
+- `listening`: the URLs that a member listens on: free ports for port 0, and conflicts between them.
+- `members`: maps the names of etcd's members to the IDs of nodes.
+- `security`: the TLS contexts for etcd's flags.
+- `sources`: collects the flags from the command line, the environment and the file, with etcd's precedence.
+- `table`: the flags of etcd 3.4 to 3.6, by what totora does with them.
+"""

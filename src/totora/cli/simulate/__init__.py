@@ -1,1 +1,6 @@
-"""`totora simulate`."""
+"""`totora simulate`.
+
+- `command`: `totora simulate`: its options, and the checks of their combinations.
+- `runs`: runs a campaign of many seeds, or replays one run.
+- `view`: shows violations, progress and a summary.
+"""

@@ -1,1 +1,36 @@
-"""What the commands are built from: options, input, output and exit codes."""
+"""What the commands are built from: options, input, output and exit codes.
+
+- `append_view`: shows the progress of `totora append`.
+- `blocked_loop`: ends the process after a repeated signal, if its event loop is blocked.
+- `certificates`: creates and renews the certificates in a directory.
+- `children`: runs the commands of the user as child processes, under `supervisor.py`.
+- `cluster_copy`: gets one consistent state of a running cluster: a backup in a temporary file.
+- `cluster_options`: the options of every command that talks to a running cluster.
+- `ctrl_c`: how the commands that wrap another one treat SIGINT.
+- `discovery`: checks the options of `totora node` that name the other nodes: a list of nodes, or names for discovery.
+- `etcd_import`: the part of `totora restore` that makes a member of a new cluster from a snapshot of etcd.
+- `etcd_server`: the extension for --etcd: it serves etcd's API from the store among the objects of a node.
+- `exits`: how a command ends.
+- `inherited`: what this process has inherited from its caller.
+- `lines`: splits text into lines.
+- `listeners`: the options for the additional ports of a node: `--http` and `--etcd`, each with its own certificate.
+- `log_printer`: prints the log of a node from a thread, so that a reader that stalls does not block the node.
+- `node_options`: the options of the commands that run a node: `totora node`, `totora serve` and `totora run`.
+- `node_running`: what the commands that run a node share: its log, and how it ends.
+- `option_groups`: a command whose help lists its options by task.
+- `options`: types of options, options that several commands have, and error messages about them.
+- `points`: the options --at and --data, which choose a state of the past.
+- `progress`: shows on stderr how far a long command is.
+- `reloader`: `totora run --dev`: runs the node in a child process, and restarts it when its code changes.
+- `running`: runs the coroutine of a command, handles signals meanwhile, and connects to the cluster.
+- `served_objects`: the objects of the nodes that the command line runs without a program of the user.
+- `server_probe`: asks the web server of `totora run` whether it serves requests.
+- `server_start`: when the command of `totora run` may start, and which nodes it gets.
+- `server_watch`: runs the command of `totora run`, and tells its node whether the command works.
+- `supervised`: `--supervised`: tells a service manager by the exit code whether another start can help.
+- `supervisor`: runs a command, and stops its processes when totora asks for it or dies.
+- `systemd`: tells systemd that a service of `Type=notify` is ready, see sd_notify(3).
+- `text`: text for terminals and JSON: escapes control characters, formats counts and errors.
+- `user_code`: imports the objects of the user, which the command line names as MODULE:NAME.
+- `windows_children`: the part of `children` that `totora run --dev` needs, for Windows.
+"""

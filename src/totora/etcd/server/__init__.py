@@ -1,1 +1,32 @@
-"""Serves etcd's API to clients in other processes, over gRPC and JSON."""
+"""Serves etcd's API to clients in other processes, over gRPC and JSON.
+
+- `admission`: starts requests so that their total size stays within a limit, and their responses find room.
+- `auth`: logins, tokens and rights of etcd's users.
+- `calls`: counts the calls of each method, their results and their durations.
+- `cluster`: the service Maintenance: etcd's calls for operators, mapped to those of totora.
+- `compaction`: compacts the history regularly, as etcd's `--auto-compaction-retention` does.
+- `elections`: the services Lock and Election, built from transactions and watches.
+- `gateway`: the JSON gateway, and the addresses for versions, metrics and health checks.
+- `grpc`: gRPC over HTTP/2.
+- `headers`: the header of responses: the cluster, the member, the revision of the store and the term.
+- `json_body`: converts responses to JSON only as fast as the client reads them.
+- `keys`: the services KV and Lease: each request becomes a command or a query of the state machine.
+- `leases`: Lease.LeaseTimeToLive: the remaining time of a lease, also in a cluster without writes.
+- `listener`: opens the port where clients of etcd's API reach a node.
+- `members`: the service Cluster: etcd's calls for members, mapped to those of totora.
+- `metadata`: reads the metadata of a call, for gRPC and JSON alike.
+- `methods`: the methods of the API, with their rights, messages and addresses.
+- `metrics`: the metrics of a member and of its process, under the names that etcd's dashboards and alerts use.
+- `peer_urls`: the peer URLs of members.
+- `probes`: the health checks of etcd 3.6: `/health`, `/livez`, `/readyz`, and gRPC's health service.
+- `python_calls`: sends the requests of `Etcd` in call order, with the size limits of gRPC and JSON.
+- `quota`: the alarm NOSPACE of one member, and the warning before it.
+- `readiness`: whether this member may answer from its own state, and when its streams must end.
+- `refusals`: translates errors of totora into errors of etcd's API.
+- `sender`: sends requests to the state machine, with limited memory.
+- `services`: all methods of the API on one node, for gRPC and JSON.
+- `shared_task`: work that thousands of calls wait for.
+- `snapshots`: Maintenance.Snapshot: sends the store as a snapshot of etcd, while the node continues to work.
+- `streaming`: sends the responses of a call that has many, as fast as its client reads them.
+- `watching`: reports changes of the store to watches, and to calls that wait for a change.
+"""

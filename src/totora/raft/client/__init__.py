@@ -1,1 +1,27 @@
-"""A client process: its connection to a node, and its requests until they have an outcome."""
+"""A client process: its connection to a node, and its requests until they have an outcome.
+
+- `backup`: copies everything that a running cluster has committed.
+- `client`: `Client`, for processes that use a cluster and are not members.
+- `client_link`: the requests of a client process.
+- `client_stream`: one connection of a client process to a node: Hello, Welcome, then requests and responses.
+- `connection`: keeps a client process connected to one node, and to another one if that fails.
+- `diagnosis`: sentences about the state of a cluster, for the command line and the live page.
+- `earlier_releases`: checks the entry type of a cluster of the first release by its entries.
+- `leader_checks`: when a client asks its node who leads, to connect to that node instead.
+- `leader_requests`: requests of an operator that only the leader serves.
+- `lender`: decides when an idle client lends its connection to callers, and takes it back.
+- `loan`: the connection and the next numbers of an idle client, while callers use them.
+- `one_node`: requests that only one node can serve.
+- `own_io`: a call sends its request and reads the answer in its own thread, or on its own event loop.
+- `pending`: requests of a client other than proposals.
+- `progress`: judges a node by the progress of its messages.
+- `routine`: the queries that a client makes again and again, which may be repeated when their node is lost.
+- `stages`: the stages of a `ClusterConnection`, one class each.
+- `stopping`: whether a member may be stopped, because the others can carry the cluster without it.
+
+During a *loan*, an idle client leaves its socket and its next sequence numbers to callers, which do their *own I/O*. If
+an answer is late or unusual, the client takes the call over with the same numbers. Only the event loop of a client
+changes its session, and it never waits for a caller.
+
+The *own node* is the one that a client would use if it never moved to the leader.
+"""

@@ -1,4 +1,38 @@
 """The Raft algorithm as in the paper: deterministic, without I/O, clocks or global random numbers.
 
 The core receives events with their time, and returns effects as values. Start with `raft.py`.
+
+- `batch`: the unit of the log, which is encoded once.
+- `commits`: the commit index of a follower, and how a follower learns about a commit without waiting for a heartbeat.
+- `configuration`: the members of a cluster, and the steps of a membership change (section 6; thesis, chapter 4).
+- `effects`: the effects that the core returns.
+- `election`: asks for votes, grants them and counts them (section 5.2).
+- `events`: the events that the core handles.
+- `heartbeat`: heartbeats of a leader: AppendEntries messages without entries.
+- `leases`: leader leases, for reads without a round trip (thesis 6.4.1).
+- `log`: the log in memory: the terms of all entries, the newest batches, and a summary of the whole log (section 5.3).
+- `membership`: changes the members by joint consensus (section 6).
+- `messages`: the messages between nodes.
+- `progress`: what a leader knows about one follower.
+- `proposals`: appends each proposal once, and recognizes retries (section 8; thesis 6.3).
+- `quorum`: majorities of voters.
+- `raft`: the Raft server.
+- `reads`: linearizable reads without a log write: ReadIndex, in batches (thesis 6.4).
+- `replication`: sends, accepts and commits entries (section 5.3).
+- `roles`: the four roles of a server, one class each.
+- `rules`: each behaviour that depends on the rules of a batch, and the number with which it begins.
+- `skipping`: indexes that a log skips when a cluster starts again from a copy of its data.
+- `snapshots`: snapshots and compaction (section 7; thesis, chapter 5).
+- `state`: the state of one server (Figure 2), and the operations that several parts of the protocol share.
+- `summary`: the summary of a log: its configurations, its last user entry, its sessions, its size and its age.
+- `transfer`: leadership transfer (thesis 3.10).
+- `transitions`: the transition to follower, which every role can make.
+- `upgrades`: an upgrade that the leader prepares before it appends it.
+- `version_numbers`: the version number of a state machine, which contains two numbers in one integer.
+- `versions`: the version of the state machine and the rules that are in force.
+
+An *effect* here is an action that the node must carry out, such as sending a message. A *mark* in `Rule.MARKS` and
+`StateReport` is an entry at which all replicas compare their states.
+
+A message of a peer is a sign of life only while the link to that peer is up.
 """

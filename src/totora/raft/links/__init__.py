@@ -1,1 +1,9 @@
-"""Connections between nodes, over TCP or UDP, and connections of clients to a node."""
+"""Connections between nodes, over TCP or UDP, and connections of clients to a node.
+
+- `client_buffers`: limits the memory for incomplete requests and unread responses of all clients of a node.
+- `interface`: the interface between a node and its connections, over TCP or UDP.
+- `probe`: asks the node at an address to identify itself.
+- `streams`: one side of a stream: frames, the handshake, and joined writes.
+- `tcp`: permanent connections between all nodes over TCP.
+- `udp`: links between all nodes over UDP: each message is JSON in one datagram.
+"""

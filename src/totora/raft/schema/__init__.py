@@ -1,1 +1,41 @@
-"""The types of user data: their schemas, their compatibility between programs, and lossless encoding."""
+"""The types of user data: their schemas, their compatibility between programs, and lossless encoding.
+
+- `additions`: what one release may add to another without a mark, where commands run once.
+- `analyses`: keeps the result of analysing a type, because the start of a node asks about each type many times.
+- `annotations`: reads annotations without msgspec, for what `msgspec.inspect` does not report or does not survive.
+- `catalog`: the schemas of everything that a program stores.
+- `compatibility`: decides whether stored values keep their meaning with a new schema.
+- `conflicts`: a change of a program that its stored data does not allow, and the declarations that would allow it.
+- `copies`: copies of arguments, for calls that are encoded or executed after they were made.
+- `declarations`: digests of what a release declares about its stored data.
+- `decoding`: decoders for the types of the user.
+- `defaults`: the defaults of fields, in the form in which schemas store and compare them.
+- `depth`: the limit for the nesting of new values, which is the same on every version of Python.
+- `entry_types`: the types of a cluster's log entries, which nodes, clients and data directories compare.
+- `evolution`: declares how a record or an enum has changed between the versions of a program.
+- `exact`: recognizes the usual values that are read back as they are, without decoding them.
+- `field_types`: translates the annotation of a field of a pydantic model to one that msgspec supports.
+- `fitting`: writes a value so that a program with another type reads the same.
+- `frozen_time`: recognizes the classes with which freezegun replaces dates and times.
+- `generics`: replaces the type variables of generic classes by the types that a class uses for them.
+- `interface`: the calls of one release, as callers and nodes describe them to each other.
+- `json_comparison`: checks that the JSON data of a decoded value means the same as the data that was given.
+- `json_places`: a position in a type, which writes its values as JSON data, and reshapes such data for MessagePack.
+- `json_scalars`: parses JSON that a person wrote, and converts the single values that JSON lacks.
+- `json_values`: converts the values of one type to JSON and back, without loss.
+- `lossless`: checks for values that would lose data when they are encoded and decoded again.
+- `matching`: whether one release understands the values of another, by their names and types.
+- `migration_history`: which migrations have run on some data.
+- `model_unions`: unions that contain pydantic models.
+- `model_validation`: passes a decoded pydantic model through its validators, for data that a person wrote.
+- `models`: the fields of pydantic 2 models, and their encoding.
+- `record_pairs`: which field of a record replaces which field of its former type, and so which fields are new.
+- `renames`: guesses what the fields or attributes that are gone have become.
+- `schema`: a description of how the values of a type are encoded, and of what they mean.
+- `schema_reader`: creates the schema of a type annotation, and checks the declarations of its classes.
+- `translation`: translates encoded values between the classes of a program and their stored form.
+- `type_info`: the walker over type annotations, and the fields of records.
+- `upgrade`: decides whether a program may use the data of another one, and says what to declare otherwise.
+- `value_forms`: the encoded form of the values of a dictionary, a set or a queue.
+- `wide_values`: integers beyond 64 bits, and texts with lone surrogates.
+"""

@@ -1,1 +1,4 @@
-"""`Service`: a client that connects at its first call."""
+"""`Service`: a client that connects at its first call.
+
+- `service`: replicated objects that connect to their cluster at the first call.
+"""

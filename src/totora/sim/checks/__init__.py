@@ -1,1 +1,12 @@
-"""Checks that need more than the trace: the memory, disks and state machines of nodes."""
+"""Checks that need more than the trace: the memory, disks and state machines of nodes.
+
+- `clocks`: compares the time of each command with the simulated UTC, within the bounds of the guide.
+- `data_copy`: what a fault has restored or recovered.
+- `derived_state`: checks that the values which a node derives from its log equal a plain recomputation.
+- `leading`: runs a block of `leading()` on every node, and checks when it runs and which token it gets.
+- `new_cluster`: checks a cluster that begins with a restored or recovered data directory.
+- `plain_summary`: the summary of a log, computed in the simplest way, as a reference for `LogSummary`.
+- `replicas`: compares the results and states of the state machines of all nodes.
+- `stored_state`: checks the derived values in everything that a node writes to its simulated disk.
+- `waiting`: checks that no waiting query has missed the change that answers it, and no part of a node its work.
+"""

@@ -1,1 +1,18 @@
-"""The operations of simulated clients, and the checks of their results."""
+"""The operations of simulated clients, and the checks of their results.
+
+- `accounts`: a simulated workload for transactions that fail at any point.
+- `callers`: the set-up and the clients that the workloads for transactional classes share.
+- `dictionary`: a simulated workload for a replicated dictionary.
+- `holding`: a simulated workload for locks, queues and barriers.
+- `key_value`: the reference state machine of the simulator: a small key-value store.
+- `kv`: a simulated workload for the reference state machine.
+- `load`: keeps the state machine of the leader busy for a long period, with commands that take simulated time.
+- `log`: a simulated workload of appends, conditional appends and range reads, with checks of all responses.
+- `names`: a simulated workload for indexes: people who compete for a few unique names.
+- `overload`: a simulated workload with slow commands, and callers that retry or leave.
+- `receipts`: a simulated workload for commands that only the leader executes.
+- `reports`: a simulated workload for slow queries.
+- `stored`: clients of a journal that keeps its lines in a file, and the checks of stored machines.
+- `tally`: clients of a counter whose replicas can diverge, and the checks of quarantines and repairs.
+- `timers`: a simulated workload for the time, IDs, timers, events and idempotency keys of commands.
+"""

@@ -1,1 +1,6 @@
-"""Histories of client operations, and the check that they are linearizable."""
+"""Histories of client operations, and the check that they are linearizable.
+
+- `explanation`: finds the smallest part of a history that is not linearizable, to show the cause of the error.
+- `linearizability`: checks whether a history is linearizable.
+- `operations`: the format of client histories: operations on keys, with the times of their calls and returns.
+"""

@@ -1,1 +1,6 @@
-"""Measures the application."""
+"""Measures the application.
+
+- `application`: what a node measures about the objects of the user.
+- `taken_times`: since when this node has seen that workers have their jobs.
+- `waiting_times`: since when this node has seen the items of a `Backlog`.
+"""

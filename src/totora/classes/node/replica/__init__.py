@@ -1,1 +1,7 @@
-"""What only execution on every node needs: the replay of old commands, and tentative migrations."""
+"""What objects add to the comparison of replicas and to upgrades.
+
+- `confirmation`: lets a leader find out that a majority has the same state as itself.
+- `context`: a `Context` with threads for the code of the user.
+- `migration_run`: runs the migrations of a `TentativeMigration` in a thread, and ends them when their time is over.
+- `tentative_migration`: runs migrations before the log has their version, and can take them back.
+"""

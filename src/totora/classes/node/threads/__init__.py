@@ -1,1 +1,6 @@
-"""Gives threads to code of the user."""
+"""Gives threads to code of the user.
+
+- `local_results`: decodes results for callers in the node's process.
+- `local_values`: decodes stored values for callers in the node's process.
+- `task_runner`: runs a `Task` on the event loop if its values are passive, and otherwise in a thread.
+"""

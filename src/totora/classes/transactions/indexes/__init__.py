@@ -1,1 +1,12 @@
-"""Declared indexes of tables. Each node derives them from its rows (docs/design/transactions.md#indexes)."""
+"""Declared indexes of tables. Each node derives them from its rows (docs/design/transactions.md#indexes).
+
+- `cursors`: an entry of an index with a checksum, as text that can go into a URL.
+- `declaration`: an index in the body of a class.
+- `definitions`: the indexes of one table, and how their entries follow from the bytes of a row.
+- `entries`: the contents of all indexes of one `Rows`, which keeps them up to date and copies them with itself.
+- `index`: the records of a table in the order of some of their fields, and `Page`: a part of them.
+- `ordering`: turns the values of fields into bytes with the same order.
+- `own_changes`: the entries as one command sees them, with its own changes.
+- `sorting`: sorts the entries of an index in pieces.
+- `unique`: refuses new duplicates in unique indexes, and finds existing ones.
+"""

@@ -1,1 +1,26 @@
-"""Saves and restores the state of a node, compares it with the other replicas, and repairs it."""
+"""Saves and restores the state of a node, compares it with the other replicas, and repairs it.
+
+- `audit_keeper`: makes a quarantine, a reported difference and the rejection of snapshots durable.
+- `checkpoints`: saves the state often, so that a later program does not execute the commands of this one.
+- `checksum_writer`: appends the checksum entries of this node to the log while it leads.
+- `comparing`: compares the results and the state of this node with the checksum entries in the log.
+- `context`: what the parts that save, compare and repair the state of a node have in common.
+- `divergence`: what follows if the state of this node may differ from the acknowledged one.
+- `full_comparison`: lets a leader find out that every member has its results and its state, before a version rises.
+- `node_context`: what the parts of a running node have in common, with or without a state machine.
+- `opening`: opens the data directory and the log of a node, or a log in memory.
+- `repair`: replaces the state of this node with that of another member.
+- `replay`: reaches the state of a checkpoint by executing the log, because the file may not contain all data.
+- `replica`: runs the checkpoints, the checksum entries and the auditor of a node, from its start to its stop.
+- `reports`: what the members know about their states.
+- `restoring`: chooses the checkpoint or the snapshot from which a node starts, and restores it.
+- `saver`: writes the state to a snapshot or a checkpoint, one at a time.
+- `skipped`: compares a replay with the newest checkpoint, which this program cannot restore.
+- `snapshots`: takes and restores snapshots, and reads and stores their chunks for transfers.
+- `verdict`: which replica is right if they differ.
+
+A *replica* is the whole state of one node. Its *origin* is the saved state with which the node starts.
+
+A version rises only after all members have confirmed a new comparison. Only an operator removes the record of a
+difference.
+"""

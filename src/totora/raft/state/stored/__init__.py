@@ -1,1 +1,20 @@
-"""The parts of a node that differ for a stored machine (docs/design/stored-machines.md)."""
+"""The parts of a node that differ for a stored machine (docs/design/stored-machines.md).
+
+- `applier`: passes committed commands to the thread of a stored machine, as many at a time as have arrived.
+- `data`: the only code that calls a stored machine.
+- `engines`: warns if the engine of a stored machine differs from that of the leader.
+- `failed_commands`: remembers failed commands that a stored machine would get again after a crash.
+- `failures`: tells the failures of a machine's storage from the errors of its commands, if the machine does not.
+- `hooks`: checks that the node can call the methods of a stored machine, before anything is opened.
+- `jobs`: passes commands and queries from the event loop to the thread of a stored machine.
+- `local`: the `LocalMachine` for a machine that keeps its data on disk.
+- `outcomes`: collects the outcomes of a batch of commands, with bounded memory.
+- `queries`: has the thread of a stored machine answer queries, in groups between its transactions.
+- `results`: asks a stored machine for the results of commands from before this start, when a client repeats a request.
+- `saver`: reads the snapshot or the content of a stored machine in its thread, between its transactions.
+- `state`: compares the data of a stored machine with the log and the snapshots, and saves and restores it.
+
+A *job* is a function that is passed to the machine's thread. A *run* has the committed batches that one job executes.
+
+A stored machine gets only entries that are on the disk of its node, and only its own thread calls it.
+"""
