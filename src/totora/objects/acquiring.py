@@ -7,12 +7,12 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from typing import Any, Final, Generic, ParamSpec, TypeVar, cast
 
-from ..classes.declaring.replicated import Call
 from ..errors import LeaseLost, NotAppended, NotYet, OutcomeUnknown, Unavailable
 from ..ports import Clock
 from ..raft.api.cleanups import start_cleanup
 from ..raft.api.futures import new_future, settle
 from ..raft.api.owners import Owner, current_owner
+from ..raft.methods.call import Call
 from ..raft.methods.wrapper import Options
 from ..raft.session.requests import timeout_ns_of
 from ..types import FAR_NS

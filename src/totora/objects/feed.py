@@ -9,9 +9,10 @@ from functools import partial
 from itertools import islice
 from typing import Final, TypeAlias
 
+from ..classes.declaring.calling import attached_caller
 from ..classes.declaring.events import EVENTS, EventLog, EventReader
 from ..classes.declaring.metadata import binding_of, group_of, object_name
-from ..classes.declaring.replicated import Replicated, attached_caller
+from ..classes.declaring.replicated import Replicated
 from ..classes.values.attributes import state_of
 from .holding import until_answered
 

@@ -12,10 +12,11 @@ import msgspec
 import pytest
 
 from tests.classes.example_store import Colour, Label, Shelf, Store
-from totora.classes.declaring.replicated import Replicated, command, query
+from totora.classes.declaring.replicated import Replicated
 from totora.classes.objects import Objects
 from totora.classes.ready_made.plain import Counter
 from totora.errors import ConfigurationError
+from totora.raft.methods.method import command, query
 from totora.sim.workloads.key_value import KeyValue
 
 

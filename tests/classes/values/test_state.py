@@ -15,10 +15,10 @@ import msgspec
 import pytest
 
 from tests.classes.example_store import Label, Store
-from totora.classes.declaring.replicated import command
 from totora.errors import ConfigurationError, SnapshotFailed
 from totora.machines import Objects, Replicated
 from totora.raft.core.version_numbers import program_of
+from totora.raft.methods.method import command
 
 ReplicatedT = TypeVar("ReplicatedT", bound=Replicated)
 

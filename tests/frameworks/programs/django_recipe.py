@@ -54,7 +54,7 @@ def check_form(ann):
     for starts in "0001-01-01 00:00", "9999-12-31 23:59-12:00":
         assert "Check the year" in ann.post("/", filled_form(ann, starts)).text
     for error in Unavailable("no leader"), OutcomeUnknown():
-        with patch("totora.classes.declaring.replicated.Call.wait", side_effect=error):
+        with patch("totora.machines.replicated.Call.wait", side_effect=error):
             assert ann.post("/", form).status_code == 503
     assert "valid date" in ann.post("/", filled_form(ann, "soon")).text
 

@@ -15,13 +15,13 @@ import pytest
 
 from tests.mutants.bug import Bug
 from totora import ConfigurationError, Replicated, command, evolved
-from totora.classes.values.hints import custom_types
 from totora.classes.values.unset_fields import has_added_fields, may_be_incomplete
 from totora.machines import Objects
 from totora.raft.schema import analyses, annotations, schema_reader
 from totora.raft.schema.analyses import forget_analyses, once_per_type
 from totora.raft.schema.annotations import require_safe
 from totora.raft.schema.entry_types import json_schema_digest
+from totora.raft.schema.hints import custom_types
 from totora.raft.schema.schema_reader import schema_of
 from totora.raft.schema.type_info import fields_of, has_models
 

@@ -8,7 +8,7 @@ import pytest
 from msgspec import inspect as mi
 from pydantic import create_model
 
-from totora.classes.values.hints import custom_types, refused
+from totora.raft.schema.hints import custom_types, refused
 from totora.raft.schema.schema_reader import schema_of
 from totora.raft.schema.type_info import fields_of, types_in
 

@@ -16,13 +16,13 @@ from ...raft.core.rules import Rule
 from ...raft.deferred import DEFERRED
 from ...raft.schema.decoding import decoder_of
 from ...raft.schema.exact import exact_test, never
+from ...raft.schema.hints import custom_types, refused
 from ...raft.schema.models import encode, is_model
 from ...raft.schema.schema import Schema
 from ...raft.schema.schema_reader import unsupported
 from ...raft.schema.translation import ToStored
 from ...raft.schema.type_info import format_type, has_models
 from ..transactions.running import HERE, follows, running_here
-from ..values.hints import custom_types, refused
 from ..values.unset_fields import completed, incomplete_records
 from .finished import require_finished_call
 from .tables.results import encode_with_tables

@@ -1,35 +1,27 @@
-"""Defines how the calls of replicated objects are encoded in the log, and how they are executed.
-
-Each method has its own struct type, whose fields are the parameters. Its tag contains the names of the object and the method.
-"""
+"""Defines how the calls of replicated objects are executed. `raft.methods.messages` defines their encoding."""
 
 from __future__ import annotations
 
 import inspect
-from collections.abc import Callable, Iterable, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Mapping, Sequence
 from inspect import Parameter
 from types import MethodType
 from typing import Any, get_args
 
-import msgspec
-
 from ...errors import ConfigurationError
 from ...raft.core.version_numbers import joined
 from ...raft.machine.steps import Steps, advance, steps_of
-from ...raft.schema.annotations import require_safe
-from ...raft.schema.evolution import evolved
-from ...raft.schema.generics import arguments, filled_in
+from ...raft.methods.messages import declaring_class, hints_of, message_of
+from ...raft.methods.method import Method
 from ...raft.schema.interface import CallTypes
-from ...raft.schema.model_unions import with_unions
 from ...raft.schema.schema import Schema
 from ...raft.schema.schema_reader import schema_of
 from ...raft.schema.type_info import types_in
-from ..values.hints import custom_types, may_change, refused, resolved
+from ..values.hints import may_change
 from ..values.unset_fields import has_added_fields, may_be_incomplete, set_added_fields
 from .call_results import copying_result, requiring_finished, with_complete_result, with_stored_result
 from .metadata import is_ready_made
-from .replicated import Method, Replicated
+from .replicated import Replicated
 from .tables.results import as_dicts, with_table_as_dict
 from .transaction_calls import checking_result, in_transaction, refusing_additions
 
@@ -67,27 +59,13 @@ class CallType:
         self.removed = min(filter(None, (lifetime.removed, method.removed)), default=0)
 
         kind = type(replica)
-        declaring_class = next(base for base in kind.__mro__ if vars(base).get(method.name) is method)
-        is_of_user = not is_ready_made(declaring_class)
-        hints = resolved(method.function, f"{kind.__name__}.{method.name}")
-        type_arguments = arguments(kind, declaring_class)
-        hints = {name: filled_in(hint, type_arguments, mark=name != "return") for name, hint in hints.items()}
-        if method.changes:
-            _require_encodable(f"{kind.__name__}.{method.name}", hints)
-        else:
-            _require_safe(f"{kind.__name__}.{method.name}", hints)
+        is_of_user = not is_ready_made(declaring_class(kind, method))
+        hints = hints_of(kind, method)
         self.returns = _result_annotation(replica, method, hints)
 
         _, *parameters = inspect.signature(method.function).parameters.values()
         tag = f"{replica.__totora__.name}.{method.name}"
-        # All classes that derive from a generic class share its methods, but have different argument types.
-        key = (kind, tag) if type_arguments else tag
-        if key not in method.messages:
-            message = _message(tag, parameters, hints)
-            if method.added or method.renamed:  # Each declaration drops the analyses of all types.
-                evolved(added=method.added, renamed=method.renamed)(message)
-            method.messages[key] = message
-        self.message: Any = method.messages[key]
+        self.message: Any = message_of(kind, method, tag, hints)
         self.schema: Schema | None = None
         if method.changes and is_of_user:
             self.schema = schema_of(self.message, "the command")
@@ -174,48 +152,6 @@ def _query_schema(message: type) -> Schema:
         return result_schema(message)
     except ConfigurationError:  # A query that only nodes call may have any type.
         return Schema("any")
-
-
-def _message(tag: str, parameters: Iterable[Parameter], hints: Mapping[str, Any]) -> type[msgspec.Struct]:
-    """Create the struct type for the calls of a method. It takes the same arguments as the method. Raises ConfigurationError if
-    they cannot be encoded.
-    """
-    positional: list[Any] = []
-    named: list[Any] = []
-    for parameter in parameters:
-        hint = hints[parameter.name]
-        with suppress(TypeError, NameError):  # A query that only nodes call may have any type.
-            hint = with_unions(hint)
-        field: tuple[Any, ...] = (parameter.name, hint)
-        field = field if parameter.default is parameter.empty else (*field, parameter.default)
-        (named if parameter.kind == parameter.KEYWORD_ONLY else positional).append(field)
-    try:
-        first = msgspec.defstruct(tag, positional, tag=tag, array_like=True, frozen=True)
-        return msgspec.defstruct(tag, named, bases=(first,), kw_only=True) if named else first
-    except (TypeError, ValueError) as error:
-        raise ConfigurationError(f"the arguments of {tag} cannot be encoded: {error}") from error
-
-
-def _require_encodable(name: str, hints: Mapping[str, Any]) -> None:
-    """Raises ConfigurationError if a parameter of a command has a type that msgspec cannot encode."""
-    for parameter, hint in hints.items():
-        try:
-            with_unions(hint)
-        except TypeError as error:
-            raise ConfigurationError(f"{name}: {error}") from error
-        if parameter != "return" and (wrong := custom_types(hint)):
-            raise ConfigurationError(
-                f"{name}: {parameter!r} {refused(wrong, 'which cannot be sent to other nodes')}"
-            )
-
-
-def _require_safe(name: str, hints: Mapping[str, Any]) -> None:
-    """A query may have any type, unless msgspec would crash on it. Raises ConfigurationError."""
-    try:
-        for hint in hints.values():
-            require_safe(hint)
-    except TypeError as error:
-        raise ConfigurationError(f"{name}: {error}") from error
 
 
 def _with_names(function: Callable[..., Any], names: Sequence[str]) -> Callable[..., Any]:

@@ -11,6 +11,7 @@ from uuid import UUID
 from ...errors import ConfigurationError, VersionTooNew
 from ...raft.core.rules import Rule
 from ...raft.machine.moment import Moment
+from ...raft.methods.call import Call
 from ...raft.methods.parameters import require_arguments
 from ..transactions.randomness import Random
 from ..transactions.running import follows, running_here
@@ -18,7 +19,7 @@ from ..transactions.sent_records import WATCHERS, check_sent
 from ..transactions.transaction import current, writing
 from .direct_options import refuse_options
 from .names import object_here, object_to_change
-from .replicated import Call, Replicated, moment_of
+from .replicated import Replicated, moment_of
 from .timers import TIMERS, Timers
 
 P = ParamSpec("P")

@@ -17,6 +17,7 @@ import msgspec
 
 from ...errors import Compacted, EntryTooLarge, InvalidRequest
 from ...raft.core.rules import Rule
+from ...raft.methods.method import query
 from ...raft.schema.depth import DEPTH_MAX
 from ...raft.schema.models import encode
 from ...raft.schema.schema import Schema
@@ -34,7 +35,7 @@ from ..values.written.check import Checks
 from ..values.written.messages import MessageCodec
 from .metadata import group_of, require_present
 from .names import object_here, object_to_change
-from .replicated import Replicated, moment_of, query
+from .replicated import Replicated, moment_of
 from .waiting import not_yet, wake
 
 EVENTS: Final = "(events)"

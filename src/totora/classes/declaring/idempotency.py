@@ -19,6 +19,7 @@ from ...errors import CommandFailed, InvalidRequest, KeyReused, OutcomeUnknown
 from ...raft.core.rules import Rule
 from ...raft.machine.local_failures import is_local
 from ...raft.machine.steps import Steps, in_steps
+from ...raft.methods.method import command
 from ...raft.methods.wrapper import require_key
 from ...raft.schema.matching import Mismatch, Purpose, matching_of
 from ...raft.wire import object_entries
@@ -29,7 +30,7 @@ from ..store.containers.backlog import Backlog
 from ..transactions.running import require_moment
 from ..values.fingerprints import FINGERPRINT_BYTES
 from .metadata import group_of
-from .replicated import Replicated, command
+from .replicated import Replicated
 
 KEYS: Final = object_entries.KEYS
 """The name of the object. No class can have it."""

@@ -16,61 +16,51 @@
     async with Node(1, nodes, objects=[inventory], data_dir="data/1"):
         left = await inventory.take("pear", 2)
 
-The annotations of a method define how its calls are encoded (`classes.declaring.call_types`). Nothing is pickled.
+The annotations of a method define how its calls are encoded (`raft.methods.messages`). Nothing is pickled.
 """
 
 from __future__ import annotations
 
 import inspect
-from collections.abc import Awaitable, Callable, Generator, Iterator, Mapping
-from contextvars import ContextVar
-from functools import partial, update_wrapper
+from collections.abc import Awaitable, Callable, Mapping
 from itertools import count
 from typing import (
-    TYPE_CHECKING,
     Any,
     ClassVar,
-    Concatenate,
     Final,
-    Generic,
-    ParamSpec,
     Self,
     TypeVar,
     cast,
-    overload,
 )
 
 from ...errors import ConfigurationError
 from ...raft.core.batch import Batch, Kind
-from ...raft.core.rules import RULES, Rule
+from ...raft.core.rules import RULES
 from ...raft.core.version_numbers import joined, program_of
 from ...raft.machine.moment import Moment
 from ...raft.machine.plugin import Plugin
-from ...raft.methods.binding import NOT_SENT, Caller, own_io_of
-from ...raft.methods.marks import note_mark, require_visible
+from ...raft.methods.binding import Caller
+from ...raft.methods.call import Calling
+from ...raft.methods.marks import require_visible
+from ...raft.methods.method import Method, methods_of
 from ...raft.methods.parameters import (
     own_annotations,
-    require_arguments,
     require_parameters,
     require_runnable,
 )
-from ...raft.methods.wrapper import Options, Wrapper
-from ...raft.schema.copies import with_copies
-from ...raft.schema.evolution import require_version
+from ...raft.methods.wrapper import Options
 from ..plugin import PLUGIN
 from ..transactions.query_view import as_of_query, use_live_state
-from ..transactions.running import HERE, RUNNING, Running, require_moment, running_here
-from ..transactions.sent_records import WATCHERS, check_sent
+from ..transactions.running import HERE, RUNNING, require_moment, running_here
 from ..transactions.transaction import current, writing
 from ..values.attributes import NOTHING_CHANGED, AttributeChanges, state_of
 from ..values.hints import shortened
-from .direct_options import refuse_options
+from .calling import ObjectCalling, attached_caller
 from .finished import call_hook
 from .metadata import Metadata, is_ready_made
 from .migrations import migrations_of, require_plain_migrations, table_of
 from .names import object_here
 
-P = ParamSpec("P")
 R = TypeVar("R")
 
 _NOTHING: Final[Mapping[str, Any]] = {}
@@ -79,9 +69,6 @@ UNIT_TEST_NS: Final = 946_684_800_000_000_000
 """The time of commands without a cluster: 1 January 2000."""
 
 _unit_test_indexes: Final = count(1)
-
-BLOCKING: Final[ContextVar[Replicated | None]] = ContextVar("totora_blocking", default=None)
-"""Calls of this object wait in their thread and return their result as an awaitable, because no event loop awaits them."""
 
 
 class Replicated:
@@ -103,6 +90,7 @@ class Replicated:
     """
 
     __totora_plugin__: ClassVar[Plugin] = PLUGIN
+    __totora_calling__: ClassVar[Calling] = ObjectCalling()
     __totora_changes__: ClassVar[AttributeChanges] = NOTHING_CHANGED
     __totora_transactional__: ClassVar[bool] = False
     __totora_converted__: ClassVar[int] = 1
@@ -252,25 +240,6 @@ class Replicated:
         return attached_caller(self)
 
 
-def attached_caller(replica: Replicated) -> Caller:
-    """`Replicated.caller`, which a class of the user may hide with a method of that name."""
-    own = replica.__totora__
-    if own.binding.portal is not None:
-        own.binding.portal()
-    if own.binding.caller is not None:
-        return own.binding.caller
-    if running_here() is not None:
-        # Replicas compare this text. A different text needs a new number in `raft.core.rules.RULES`.
-        raise ConfigurationError(
-            f"{own.name} is not attached to a node or client: pass it to Node(..., objects=[...]) or "
-            "Client(..., objects=[...]); a method that calls another, or a test, uses .direct()"
-        )
-    raise ConfigurationError(
-        f"{own.name} is not attached to a node or client: add it to your Service(...), or to objects= of your "
-        "Node or Client; a unit test without a cluster uses .direct()"
-    )
-
-
 def _require_own_bind(kind: type[Replicated]) -> None:
     """Raises ConfigurationError for a helper named `bind`, with which no call could be sent."""
     if "bind" not in vars(kind):
@@ -333,278 +302,3 @@ def send(replica: Replicated, name: str, options: Options, *arguments: Any) -> A
     if RUNNING or options or (own.binding.portal is not None and own.binding.relay() is not None):
         return cast("Awaitable[Any]", getattr(replica, name).using(**options)(*arguments))
     return (own.binding.caller or attached_caller(replica)).apply(own.binding.kinds[name](*arguments))
-
-
-_unguarded: Final = object.__getattribute__
-"""Reads an attribute without the check of `state_guard`, which is written in Python."""
-
-
-class _Returned(Generic[R]):
-    """A result that is awaited without waiting."""
-
-    def __init__(self, result: R) -> None:
-        self._result: Final = result
-
-    def __await__(self) -> Generator[Any, None, R]:
-        yield from ()
-        return self._result
-
-
-class Call(Wrapper[P, Awaitable[R]], Generic[P, R]):
-    """A method of an object that can be called: `await inventory.take("pear", 2)`.
-
-    Raises the errors of the method, or RemoteError if this process does not know their type, and the errors of `Node.apply` and
-    `Node.query`.
-    """
-
-    _owner: Replicated
-
-    def __call__(self, *args: P.args, **kwargs: P.kwargs) -> Awaitable[R]:
-        running = self._running_here() if RUNNING else None
-        if running is not None:
-            return self._made_by(running, *args, **kwargs)
-        if WATCHERS:
-            check_sent(args, kwargs)
-        replica = self._owner
-        method = self._method
-        options = self._options
-        metadata: Metadata = _unguarded(replica, "__totora__")
-        binding = metadata.binding
-
-        # The caller of a `Service` sends the request itself if nothing else is pending (docs/design/network.md).
-        own_io = None if binding.portal is None else own_io_of(binding.caller)
-        if own_io is not None:
-            try:
-                message = binding.kinds[method.name](*args, **kwargs)
-            except TypeError:
-                pass  # It is explained below.
-            else:
-                if BLOCKING.get() is replica:
-                    result = own_io.wait(message, method.changes, options)
-                    if result is not NOT_SENT:
-                        return _Returned(result)
-                else:
-                    sent = own_io.submit(message, method.changes, options)
-                    if sent is not None:
-                        return sent
-
-        # Otherwise the event loop of the node or client does. A relay takes the request there from any other thread.
-        relay = None if binding.portal is None else binding.relay()
-        caller = binding.caller or attached_caller(replica)
-        try:
-            message = binding.kinds[method.name](*args, **kwargs)
-        except TypeError:
-            require_arguments(f"{metadata.name}.{method.name}", method.function, replica, *args, **kwargs)
-            raise
-        request: Callable[..., Awaitable[R]] = caller.apply if method.changes else caller.query
-        if relay is None:
-            return request(message, **options) if options else request(message)
-        if BLOCKING.get() is replica:
-            return _Returned(super().wait(*args, **kwargs))
-        return relay.submit(with_copies(partial(request, **options), (message,), _NOTHING))
-
-    def wait(self, *args: P.args, **kwargs: P.kwargs) -> R:
-        """Call the method from a thread and return the result. Not for the thread of the event loop."""
-        if WATCHERS:
-            check_sent(args, kwargs)
-        metadata: Metadata = _unguarded(self._owner, "__totora__")
-        method = self._method
-        own_io = own_io_of(metadata.binding.caller)
-        running = self._running_here() if RUNNING else None
-        if running is None and own_io is not None:
-            try:
-                message = metadata.binding.kinds[method.name](*args, **kwargs)
-            except TypeError:
-                pass  # The call below explains it.
-            else:
-                result: R = own_io.wait(message, method.changes, self._options)
-                if result is not NOT_SENT:
-                    return result
-        return super().wait(*args, **kwargs)
-
-    def _running_here(self) -> Running | None:
-        """Like `running_here`. A query from a thread that may work for a command first waits until that has ended."""
-        running, own = running_here(), self._owner.__totora__
-        if running is None and own.helpers is not None and not self._method.changes:
-            own.helpers.before_query(f"{own.name}.{self._method.name}", self._options.get("timeout_s"))
-        return running
-
-    def _made_by(self, running: Running, *args: P.args, **kwargs: P.kwargs) -> Awaitable[R]:
-        """Handle a call that a command or query of a state machine makes. Nothing is sent, because each replica would send a
-        request. Raises the errors of `_refuse`.
-        """
-        self._refuse(running)
-        replica, name = self._owner, self._method.name
-        # With rules 0, only a missing caller and wrong arguments raise errors.
-        attached_caller(replica)
-        replica.__totora__.binding.kinds[name](*args, **kwargs)
-        return running.ignored(f"{replica.__totora__.name}.{name}")
-
-    def _refuse(self, running: Running) -> None:
-        """Raises ConfigurationError, unless the current entry has rules 0."""
-        if running.rules >= Rule.REFUSE_NESTED_CALLS:
-            owner, name = self._owner.__totora__.name, self._method.name
-            # Replicas compare this text. A different text needs a new number in `raft.core.rules.RULES`.
-            raise ConfigurationError(
-                f"{owner}.{name} is called within a command or a query, which cannot send a request to the "
-                f"cluster: call {name}.direct(...) there"
-            )
-
-    def _caller(self) -> Caller:
-        if RUNNING and (running := running_here()) is not None:
-            self._refuse(running)
-        return attached_caller(self._owner)
-
-    def __repr__(self) -> str:
-        kind = "command" if self._method.changes else "query"
-        return f"<{kind} {self._owner.__totora__.name}.{self._method.name}>"
-
-    def direct(self, *args: P.args, **kwargs: P.kwargs) -> R:
-        """Execute the method here on this object: in another command, or in a unit test without a cluster."""
-        replica, method = self._owner, self._method
-        if self._options:
-            refuse_options(self, replica.__totora__.group, f"{method.name}.direct")
-        if current() is None and not replica.__totora_transactional__:
-            return cast(R, method.function(replica, *args, **kwargs))
-        replica = object_here(replica)
-        name = f"{replica.__totora__.name}.{method.name}"
-        call: Callable[[], R] = partial(method.function, replica, *args, **kwargs)
-        return replica.__totora_direct__(name, method.changes, call)
-
-
-class Method(Generic[P, R]):
-    """A method with `@command` or `@query`.
-
-    function: the function in the class.
-    since: the version of the program that added it.
-    version: the version that last changed it.
-    added, renamed, removed: see `command`.
-    messages: the types of its calls, by the name of the object; for generic classes also by class.
-    """
-
-    name: str
-
-    def __init__(
-        self,
-        function: Callable[Concatenate[Any, P], R],
-        *,
-        changes: bool,
-        since: int = 1,
-        changed: int = 1,
-        added: Mapping[str, int] = _NOTHING,
-        renamed: Mapping[str, str] = _NOTHING,
-        removed: int = 0,
-    ) -> None:
-        self.function = function
-        self.changes = self.takes_key = changes
-        self.since = since
-        self.added, self.renamed, self.removed = added, renamed, removed
-        self.version = joined(since, changed, removed, *added.values())
-        self.messages: dict[str | tuple[type, str], type] = {}
-        update_wrapper(cast(Any, self), function, updated=())
-        note_mark(self, "command" if changes else "query")
-
-    def __set_name__(self, owner: type, name: str) -> None:
-        self.name = name
-
-    @overload
-    def __get__(self, replica: None, kind: type) -> Self: ...
-
-    @overload
-    def __get__(self, replica: Replicated, kind: type) -> Call[P, R]: ...
-
-    def __get__(self, replica: Replicated | None, kind: type) -> Self | Call[P, R]:
-        if replica is None:
-            return self
-        call: Call[P, R] = Call(self, replica)
-        if inspect.getattr_static(kind, self.name) is self:  # Not for a call with `super()`.
-            # Python finds it there without another call of `__get__`.
-            object.__setattr__(replica, self.name, call)
-        return call
-
-    if not TYPE_CHECKING:
-
-        def __call__(self, *args: object, **kwargs: object) -> None:
-            """Raises the TypeError of objects that cannot be called. `help` shows signatures only of objects with this method."""
-            # Replicas compare this text. A different text needs a new number in `raft.core.rules.RULES`.
-            raise TypeError("'Method' object is not callable")
-
-
-@overload
-def command(function: Callable[Concatenate[Any, P], R], /) -> Method[P, R]: ...
-
-
-@overload
-def command(
-    *,
-    since: int = 1,
-    changed: int = 1,
-    added: Mapping[str, int] = _NOTHING,
-    renamed: Mapping[str, str] = _NOTHING,
-    removed: int = 0,
-) -> Callable[[Callable[Concatenate[Any, P], R]], Method[P, R]]: ...
-
-
-def command(
-    function: Callable[..., Any] | None = None,
-    /,
-    *,
-    since: int = 1,
-    changed: int = 1,
-    added: Mapping[str, int] = _NOTHING,
-    renamed: Mapping[str, str] = _NOTHING,
-    removed: int = 0,
-) -> Any:
-    """Mark a method that may change the state. Each call is an entry of the log, and takes effect at most once.
-
-    The leader executes it if all classes of the program are transactional. Otherwise every node does, see `Settings.execute_on`.
-
-    since: the version of your program that adds this command, from 2 on, if the class is in use already. Calls raise
-        VersionTooNew until every member runs this version.
-    changed: the version that changes what the command does; compare it with `self.program_version`. It is needed only
-        if every node executes the command.
-    added: the version that adds each of these parameters. They come last, and have defaults. Calls with other values
-        raise VersionTooNew until every member runs that version.
-    renamed: the first name of each renamed parameter, which old callers and pending timers use.
-    removed: the version that removes this command. It works until every member runs that version.
-    """
-    for name, version in added.items():
-        require_version(version, repr(name))
-    if removed:
-        require_version(removed, "removed=")
-
-    def mark(function: Callable[..., Any]) -> Method[..., Any]:
-        return Method(
-            function,
-            changes=True,
-            since=since,
-            changed=changed,
-            added=added,
-            renamed=renamed,
-            removed=removed,
-        )
-
-    return mark if function is None else mark(function)
-
-
-@overload
-def query(function: Callable[Concatenate[Any, P], R], /) -> Method[P, R]: ...
-
-
-@overload
-def query() -> Callable[[Callable[Concatenate[Any, P], R]], Method[P, R]]: ...
-
-
-def query(function: Callable[..., Any] | None = None, /) -> Any:
-    """Mark a method that reads the state. The read is linearizable.
-
-    If the method raises `NotYet`, it is called again after each change, until the timeout. With `not_yet`,
-    only after a change of its key.
-    """
-    return query if function is None else Method(function, changes=False)
-
-
-def methods_of(kind: type[Replicated]) -> Iterator[Method[..., Any]]:
-    """The commands and queries of a class and its bases."""
-    members = {name: member for base in reversed(kind.__mro__) for name, member in vars(base).items()}
-    return (member for member in members.values() if isinstance(member, Method))

@@ -14,6 +14,7 @@ from ...errors import InvalidRequest
 from ...raft.core.rules import Rule
 from ...raft.core.version_numbers import library_version
 from ...raft.machine.steps import Steps, in_steps
+from ...raft.methods.method import command, query
 from ...raft.wire.object_entries import name_of_call
 from ...raft.wire.texts import escaped
 from ...types import FAR_NS
@@ -21,7 +22,7 @@ from ..store.changes import TimerFailed
 from ..store.containers.backlog import Backlog
 from ..transactions.running import require_moment
 from .metadata import group_of
-from .replicated import Replicated, command, query
+from .replicated import Replicated
 
 SCHEDULES: Final = "(schedules)"
 """The name of the object. No class can have it."""

@@ -20,6 +20,7 @@ from ...raft.core.version_numbers import library_of
 from ...raft.machine.deadlines import Deadlines
 from ...raft.machine.moment import Moment
 from ...raft.machine.steps import Steps, in_steps, portions
+from ...raft.methods.method import command
 from ...raft.wire import object_entries
 from ...raft.wire.object_entries import name_of_call
 from ..store.changes import TimerCancelled, TimeRead, TimerRepeats, TimerSet
@@ -28,7 +29,7 @@ from ..transactions.running import require_moment, running_here
 from ..transactions.transaction import at_commit, current, staged
 from .late_chains import LateChains
 from .metadata import group_of
-from .replicated import Replicated, command
+from .replicated import Replicated
 from .schedules import SCHEDULES, Schedules, failure_of
 
 TIMERS: Final = object_entries.TIMERS

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, Final, Self, TypeVar
 
 from ...errors import ConfigurationError
 from ...raft.core.rules import Rule
+from ...raft.methods.call import Call
 from ...raft.methods.parameters import own_annotations
 from ...raft.schema.evolution import require_version
 from ..store.database import ONLY_KEY
@@ -24,7 +25,7 @@ from ..values.written.check import Checks
 from .columns import Column, InstanceDict, dict_of
 from .conversion import follow_conversion
 from .migrations import migrations_of, table_of
-from .replicated import Call, Replicated
+from .replicated import Replicated
 from .tables.attribute import RowAttribute, require_valid_indexes, row_attributes
 from .tables.store import STORES, stores_of
 from .tables.table import Table

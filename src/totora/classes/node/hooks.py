@@ -12,7 +12,8 @@ from ...raft.machine.hooks import (
     _warn,
     require_runnable_hooks,
 )
-from ..declaring.replicated import Method, Replicated
+from ...raft.methods.method import Method
+from ..declaring.replicated import Replicated
 from ..objects import Objects
 from ..ready_made.leases import LeaseHolder
 

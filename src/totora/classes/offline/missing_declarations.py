@@ -12,6 +12,7 @@ from msgspec.structs import asdict
 from ...class_names import encoded_as
 from ...errors import ConfigurationError
 from ...raft.core.version_numbers import program_of
+from ...raft.methods.method import Method
 from ...raft.schema.catalog import Catalog
 from ...raft.schema.conflicts import Conflict, Missing
 from ...raft.schema.evolution import own_evolution
@@ -23,7 +24,7 @@ from ...raft.storage.frozen import Frozen
 from ...raft.wire.entries import EntryCodec
 from ..declaring.metadata import value_types_of
 from ..declaring.migrations import first_name_of, migrations_of, table_of
-from ..declaring.replicated import Method, Replicated
+from ..declaring.replicated import Replicated
 from ..objects import Objects
 from ..saving.logged import usability_in
 from ..snapshots.stored_types import conflicts_in

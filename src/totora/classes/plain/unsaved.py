@@ -28,8 +28,10 @@ import msgspec
 
 from ...errors import SnapshotFailed
 from ...raft.machine.bytecode import instructions
+from ...raft.methods.call import Call
+from ...raft.methods.method import Method, methods_of
 from ..declaring.metadata import saved_of
-from ..declaring.replicated import Call, Method, Replicated, methods_of
+from ..declaring.replicated import Replicated
 from ..transactions.running import running_here
 from ..values.attributes import state_of
 

@@ -14,6 +14,7 @@ from ...errors import ConfigurationError
 from ...raft.core.rules import Rule
 from ...raft.core.version_numbers import library_version
 from ...raft.machine.steps import Steps
+from ...raft.methods.method import methods_of
 from ...raft.schema.additions import LEASES, addable_objects, parts_of_queue, queues_in
 from ...raft.schema.catalog import Catalog
 from ...raft.wire.entries import EntryReader
@@ -21,7 +22,7 @@ from ...raft.wire.object_entries import name_of_call
 from ..declaring.call_types import CallType
 from ..declaring.listing import Since
 from ..declaring.metadata import as_owner, object_name
-from ..declaring.replicated import Replicated, methods_of
+from ..declaring.replicated import Replicated
 from ..declaring.stored_calls import StoredCalls
 from ..declaring.timer_types import TIMER_TYPES
 from ..declaring.timers import TIMERS

@@ -13,6 +13,7 @@ from ...raft.core.version_numbers import joined, library_version, program_of
 from ...raft.machine.checksums import fingerprint
 from ...raft.machine.listing import NOTHING_TO_REPLICATE, Listed, as_list
 from ...raft.machine.signature import Signature
+from ...raft.methods.method import methods_of
 from ...raft.schema.catalog import Catalog, Command, ObjectTypes
 from ...raft.schema.interface import Interface
 from ...raft.schema.type_info import classes_in
@@ -24,7 +25,7 @@ from ..declaring.idempotency import KEYS, Keys
 from ..declaring.listing import Baseline, Removed, Since, replicas_of
 from ..declaring.metadata import as_owner, is_ready_made, lifetime_of, object_name
 from ..declaring.migrations import migrations_of
-from ..declaring.replicated import Replicated, is_plain, methods_of
+from ..declaring.replicated import Replicated, is_plain
 from ..declaring.schedules import Schedules
 from ..declaring.stored_calls import StoredCalls
 from ..declaring.tables.store import tables_of

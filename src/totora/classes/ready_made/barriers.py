@@ -5,7 +5,7 @@ from __future__ import annotations
 import msgspec
 
 from ...raft.machine.steps import Steps, in_steps
-from ..declaring.replicated import command, query
+from ...raft.methods.method import command, query
 from ..declaring.waiting import not_yet, wake
 from .leases import LeaseHolder
 

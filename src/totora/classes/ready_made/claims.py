@@ -8,7 +8,8 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from ..declaring.replicated import Replicated, command
+from ...raft.methods.method import command
+from ..declaring.replicated import Replicated
 from ..store.containers.backlog import Backlog
 from .dead_letters import DeadLetters
 from .queues import Job

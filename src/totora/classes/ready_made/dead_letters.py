@@ -9,7 +9,8 @@ import msgspec
 
 from ...class_names import encoded_as
 from ...raft.machine.sorted_keys import SortedKeys
-from ..declaring.replicated import Replicated, command, query
+from ...raft.methods.method import command, query
+from ..declaring.replicated import Replicated
 from ..store.containers.backlog import Backlog
 from ..store.containers.pages import page_of
 from .queues import Job, Queue

@@ -5,8 +5,9 @@ Delays are a separate object because earlier releases do not know them (`raft.co
 
 from __future__ import annotations
 
+from ...raft.methods.method import command
 from ..declaring.context import Context
-from ..declaring.replicated import Replicated, command
+from ..declaring.replicated import Replicated
 from .dead_letters import DeadLetters
 from .queues import Job
 

@@ -15,9 +15,10 @@ from ...raft.machine.buckets import Buckets
 from ...raft.machine.deadlines import Deadlines
 from ...raft.machine.sorted_keys import SortedKeys
 from ...raft.machine.steps import Steps, in_steps
+from ...raft.methods.method import command, query
 from ...raft.schema.value_forms import Form
 from ..declaring.metadata import as_waiting
-from ..declaring.replicated import Replicated, command, query
+from ..declaring.replicated import Replicated
 from ..store.containers.pages import page_of
 from .idle_prefixes import IdlePrefixes
 

@@ -8,7 +8,8 @@ from __future__ import annotations
 from typing import Final
 
 from ...raft.core.rules import Rule
-from ..declaring.replicated import Replicated, command
+from ...raft.methods.method import command
+from ..declaring.replicated import Replicated
 from ..store.containers.backlog import Backlog
 from ..transactions.running import running_here
 from .queues import Queue

@@ -10,7 +10,7 @@ import msgspec
 from ...class_names import encoded_as
 from ...raft.machine.sorted_keys import SortedKeys
 from ...raft.machine.steps import Steps, collect, in_steps
-from ..declaring.replicated import command, query
+from ...raft.methods.method import command, query
 from ..declaring.waiting import not_yet, wake
 from ..store.containers.fifo import Fifo
 from ..store.containers.pages import page_of

@@ -10,7 +10,8 @@ from typing import Final
 from msgspec.structs import replace
 
 from ...raft.machine.sorted_keys import SortedKeys
-from ..declaring.replicated import Replicated, command, query
+from ...raft.methods.method import command, query
+from ..declaring.replicated import Replicated
 from ..store.containers.backlog import Backlog
 from .claims import Claims
 from .queues import Job

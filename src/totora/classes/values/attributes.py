@@ -20,6 +20,7 @@ from ...raft.machine.buckets import Buckets
 from ...raft.schema.decoding import decoder_of
 from ...raft.schema.defaults import encode_default
 from ...raft.schema.generics import arguments, filled_in
+from ...raft.schema.hints import custom_types, refused, resolved, unresolved, unsupported
 from ...raft.schema.models import encode
 from ...raft.schema.schema_reader import schema_of
 from ...raft.schema.translation import FromStored, ToStored
@@ -28,17 +29,7 @@ from ...raft.schema.wide_values import WIDE_ERRORS, encode_wide, wide_pieces
 from ..store.containers.backlog import Backlog
 from ..store.pieces import LARGE_BYTES, join, split
 from .builder import Builder, has_wide
-from .hints import (
-    custom_types,
-    empty,
-    in_order,
-    is_limited,
-    refused,
-    resolved,
-    too_deep,
-    unresolved,
-    unsupported,
-)
+from .hints import empty, in_order, is_limited, too_deep
 from .large_dicts import large_part, model_pieces
 from .layout import layout_of
 from .stand_ins import outline, with_stand_ins

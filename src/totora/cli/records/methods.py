@@ -13,10 +13,11 @@ import msgspec
 from ...classes.declaring.call_types import CallType
 from ...classes.declaring.listing import Handle
 from ...classes.declaring.metadata import is_ready_made, object_name, value_types_of
-from ...classes.declaring.replicated import Method, Replicated, methods_of
+from ...classes.declaring.replicated import Replicated
 from ...classes.objects import Objects
 from ...classes.ready_made.plain import Counter
 from ...objects import Dict, Queue, Set
+from ...raft.methods.method import Method, methods_of
 from ...raft.methods.parameters import function_signature
 from ...raft.schema.json_scalars import parse
 from ...raft.schema.json_values import JsonForm

@@ -14,10 +14,10 @@ from contextvars import ContextVar
 from functools import partial
 from typing import Any, Final, NamedTuple, TypeAlias, TypeVar
 
-from ...classes.declaring.replicated import Call
 from ...errors import NodeStopped, Overloaded
 from ...http.buffers import LARGE_BYTES, Account
 from ...raft.api.futures import new_future, settle
+from ...raft.methods.call import Call
 from ...raft.session.requests import Leased, Stale
 from ..store import Answer, Store
 from ..store.answers import requests_too_many

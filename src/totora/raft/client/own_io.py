@@ -42,7 +42,7 @@ class Codec(Protocol):
 
 
 class OwnIo:
-    """`classes.declaring.metadata.OwnIo` for a client with a thread of its own. It is created on the event loop of that thread.
+    """`raft.methods.binding.OwnIo` for a client with a thread of its own. It is created on the event loop of that thread.
 
     timeout_ns: the default of calls. is_idle: see `Lender`.
     """

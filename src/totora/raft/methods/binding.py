@@ -59,7 +59,7 @@ def own_io_of(caller: Caller | None) -> OwnIo | None:
 
 
 class ValueThread(Protocol):
-    """Keeps the decoding of stored values from the event loop of a node (`classes.node.threads.local_values`)."""
+    """Keeps the decoding of stored values from the event loop of a node."""
 
     def run(self, owner: str, decode: Callable[[], R], timeout_s: float | None) -> Awaitable[R]:
         """Call `decode` in a thread. Raises its error, or Unavailable at the timeout. owner: the name of the object."""
@@ -96,7 +96,7 @@ class Relay(Protocol):
 class Binding:
     """kinds: the message types of its calls, by method.
 
-    feeds: the subscriptions of `caller` to its events (`objects.feed`).
+    feeds: the subscriptions of `caller` to its events.
     portal: returns the way to the event loop of `caller`, if that has its own thread. A `Service` connects then.
     in_use: whether `caller` is running.
     """

@@ -16,7 +16,7 @@ import msgspec
 
 from ...classes.declaring.context import Context
 from ...classes.declaring.metadata import as_owner
-from ...classes.declaring.replicated import Replicated, command, query
+from ...classes.declaring.replicated import Replicated
 from ...classes.declaring.tables.table import Table
 from ...classes.declaring.transactional import Transactional
 from ...classes.objects import Objects
@@ -24,6 +24,7 @@ from ...classes.transactions.local import LocalTransaction
 from ...errors import ConfigurationError, InvalidRequest
 from ...objects.events import Events
 from ...objects.queues import Queue
+from ...raft.methods.method import command, query
 from ...raft.wire.object_entries import name_of_call
 from ...types import Entry, NodeId
 from ..env.gate import spend_command_time

@@ -14,13 +14,13 @@ from typing import Any, Final, Literal, TypeAlias, cast
 import msgspec
 
 from ...classes.declaring.metadata import as_owner
-from ...classes.declaring.replicated import command, query
 from ...classes.declaring.tables.table import Table
 from ...classes.declaring.transactional import Transactional
 from ...classes.objects import Objects
 from ...classes.transactions.indexes.index import Index
 from ...classes.transactions.local import LocalTransaction
 from ...errors import NotUnique
+from ...raft.methods.method import command, query
 from ...raft.session.requests import Stale
 from ...types import Entry, NodeId
 from ..env.clock import MS, S

@@ -14,7 +14,6 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Any, Final
 
-from ...classes.declaring.replicated import command, query
 from ...classes.declaring.tables.table import Table
 from ...classes.declaring.transactional import Transactional
 from ...classes.objects import Objects
@@ -22,6 +21,7 @@ from ...errors import CommandInterrupted, LeaseLost, NotAppended, NotYet, Outcom
 from ...objects import Counter as SharedCounter
 from ...objects import Locks, Queue
 from ...raft.client.client import Client
+from ...raft.methods.method import command, query
 from ...trace.history.operations import Operation
 from ...types import FAR_NS, Entry, NodeId
 from ..env.clock import MS, S

@@ -13,13 +13,14 @@ from dataclasses import replace
 from functools import partial
 from typing import Any, Final, cast
 
-from ...classes.declaring.replicated import Replicated, command, query
+from ...classes.declaring.replicated import Replicated
 from ...classes.declaring.tables.table import Table
 from ...classes.declaring.transactional import Transactional
 from ...classes.declaring.waiting import not_yet, wake
 from ...classes.objects import Objects
 from ...errors import NodeStopped, NotAppended, NotYet, OutcomeUnknown, Unavailable
 from ...objects.events import Events
+from ...raft.methods.method import command, query
 from ...types import Entry, NodeId
 from ..env.clock import MS, S
 from ..env.gate import spend_command_time

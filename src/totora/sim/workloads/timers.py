@@ -21,11 +21,12 @@ import msgspec
 from msgspec.structs import replace
 
 from ...classes.declaring.context import Context
-from ...classes.declaring.replicated import Replicated, command, query
+from ...classes.declaring.replicated import Replicated
 from ...classes.objects import Objects
 from ...errors import Compacted, KeyReused, NodeStopped, NotAppended, OutcomeUnknown, Overloaded
 from ...objects.events import Events
 from ...raft.client.client import Client
+from ...raft.methods.method import command, query
 from ...trace.history.operations import Operation
 from ...types import Entry, NodeId
 from ..checks.clocks import HostClocks

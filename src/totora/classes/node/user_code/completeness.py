@@ -28,13 +28,15 @@ from uuid import UUID
 from msgspec import Struct
 
 from ....raft.machine.bytecode import instructions
+from ....raft.methods.call import Call
 from ....raft.methods.marks import Mark
+from ....raft.methods.method import Method
 from ....raft.schema.models import is_model
 from ....raft.schema.type_info import fields_of
 from ....raft.state.fingerprint.program import Walk, is_library, is_reserved
 from ....raft.state.fingerprint.references import wrapped_by
 from ...declaring.metadata import is_ready_made
-from ...declaring.replicated import Call, Method, Replicated
+from ...declaring.replicated import Replicated
 from ...declaring.state_guard import is_check
 from ...values.attributes import Declaration, state_of
 

@@ -27,6 +27,7 @@ from ....raft.api.pending import warning_of_dropped_calls
 from ....raft.machine.buckets import Buckets
 from ....raft.machine.listing import Listed
 from ....raft.machine.steps import finish
+from ....raft.methods.call import Call
 from ....raft.schema.decoding import decoder_of
 from ....raft.schema.models import encode
 from ....raft.state.fingerprint.callers import caller_of, package_of
@@ -36,7 +37,7 @@ from ....raft.wire.texts import escaped
 from ....types import NodeId
 from ...declaring.call_types import CallType
 from ...declaring.metadata import is_ready_made, object_name
-from ...declaring.replicated import Call, Replicated
+from ...declaring.replicated import Replicated
 from ...objects import Objects
 from ...plain.cycles import SpanningTree, has_cycle
 from ...plain.unsaved import observe

@@ -9,6 +9,7 @@ from itertools import islice
 from types import FunctionType, MethodType, ModuleType
 from typing import Any, Final
 
+from ....raft.methods.call import Call
 from ....raft.state.fingerprint.program import is_of_user, is_reserved
 from ....raft.state.fingerprint.references import (
     each_once,
@@ -20,7 +21,7 @@ from ....raft.state.fingerprint.references import (
     wrapped_by,
 )
 from ...declaring.call_types import CallType
-from ...declaring.replicated import Call, Replicated
+from ...declaring.replicated import Replicated
 from .passive import CONSTANTS
 
 VALUES_MAX: Final = 20_000

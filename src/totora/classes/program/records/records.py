@@ -13,10 +13,11 @@ from ....errors import InvalidRequest
 from ....raft.core.rules import Rule
 from ....raft.core.version_numbers import library_version
 from ....raft.machine.steps import Steps, in_steps
+from ....raft.methods.method import command, query
 from ....raft.schema.schema import Schema
 from ....raft.wire import object_entries
 from ...declaring.metadata import group_of, waiters_of
-from ...declaring.replicated import Replicated, command, query
+from ...declaring.replicated import Replicated
 from ...store.changes import Name, RecordChange, ReturnedRecord
 from ...store.containers.pages import page_of
 from ...transactions.running import require_moment

@@ -1,0 +1,93 @@
+"""What is special about the calls of replicated objects. `raft.methods.call.Calling` describes the methods."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Mapping, Sequence, Sized
+from functools import partial
+from typing import Any, TypeVar
+
+from ...errors import ConfigurationError
+from ...raft.core.rules import Rule
+from ...raft.methods.binding import Caller
+from ...raft.methods.call import Call, MethodOwner
+from ..transactions.running import RUNNING, running_here
+from ..transactions.sent_records import WATCHERS, check_sent
+from ..transactions.transaction import current
+from .direct_options import refuse_options
+from .metadata import Metadata, binding_of, object_name
+from .names import object_here
+
+R = TypeVar("R")
+
+
+def attached_caller(replica: MethodOwner) -> Caller:
+    """`Replicated.caller`, which a class of the user may hide with a method of that name."""
+    own = replica.__totora__
+    if own.binding.portal is not None:
+        own.binding.portal()
+    if own.binding.caller is not None:
+        return own.binding.caller
+    if running_here() is not None:
+        # Replicas compare this text. A different text needs a new number in `raft.core.rules.RULES`.
+        raise ConfigurationError(
+            f"{own.name} is not attached to a node or client: pass it to Node(..., objects=[...]) or "
+            "Client(..., objects=[...]); a method that calls another, or a test, uses .direct()"
+        )
+    raise ConfigurationError(
+        f"{own.name} is not attached to a node or client: add it to your Service(...), or to objects= of your "
+        "Node or Client; a unit test without a cluster uses .direct()"
+    )
+
+
+class ObjectCalling:
+    executions: Sized = RUNNING
+    watchers: Sized = WATCHERS
+
+    def check_arguments(self, args: Sequence[object], kwargs: Mapping[str, object]) -> None:
+        check_sent(args, kwargs)
+
+    def is_nested(self, call: Call[..., Any]) -> bool:
+        """A query from a thread that may work for a command first waits until that has ended."""
+        if running_here() is not None:
+            return True
+        own: Metadata = call._owner.__totora__
+        if own.helpers is not None and not call._method.changes:
+            own.helpers.before_query(f"{own.name}.{call._method.name}", call._options.get("timeout_s"))
+        return False
+
+    def refuse_nested(self, call: Call[..., Any]) -> None:
+        running = running_here()
+        if running is not None and running.rules >= Rule.REFUSE_NESTED_CALLS:
+            owner, name = object_name(call._owner), call._method.name
+            # Replicas compare this text. A different text needs a new number in `raft.core.rules.RULES`.
+            raise ConfigurationError(
+                f"{owner}.{name} is called within a command or a query, which cannot send a request to the "
+                f"cluster: call {name}.direct(...) there"
+            )
+
+    def ignore(
+        self, call: Call[..., R], args: Sequence[object], kwargs: Mapping[str, object]
+    ) -> Awaitable[R]:
+        running = running_here()
+        assert running is not None, "the call is nested"
+        replica, name = call._owner, call._method.name
+        # With rules 0, only a missing caller and wrong arguments raise errors.
+        attached_caller(replica)
+        binding_of(replica).kinds[name](*args, **kwargs)
+        return running.ignored(f"{object_name(replica)}.{name}")
+
+    def caller_of(self, owner: MethodOwner) -> Caller:
+        return attached_caller(owner)
+
+    def prepare_direct(
+        self, call: Call[..., R], args: Sequence[object], kwargs: Mapping[str, object]
+    ) -> Callable[[], R]:
+        replica, method = call._owner, call._method
+        if call._options:
+            refuse_options(call, replica.__totora__.group, f"{method.name}.direct")
+        if current() is None and not replica.__totora_transactional__:
+            return partial(method.function, replica, *args, **kwargs)
+        replica = object_here(replica)
+        name = f"{object_name(replica)}.{method.name}"
+        body = partial(method.function, replica, *args, **kwargs)
+        return partial(replica.__totora_direct__, name, method.changes, body)

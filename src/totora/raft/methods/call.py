@@ -1,0 +1,179 @@
+"""`Call`: turns the call of a method into a request. It does not know how the state is kept, or how the method is executed."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Generator, Mapping, Sequence, Sized
+from contextvars import ContextVar
+from functools import partial
+from typing import Any, ClassVar, Final, Generic, ParamSpec, Protocol, TypeVar
+
+from ..schema.copies import with_copies
+from .binding import NOT_SENT, Binding, Caller, own_io_of
+from .parameters import require_arguments
+from .wrapper import Wrapper
+
+P = ParamSpec("P")
+R = TypeVar("R")
+
+_NOTHING: Final[Mapping[str, Any]] = {}
+
+BLOCKING: Final[ContextVar[object]] = ContextVar("totora_blocking", default=None)
+"""Calls of this object wait in their thread and return their result as an awaitable, because no event loop awaits them."""
+
+
+class Calling(Protocol):
+    """The parts of a call that depend on the kind of its object.
+
+    Each call tests whether two collections are empty, because that is faster than calling a function.
+
+    executions: empty unless a thread of this process executes a command or query.
+    watchers: empty unless `check_arguments` has something to do.
+    """
+
+    executions: Sized
+    watchers: Sized
+
+    def check_arguments(self, args: Sequence[object], kwargs: Mapping[str, object]) -> None:
+        """Report mistakes in the arguments during development."""
+
+    def is_nested(self, call: Call[..., Any]) -> bool:
+        """Whether a command or query makes this call. It must not be sent then, because each replica would send it."""
+        ...
+
+    def refuse_nested(self, call: Call[..., Any]) -> None:
+        """Raises ConfigurationError for such a call, unless the rules of the current entry ignore it."""
+
+    def ignore(
+        self, call: Call[..., R], args: Sequence[object], kwargs: Mapping[str, object]
+    ) -> Awaitable[R]:
+        """The result of a nested call that was not refused."""
+        ...
+
+    def caller_of(self, owner: MethodOwner) -> Caller:
+        """The node or client. A `Service` connects first. Raises ConfigurationError if there is none."""
+        ...
+
+    def prepare_direct(
+        self, call: Call[..., R], args: Sequence[object], kwargs: Mapping[str, object]
+    ) -> Callable[[], R]:
+        """A function that executes the call here. `Call.direct` calls it, so that recursive methods need fewer frames."""
+        ...
+
+
+class OwnerData(Protocol):
+    """name: that of the object in the log."""
+
+    name: str
+    binding: Binding
+
+
+class MethodOwner(Protocol):
+    """An object whose class has commands or queries."""
+
+    __totora_calling__: ClassVar[Calling]
+
+    @property
+    def __totora__(self) -> OwnerData: ...
+
+
+_unguarded: Final = object.__getattribute__
+"""Reads an attribute without the slow `__getattribute__` by which a client may guard the state."""
+
+
+class _Returned(Generic[R]):
+    """A result that is awaited without waiting."""
+
+    def __init__(self, result: R) -> None:
+        self._result: Final = result
+
+    def __await__(self) -> Generator[Any, None, R]:
+        yield from ()
+        return self._result
+
+
+class Call(Wrapper[P, Awaitable[R]], Generic[P, R]):
+    """A method of an object that can be called: `await inventory.take("pear", 2)`.
+
+    Raises the errors of the method, or RemoteError if this process does not know their type, and the errors of `Node.apply` and
+    `Node.query`.
+    """
+
+    def __call__(self, *args: P.args, **kwargs: P.kwargs) -> Awaitable[R]:
+        owner = self._owner
+        calling: Calling = _unguarded(owner, "__totora_calling__")
+        if calling.executions and calling.is_nested(self):
+            calling.refuse_nested(self)
+            return calling.ignore(self, args, kwargs)
+        if calling.watchers:
+            calling.check_arguments(args, kwargs)
+        method = self._method
+        options = self._options
+        metadata: OwnerData = _unguarded(owner, "__totora__")
+        binding = metadata.binding
+
+        # The caller of a `Service` sends the request itself if nothing else is pending (docs/design/network.md).
+        own_io = None if binding.portal is None else own_io_of(binding.caller)
+        if own_io is not None:
+            try:
+                message = binding.kinds[method.name](*args, **kwargs)
+            except TypeError:
+                pass  # It is explained below.
+            else:
+                if BLOCKING.get() is owner:
+                    result = own_io.wait(message, method.changes, options)
+                    if result is not NOT_SENT:
+                        return _Returned(result)
+                else:
+                    sent = own_io.submit(message, method.changes, options)
+                    if sent is not None:
+                        return sent
+
+        # Otherwise the event loop of the node or client does. A relay takes the request there from any other thread.
+        relay = None if binding.portal is None else binding.relay()
+        caller = binding.caller or calling.caller_of(owner)
+        try:
+            message = binding.kinds[method.name](*args, **kwargs)
+        except TypeError:
+            require_arguments(f"{metadata.name}.{method.name}", method.function, owner, *args, **kwargs)
+            raise
+        request: Callable[..., Awaitable[R]] = caller.apply if method.changes else caller.query
+        if relay is None:
+            return request(message, **options) if options else request(message)
+        if BLOCKING.get() is owner:
+            return _Returned(super().wait(*args, **kwargs))
+        return relay.submit(with_copies(partial(request, **options), (message,), _NOTHING))
+
+    def wait(self, *args: P.args, **kwargs: P.kwargs) -> R:
+        """Call the method from a thread and return the result. Not for the thread of the event loop."""
+        calling: Calling = _unguarded(self._owner, "__totora_calling__")
+        if calling.watchers:
+            calling.check_arguments(args, kwargs)
+        metadata: OwnerData = _unguarded(self._owner, "__totora__")
+        method = self._method
+        own_io = own_io_of(metadata.binding.caller)
+        is_nested = calling.executions and calling.is_nested(self)
+        if not is_nested and own_io is not None:
+            try:
+                message = metadata.binding.kinds[method.name](*args, **kwargs)
+            except TypeError:
+                pass  # The call below explains it.
+            else:
+                result: R = own_io.wait(message, method.changes, self._options)
+                if result is not NOT_SENT:
+                    return result
+        return super().wait(*args, **kwargs)
+
+    def _caller(self) -> Caller:
+        calling: Calling = _unguarded(self._owner, "__totora_calling__")
+        if calling.executions:
+            calling.refuse_nested(self)
+        return calling.caller_of(self._owner)
+
+    def __repr__(self) -> str:
+        kind = "command" if self._method.changes else "query"
+        return f"<{kind} {self._owner.__totora__.name}.{self._method.name}>"
+
+    def direct(self, *args: P.args, **kwargs: P.kwargs) -> R:
+        """Execute the method here on this object: in another command, or in a unit test without a cluster."""
+        calling: Calling = _unguarded(self._owner, "__totora_calling__")
+        return calling.prepare_direct(self, args, kwargs)()

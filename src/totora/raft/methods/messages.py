@@ -1,0 +1,95 @@
+"""Defines how the calls of methods are encoded in the log.
+
+Each method has its own struct type, whose fields are the parameters. Its tag contains the names of the object and the method.
+"""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Iterable, Mapping
+from contextlib import suppress
+from inspect import Parameter
+from typing import Any
+
+import msgspec
+
+from ...errors import ConfigurationError
+from ..schema.annotations import require_safe
+from ..schema.evolution import evolved
+from ..schema.generics import arguments, filled_in
+from ..schema.hints import custom_types, refused, resolved
+from ..schema.model_unions import with_unions
+from .method import Method
+
+
+def declaring_class(kind: type, method: Method[..., Any]) -> type:
+    """The class or base class whose body has the method."""
+    return next(base for base in kind.__mro__ if vars(base).get(method.name) is method)
+
+
+def hints_of(kind: type, method: Method[..., Any]) -> dict[str, Any]:
+    """The annotations of a method, with the type arguments of this class. Raises ConfigurationError for an unusable one."""
+    label = f"{kind.__name__}.{method.name}"
+    hints = resolved(method.function, label)
+    type_arguments = arguments(kind, declaring_class(kind, method))
+    hints = {name: filled_in(hint, type_arguments, mark=name != "return") for name, hint in hints.items()}
+    if method.changes:
+        _require_encodable(label, hints)
+    else:
+        _require_safe(label, hints)
+    return hints
+
+
+def message_of(kind: type, method: Method[..., Any], tag: str, hints: Mapping[str, Any]) -> type:
+    """The struct type for the calls of a method, which is created once. hints: from `hints_of`. Raises ConfigurationError."""
+    # All classes that derive from a generic class share its methods, but have different argument types.
+    key = (kind, tag) if arguments(kind, declaring_class(kind, method)) else tag
+    if key not in method.messages:
+        _, *parameters = inspect.signature(method.function).parameters.values()
+        message = _message(tag, parameters, hints)
+        if method.added or method.renamed:  # Each declaration drops the analyses of all types.
+            evolved(added=method.added, renamed=method.renamed)(message)
+        method.messages[key] = message
+    return method.messages[key]
+
+
+def _message(tag: str, parameters: Iterable[Parameter], hints: Mapping[str, Any]) -> type[msgspec.Struct]:
+    """Create the struct type for the calls of a method. It takes the same arguments as the method. Raises ConfigurationError if
+    they cannot be encoded.
+    """
+    positional: list[Any] = []
+    named: list[Any] = []
+    for parameter in parameters:
+        hint = hints[parameter.name]
+        with suppress(TypeError, NameError):  # A query that only nodes call may have any type.
+            hint = with_unions(hint)
+        field: tuple[Any, ...] = (parameter.name, hint)
+        field = field if parameter.default is parameter.empty else (*field, parameter.default)
+        (named if parameter.kind == parameter.KEYWORD_ONLY else positional).append(field)
+    try:
+        first = msgspec.defstruct(tag, positional, tag=tag, array_like=True, frozen=True)
+        return msgspec.defstruct(tag, named, bases=(first,), kw_only=True) if named else first
+    except (TypeError, ValueError) as error:
+        raise ConfigurationError(f"the arguments of {tag} cannot be encoded: {error}") from error
+
+
+def _require_encodable(name: str, hints: Mapping[str, Any]) -> None:
+    """Raises ConfigurationError if a parameter of a command has a type that msgspec cannot encode."""
+    for parameter, hint in hints.items():
+        try:
+            with_unions(hint)
+        except TypeError as error:
+            raise ConfigurationError(f"{name}: {error}") from error
+        if parameter != "return" and (wrong := custom_types(hint)):
+            raise ConfigurationError(
+                f"{name}: {parameter!r} {refused(wrong, 'which cannot be sent to other nodes')}"
+            )
+
+
+def _require_safe(name: str, hints: Mapping[str, Any]) -> None:
+    """A query may have any type, unless msgspec would crash on it. Raises ConfigurationError."""
+    try:
+        for hint in hints.values():
+            require_safe(hint)
+    except TypeError as error:
+        raise ConfigurationError(f"{name}: {error}") from error
