@@ -7,6 +7,8 @@ from typing import Final
 from ..raft.machine.plugin import Plugin
 
 PLUGIN: Final = Plugin(
+    service="totora.classes.caller.service:SIDE",
+    testing="totora.classes.node.testing:SIDE",
     caller="totora.classes.caller.plugin:SIDE",
     node="totora.classes.node.plugin:SIDE",
 )

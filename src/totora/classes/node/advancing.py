@@ -21,9 +21,8 @@ ROUNDS_MAX: Final = 100_000
 ROUND_NS: Final = 100_000_000
 
 
-async def advance(runner: TimerRunner | None, duration_ns: int, check_open: Callable[[], None]) -> None:
+async def advance(runner: TimerRunner, duration_ns: int, check_open: Callable[[], None]) -> None:
     """Move the time and the age of the log forward, and stop at each timer to execute it. Raises NodeStopped."""
-    assert runner is not None, "a service has objects"
     context = runner.context
     engine, applier, local, progress = context.engine, context.applier, context.local, context.progress
 
@@ -64,12 +63,11 @@ def _skip_to(runner: TimerRunner, time_ns: int) -> None:
         runner.context.engine.clocks.skipped_ns += time_ns - now_ns
 
 
-def client_ports(runner: TimerRunner | None, breakpoints: Breakpoints) -> Ports:
+def client_ports(runner: TimerRunner, breakpoints: Breakpoints) -> Ports:
     """The ports of a test's client. Its wall clock, from which `Once` takes the period, advances with the node's.
 
     From now on, the node reads the wall clock at each call.
     """
-    assert runner is not None, "a service has objects"
     runner.context.engine.clocks.is_of_test = True
     return replace(real_ports(None, None), clock=_AdvancedClock(runner.context.engine.clocks, breakpoints))
 

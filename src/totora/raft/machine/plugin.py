@@ -13,6 +13,10 @@ from dataclasses import dataclass
 class Plugin:
     """Where each protocol is implemented, as `module:name`. A side is imported when it is used, so a client loads no node."""
 
+    service: str
+    """A `raft.service.plugin.ServiceSide`."""
+    testing: str
+    """A `raft.service.plugin.TestingSide`."""
     caller: str
     """A `raft.api.plugin.CallerSide`."""
     node: str

@@ -14,15 +14,6 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final, Literal, NoReturn
 from weakref import WeakSet
 
-from ...classes.caller.execution import HelperThreads
-from ...classes.declaring.context import delay_ns_of
-from ...classes.declaring.listing import Handle, replicas_of
-from ...classes.declaring.metadata import as_owner, binding_of, object_name
-from ...classes.declaring.replicated import Replicated
-from ...classes.declaring.state_guard import guard
-from ...classes.objects import Objects
-from ...classes.transactions.lost_changes import LostChange, LostChanges
-from ...classes.transactions.sent_records import WATCHERS
 from ...config import Settings, checked_nodes, is_loopback, with_execute_on
 from ...environment import DEV_CLOCK, DEV_NODES, ClusterConfig
 from ...errors import ConfigurationError, NodeStopped
@@ -30,18 +21,20 @@ from ...ports import Ports
 from ...types import Address, NodeId, format_address
 from ..api.cleanups import finish_cleanups
 from ..api.leadership import no_member
-from ..api.plugin import CallerObjects
+from ..api.plugin import CallerObjects, caller_side
 from ..api.portal import Portal
 from ..client.client import Client
 from ..core.version_numbers import program_of
+from ..machine.listing import Listed, plugin_of
+from ..machine.signature import Described
 from ..system.clock import awake_ns
 from ..system.contexts import background_context
-from ..system.log_messages import log_event
-from ..system.native_threads import is_own_thread, uses_gevent
+from ..system.native_threads import uses_gevent
 from ..system.process_identity import this_process
 from ..system.real import real_ports
 from ..system.tls import tls_contexts
 from ..wire.exceptions import keeping_tracebacks
+from .plugin import service_side, testing_side
 
 if TYPE_CHECKING:
     from ..node.node import Node
@@ -81,7 +74,7 @@ class Service:
 
     def __init__(
         self,
-        *objects: Replicated | Handle,
+        *objects: Listed,
         nodes: str | Mapping[NodeId, Address] | Iterable[tuple[NodeId, Address]] | None = None,
         tls_cert: str | os.PathLike[str] | None = None,
         tls_key: str | os.PathLike[str] | None = None,
@@ -100,18 +93,24 @@ class Service:
         self._client: _ServiceClient | None = None
         self._opened: Final[dict[int, _ServiceClient]] = {}
         """By `this_process`. Those of parent processes stay, so that their finalizers do not touch what the parents still use."""
-        self._test: tuple[ClusterConfig, Objects, Callable[[], Ports]] | None = None
+        self._test: tuple[ClusterConfig, Described, Callable[[], Ports]] | None = None
         self._test_node: Node[Any] | None = None
         self._now_ns = awake_ns
-        self._replicas: Final = replicas_of(objects)
-        if not self._replicas:
+        plugin = plugin_of(objects)
+        if plugin is None:
             raise ConfigurationError("a service needs objects, as in Service(bookings, locks)")
+        self._plugin: Final = plugin
+        # These sides are imported now, because a signal handler or a forked child may make the first call.
+        side = service_side(plugin)
+        self._combine: Final = caller_side(plugin).combine
+        self._replicas: Final = side.for_service(objects)
         self._attach()
         _services.add(self)
-        _watch_under_dev()
+        if os.environ.get(DEV_NODES):  # `totora run --dev` or a test has started this process.
+            side.log_mistakes()
 
     def __repr__(self) -> str:
-        return f"<Service of {', '.join(object_name(replica) for replica in self._replicas)}>"
+        return f"<Service of {', '.join(self._replicas.names)}>"
 
     def testing(self, *, version: int | None = None) -> AbstractContextManager[None]:
         """Run an empty cluster of one node, in memory and on a free port, and use it within the block::
@@ -140,14 +139,11 @@ class Service:
             with service.testing():
                 service.advance(600)
         """
-        from ...classes.node.advancing import advance
-
         if self._test_node is None:
             raise ConfigurationError(
                 "service.advance() is for tests: call it within `with service.testing():`"
             )
-        node, duration_ns = self._test_node, delay_ns_of(duration_s)
-        node.wait(lambda: advance(_timers_of(node), duration_ns, node._started().check_open))
+        testing_side(self._plugin).advance(self._test_node, duration_s)
 
     def close(self) -> None:
         """Disconnect. Calls in progress fail, and the next call connects again. It is not needed at exit.
@@ -174,13 +170,7 @@ class Service:
         raise no_member("Service")
 
     def _attach(self) -> None:
-        for replica in self._replicas:
-            binding_of(replica).portal = self._portal
-            guard(replica, _refuse_access)
-            if replica.__totora_transactional__:
-                as_owner(replica).helpers = HelperThreads(
-                    replica, self.settings.request_timeout_s, self._now_ns
-                )
+        self._replicas.attach(self._portal, self.settings.request_timeout_s, self._now_ns)
 
     def _portal(self) -> Portal:
         """The event loop of this process's client, which is started if necessary."""
@@ -212,7 +202,7 @@ class Service:
         """Start a client, and put it into `_opened` unless another call was faster. None: none was started."""
         process = this_process()
         try:
-            config, objects, ports = self._test or (self._configured(), Objects(self.objects), None)
+            config, objects, ports = self._test or (self._configured(), self._combine(self.objects), None)
         except ConfigurationError:
             if process not in self._opened:  # Otherwise the objects are refused because that client has them.
                 raise
@@ -245,8 +235,6 @@ class Service:
 
     def _start_test(self, version: int | None, stack: ExitStack) -> None:
         """The node executes the objects themselves: commands may use other objects by their global names."""
-        from ...classes.node.advancing import client_ports
-        from ...classes.node.user_code.mistakes import warning_of_mistakes
         from ..node.node import Node  # Clients do not load the server.
         from ..system.breakpoints import Breakpoints
 
@@ -254,12 +242,13 @@ class Service:
             raise ConfigurationError("service.testing() is active already: use one block at a time")
         self._close_all()
         stack.callback(self._attach)
-        objects = Objects(self.objects)
+        objects = self._combine(self.objects)
         first, last = objects.signature.baseline, program_of(objects.signature.version)
         if version is not None and (type(version) is not int or not first <= version <= last):
             known = f"only version {last}" if first == last else f"the versions {first} to {last}"
             raise ConfigurationError(f"service.testing(version={version!r}): this program can run {known}")
-        stack.enter_context(warning_of_mistakes(objects, self.settings.execute_on))
+        side = testing_side(self._plugin)
+        stack.enter_context(side.warning_of_mistakes(objects, self.settings.execute_on))
         # Nothing connects to the listed port of the only member.
         node: Node[Any] = Node(
             1,
@@ -276,7 +265,7 @@ class Service:
         with _without_event("volatile"):
             stack.enter_context(node)
         stack.enter_context(_variable(DEV_NODES, f"1={format_address(node.address)}"))
-        ports = partial(client_ports, _timers_of(node), breakpoints)
+        ports = side.client_ports(node, breakpoints)
         self._test = ClusterConfig({1: node.address}), objects, ports
         self._test_node = node
         stack.callback(self._end_test)
@@ -317,7 +306,7 @@ class _ServiceClient(Client[Any]):
     def __init__(
         self,
         config: ClusterConfig,
-        objects: Objects,
+        objects: Described,
         settings: Settings,
         ports: Callable[[], Ports] | None,
     ) -> None:
@@ -389,26 +378,3 @@ def _without_event(event: str) -> Generator[None]:
         yield
     finally:
         logger.removeFilter(is_wanted)
-
-
-def _refuse_access(message: str) -> None:
-    # The threads of a test's node read the state for snapshots and deadlines.
-    if not is_own_thread():
-        raise ConfigurationError(message)
-
-
-def _watch_under_dev() -> None:
-    """A process that `totora run --dev` or a test has started logs what the records in its calls lose."""
-
-    def log(change: LostChange) -> None:
-        fields = {"file": change.line.file, "line": change.line.number, "cause": change.cause}
-        log_event(logging.WARNING, "change_lost", fields)
-
-    if os.environ.get(DEV_NODES) and not WATCHERS:
-        reports = LostChanges()
-        reports.log = log
-        WATCHERS.append(reports)
-
-
-def _timers_of(node: Node[Any, Any, Any, Any]) -> Any:
-    return getattr(node._started().machine, "timers", None)
