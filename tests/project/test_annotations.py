@@ -1,26 +1,26 @@
 """The annotations of public callables resolve at run time, because frameworks and validators read them."""
 
 import inspect
+import re
 from importlib import import_module
+from pathlib import Path
 from typing import get_type_hints
 
 import pytest
 
-PACKAGES = (
-    "",
-    ".etcd",
-    ".machines",
-    ".machines.replicated",
-    ".monitoring",
-    ".objects",
-    ".sim",
-    ".sqlite",
+REFERENCE = Path(__file__).parents[2] / "docs/reference.md"
+MODULES = sorted(
+    {
+        "totora",
+        "totora.machines.replicated",
+        *re.findall(r"^\| `(totora[.\w]*)`", REFERENCE.read_text("utf-8"), re.MULTILINE),
+    }
 )
 
 
 def public_functions(module):
     """The exported functions, and the public and special methods of the exported classes."""
-    for exported in module.__all__:
+    for exported in getattr(module, "__all__", [name for name in vars(module) if not name.startswith("_")]):
         thing = getattr(module, exported)
         members = inspect.getmembers_static(thing) if inspect.isclass(thing) else [(exported, thing)]
         for name, member in members:
@@ -30,9 +30,9 @@ def public_functions(module):
                 yield function
 
 
-@pytest.mark.parametrize("package", [f"totora{name}" for name in PACKAGES])
-def test_annotations_of_public_callables_resolve(package):
-    functions = set(public_functions(import_module(package)))
+@pytest.mark.parametrize("module", MODULES)
+def test_annotations_of_public_callables_resolve(module):
+    functions = set(public_functions(import_module(module)))
     assert functions
     unresolved = []
     for function in functions:

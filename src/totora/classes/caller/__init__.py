@@ -3,4 +3,5 @@
 - `eager`: runs a coroutine up to its first suspension, like the eager tasks of Python 3.12.
 - `execution`: marks the thread in which a state machine executes something.
 - `plugin`: connects replicated objects to a `Node` or `Client`.
+- `service`: connects replicated objects to a `Service`.
 """

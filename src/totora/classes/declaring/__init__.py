@@ -1,7 +1,8 @@
-"""The base classes of replicated objects, and what their methods use. Only this package reads `__totora__`.
+"""The base classes of replicated objects, and what their methods use. Only this package knows all of `__totora__`.
 
 - `call_results`: wrappers that check, copy or translate the result of a method, for plain and transactional classes.
-- `call_types`: defines how the calls of replicated objects are encoded in the log, and how they are executed.
+- `call_types`: defines how the calls of replicated objects are executed.
+- `calling`: what is special about the calls of replicated objects, such as those within a command.
 - `columns`: makes each attribute of a transactional object use its row.
 - `context`: the time, IDs, random numbers and timers of the current command, and the time of a query.
 - `conversion`: lets the tables of a class act as the dictionaries of the plain class that other members still run.

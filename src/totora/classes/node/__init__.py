@@ -12,6 +12,7 @@
 - `requirements`: writes to the log which rules of totora a state machine depends on, so that no older node takes part.
 - `runtime`: the parts that a running node has only for replicated objects.
 - `settled_state`: lets totora's own servers look at all objects of a running node at one position of its log.
+- `testing`: runs replicated objects in the node of `Service.testing`.
 - `threads`: gives threads to code of the user.
 - `timers`: runs timers at the leader.
 - `user_code`: analyzes the code of users: where it may run, what its snapshots may miss, and its mistakes.

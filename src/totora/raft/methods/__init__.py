@@ -1,7 +1,10 @@
 """Methods with `@command` and `@query`, whose calls become requests.
 
 - `binding`: how the calls of a replicated object reach its node or client.
+- `call`: turns the call of a method into a request.
 - `marks`: finds the commands, queries and migrations that another decorator hides.
+- `messages`: defines how the calls of methods are encoded in the log.
+- `method`: `@command` and `@query`, and the `Method` that they leave in a class.
 - `parameters`: checks the parameters of commands and queries, and the arguments of their calls.
 - `wrapper`: what all methods that send requests have, in users' objects, ready-made objects and `Etcd`.
 """
