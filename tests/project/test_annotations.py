@@ -8,6 +8,8 @@ from typing import get_type_hints
 
 import pytest
 
+from totora.ports import Observer
+
 REFERENCE = Path(__file__).parents[2] / "docs/reference.md"
 MODULES = sorted(
     {
@@ -16,6 +18,9 @@ MODULES = sorted(
         *re.findall(r"^\| `(totora[.\w]*)`", REFERENCE.read_text("utf-8"), re.MULTILINE),
     }
 )
+
+NEED_THE_CORE = {Observer.opened, Observer.stepped}
+"""Their annotations name the consensus core, which clients must not load with `totora.ports`."""
 
 
 def public_functions(module):
@@ -35,7 +40,7 @@ def test_annotations_of_public_callables_resolve(module):
     functions = set(public_functions(import_module(module)))
     assert functions
     unresolved = []
-    for function in functions:
+    for function in functions - NEED_THE_CORE:
         try:
             get_type_hints(function)
         except (NameError, TypeError) as error:
