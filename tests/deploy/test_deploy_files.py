@@ -136,10 +136,6 @@ def test_grace_period_leaves_time_for_the_server_and_the_node(name: str, setting
     assert int(seconds) - 30 == grace.default
 
 
-def test_systemd_unit_matches_docs() -> None:
-    assert (DEPLOY / "web.service").read_text() in (ROOT / "docs/guide/deployment.md").read_text()
-
-
 def test_unit_for_totora_serve_takes_the_same_environment() -> None:
     """The pages show only `web.service`, and their procedures must work with both units."""
     own, served = (

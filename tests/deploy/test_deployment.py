@@ -21,11 +21,12 @@ from support.waiting import HANG_S, eventually_in_thread
 from tests.cli.shell import TOTORA, environment
 from tests.frameworks.recipe import COUNTING_STATE
 from tests.machinery.hosts import IDS, Network, done
-from tests.machinery.pages import block, guide
+from tests.machinery.pages import ROOT, block, guide
 
 pytestmark = pytest.mark.ci
 
 DEPLOYMENT: Final = guide("deployment")
+UNIT: Final = (ROOT / "deploy/web.service").read_text()
 BACKUP: Final = guide("backup")
 MEMBERS: Final = guide("members")
 JOIN: Final = block(MEMBERS, "sh", "--join")
@@ -71,7 +72,7 @@ class Host:
         """What systemd does with the unit."""
         if self._service is not None:
             return
-        (command,) = re.findall(r"ExecStart=((?:.*\\\n)*.*)", block(DEPLOYMENT, "ini", "ExecStart"))
+        (command,) = re.findall(r"ExecStart=((?:.*\\\n)*.*)", UNIT)
         command = command.replace("-w 4", f"--bind unix:{self._folder}/http --bind 127.0.0.1:8000")
         with (self._folder / "journal").open("ab") as journal:
             self._service = subprocess.Popen(

@@ -394,13 +394,12 @@ def test_simulator_is_imported_lazily(pytester: pytest.Pytester) -> None:
 
 # -- examples of the guide
 
-GUIDE: Final = (ROOT / "docs" / "guide" / "testing-your-machine.md").read_text()
+GUIDE: Final = guide("testing-your-machine")
 
 
 @pytest.mark.ci
 def test_guide_lock_example_reports_line(pytester: pytest.Pytester) -> None:
-    page = guide("plain-classes")
-    source, shown = block(page, "python", "class Lock"), block(page, "text", "test_lock.py")
+    source, shown = block(GUIDE, "python", "class Lock"), block(GUIDE, "text", "test_lock.py")
     pytester.makepyfile(test_lock=source)
     result = run_pytest(pytester, "-W", "error")
     result.assert_outcomes(failed=1)

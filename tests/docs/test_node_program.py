@@ -1,0 +1,58 @@
+"""Follows the pages on operation with the node program of a state machine. A shell takes the place of systemd."""
+
+import re
+
+import pytest
+
+from support.ports import free_addresses
+from tests.machinery.pages import Terminal, block, guide, write_files
+
+UNIT = block(guide("deployment"), "ini", "node.py")
+(COMMAND,) = re.findall(r"ExecStart=/opt/totora/bin/((?:.*\\\n)*.*)", UNIT)
+
+
+def identity(name):
+    return f"TOTORA_TLS_CA=certs/ca.pem TOTORA_TLS_CERT=certs/{name}.pem TOTORA_TLS_KEY=certs/{name}.key"
+
+
+@pytest.mark.ci
+def test_machine_is_deployed_with_tls_gets_a_new_member_and_is_restored(tmp_path):
+    for page in "state-machines", "deployment", "security":
+        write_files(tmp_path, page)
+    addresses = [f"{host}:{port}" for host, port in free_addresses(8).values()]
+    nodes, http = dict(enumerate(addresses[:4], 1)), dict(enumerate(addresses[4:], 1))
+
+    def list_nodes(*ids):
+        terminal.run("export TOTORA_NODES=" + ",".join(f"{id}={nodes[id]}" for id in ids))
+
+    def start(id):
+        command = COMMAND.replace("/var/lib/totora/data", str(id)).replace("127.0.0.1:8080", http[id])
+        terminal.run(f"TOTORA_ID={id} {identity(f'node-{id}')} {command} 2>>{id}.events & node{id}=$!")
+
+    def stop(id):
+        terminal.run(f"kill $node{id}; wait $node{id}")
+
+    with Terminal(tmp_path, TOTORA_HOLD="1") as terminal:
+        terminal.run(block(guide("security"), "sh", "totora certs").strip() + " node-4")
+        terminal.run(f"export {identity('client')}")
+        list_nodes(1, 2, 3)
+        for id in 1, 2, 3:
+            start(id)
+        for id in 1, 2, 3:
+            terminal.run(f"totora health {http[id]} --wait 60")
+        assert terminal.run("python client.py") == "1\n"
+
+        stop(2)
+        list_nodes(1, 3, 4)
+        terminal.run(block(guide("members"), "sh", "--join"))
+        start(4)
+        terminal.run(block(guide("members"), "sh", "members replace").replace("10.0.0.4:7000", nodes[4]))
+
+        terminal.run(block(guide("backup"), "sh", "totora backup"))
+        assert terminal.run("python client.py") == "2\n"
+        for id in 1, 3, 4:
+            stop(id)
+        terminal.run(f"mv 1 old; totora restore monday.backup --data 1 --id 1 --address {nodes[1]} --write")
+        start(1)
+        terminal.run(f"totora health {http[1]} --wait 60")
+        assert terminal.run("python client.py") == "2\n", "only the write after the backup is lost"
