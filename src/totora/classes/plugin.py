@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from ..raft.machine.plugin import Plugin
+from ..raft.machine.plugin import RESTORE_MARKS, Plugin
 
 PLUGIN: Final = Plugin(
     service="totora.classes.caller.service:SIDE",
@@ -12,3 +12,5 @@ PLUGIN: Final = Plugin(
     caller="totora.classes.caller.plugin:SIDE",
     node="totora.classes.node.plugin:SIDE",
 )
+
+RESTORE_MARKS.append("totora.classes.caller.execution:marked")

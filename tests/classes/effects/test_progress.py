@@ -25,6 +25,7 @@ from totora import (
 )
 from totora.classes.effects.recorder import INTERRUPTED_MAX, TimerSuspected
 from totora.classes.node.execution import job
+from totora.classes.node.execution.job import refuse_blocker
 from totora.classes.ready_made.queues import Job
 from totora.machines import Objects
 from totora.objects import Queue
@@ -234,13 +235,13 @@ def test_call_that_blocks_the_event_loop_is_noted_and_fails_after_two_lost_leade
         ((0, 1), TimerSuspected, "postponed"),
     ):
         for _ in range(ENDS_MAX):
-            attempts.begin(call, "A.sort")
+            attempts.begin(call, "A.sort", refuse_blocker=refuse_blocker)
             attempts.blocked(call)
             attempts.blocked(call)
             attempts.lost_leadership()
             attempts.lost_leadership()
         with pytest.raises(error, match=rf"A\.sort has blocked .*{remedy}"):
-            attempts.begin(call, "A.sort")
+            attempts.begin(call, "A.sort", refuse_blocker=refuse_blocker)
 
 
 def test_suspected_timer_runs_later(monkeypatch):

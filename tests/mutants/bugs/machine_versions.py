@@ -5,12 +5,12 @@ from __future__ import annotations
 from typing import Final
 
 from tests.mutants.bug import Bug
+from totora.classes.node.apply.applier import ObjectsApplier
 from totora.classes.node.replica.tentative_migration import TentativeMigration
 from totora.classes.saving.saving import Saving
 from totora.raft.core import proposals, reads, replication, versions
 from totora.raft.core.raft import Raft
 from totora.raft.node.upgrader import Upgrader
-from totora.raft.state.apply.applier import Applier
 from totora.raft.state.apply.migration import Migrator
 
 __all__ = ["BUGS"]
@@ -150,7 +150,7 @@ BUGS: Final = (
         "trial_saved_before_its_entry",
         "A migrated state is not saved under the previous version.",
         "design/rules.md",
-        [(Applier._step, "self.is_between_batches", "not self._effects.is_waiting")],
+        [(ObjectsApplier.is_between_batches.fget, " and self.migrator.tried is None", "")],
         tests=["test_state_of_a_trial_is_not_saved_under_the_previous_version"],
         unlikely=ONE,
     ),

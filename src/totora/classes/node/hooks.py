@@ -4,14 +4,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from ...raft.deferred import (
-    is_generator,
-    require_immediate,
-)
-from ...raft.machine.hooks import (
-    _warn,
-    require_runnable_hooks,
-)
+from ...raft.deferred import is_generator, require_immediate
+from ...raft.machine.hooks import require_runnable_hooks, warn_of_hook
 from ...raft.methods.method import Method
 from ..declaring.replicated import Replicated
 from ..objects import Objects
@@ -48,4 +42,4 @@ def _check_method(name: str, function: object, *, changes: bool) -> None:
         require_immediate(name, function)
     else:
         # Other methods may iterate over this query, and a call that fails loses nothing.
-        _warn(f"{name} is a generator, so only `.direct` can call it: return a list, or remove @query")
+        warn_of_hook(f"{name} is a generator, so only `.direct` can call it: return a list, or remove @query")

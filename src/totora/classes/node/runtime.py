@@ -14,18 +14,14 @@ from ...raft.core.batch import Batch
 from ...raft.machine.migration_failed import MigrationFailed
 from ...raft.node.health.faults import Fault
 from ...raft.node.health.metrics import Metric
-from ...raft.node.machine_runtime import (
-    MachineRuntime,
-)
+from ...raft.node.machine_runtime import MachineRuntime
 from ...raft.node.node_links import NodeLinks
 from ...raft.node.requests.requests import Requests
 from ...raft.schema.catalog import Catalog
 from ...raft.schema.schema import Schema
-from ...raft.state.apply.local_machine import LocalMachine
 from ...raft.state.apply.progress import Surroundings
 from ...raft.state.observers import Observer
 from ...raft.state.replica.node_context import NodeContext
-from ...raft.state.supervision.supervisor import Supervisor
 from ...types import NodeId, NodeStatus
 from ..effects.timer_pauses import TimerPauses
 from ..transactions.lost_changes import LostChange
@@ -36,7 +32,6 @@ from .execution.migration import LeaderMigration
 from .health.application import Application
 from .job_types import JobTypes
 from .replica.confirmation import Confirmation
-from .replica.context import ObjectsContext
 from .replica.tentative_migration import TentativeMigration
 from .requests.admission import Admission
 from .requests.releases import Releases
@@ -50,53 +45,52 @@ class ObjectsRuntime(MachineRuntime):
     """Replicated objects also have queries in threads, commands at the leader, timers and metrics."""
 
     applier_kind = ObjectsApplier
-    context: ObjectsContext
-    executor: Executor | None
-    admission: Admission | None
 
     def __init__(
         self, local: LocalObjects, around: Surroundings, node: NodeContext, links: NodeLinks
     ) -> None:
-        objects, threads = local.objects, node.ports.calls
-        self._local, self._peers = local, links.peers
-        self._supervisor = Supervisor(node.ports, node.settings, node.guard, node.log)
+        self._local = local
+        self._objects = objects = local.objects
+        self._program = program = objects.program
+        self._peers = links.peers
         own = node.opened.types.program.interface
-        releases = None if own is None else Releases(node, own, links.links.send)
+        self._releases = links.releases = None if own is None else Releases(node, own, links.links.send)
         super().__init__(local, replace(around, read_time=self._query_time_ns), node, links)
-        self.supervisor, self.migrations, links.releases = self._supervisor, self, releases
+        context = self.context
+        self.migrations = self
         self.timers: TimerRunner | None = None
-        context, replica = self.context, self.replica
         stored = Catalog.decode(node.opened.types.schemas) or Catalog()
         objects.versions.previous.releases = stored.releases
-        if threads is not None and (local.runs_once(node.settings) or objects.program.has_transactions):
-            confirmation = Confirmation(replica)
-            self.executor = Executor(context, objects, threads, confirmation, around.on_slow, links.peers)
-        self._program, self._releases = objects.program, releases
-        objects.program.usability.is_edited = links.peers.has_rarer_types
-        self._job_types = JobTypes(context, objects.program, stored)
-        if releases is not None:
-            releases.on_values = self._add_types
-            self.admission = Admission(context, objects.program, releases, links.peers)
-            self.admission.puts.add_former_types(stored)
-        self._objects = objects
+
+        self._executor: Executor | None = None
+        threads = node.ports.calls
+        if threads is not None and (local.runs_once(node.settings) or program.has_transactions):
+            confirmation = Confirmation(self.replica)
+            self._executor = Executor(context, objects, threads, confirmation, around.on_slow, links.peers)
+        self.executor = self._executor
+
+        program.usability.is_edited = links.peers.has_rarer_types
+        self._job_types = JobTypes(context, program, stored)
+        if self._releases is not None:
+            self.admission = admission = Admission(context, program, self._releases, links.peers)
+            self._releases.on_values = partial(self._add_types, admission)
+            admission.puts.add_former_types(stored)
+
         objects.group.lost_changes.log = partial(_log_lost_change, node.ports, node.engine.raft.id)
         self._application = Application(objects, context.progress, context.clock)
-
-    def _new_context(self, local: LocalMachine, around: Surroundings) -> ObjectsContext:
-        node = self._node
-        threads = None if node.ports.calls is None else self._supervisor
-        return ObjectsContext(
-            node, ObjectsApplier(self._local, around, node.settings, threads), self._supervisor
-        )
 
     def local_decoders(self, backend: Callable[[], Backend]) -> tuple[ResultQueue | None, object]:
         if self._node.ports.calls is None:
             return None, None
-        results = LocalResults(self._supervisor, self._local.signature.result_of)
-        return results, LocalValues(self._supervisor, backend, lambda: self.context.progress.applied_index)
+        results = LocalResults(self._node.supervisor, self._local.signature.result_of)
+        return results, LocalValues(
+            self._node.supervisor, backend, lambda: self.context.progress.applied_index
+        )
+
+    # -- `Migrations`
 
     def can_run_alone(self, version: int) -> bool:
-        return self.executor is not None and self.executor.runs_once and self._objects.can_run_once(version)
+        return self._executor is not None and self._executor.runs_once and self._objects.can_run_once(version)
 
     def alone(
         self,
@@ -117,17 +111,17 @@ class ObjectsRuntime(MachineRuntime):
     ) -> TentativeMigration:
         return TentativeMigration(self.context, batch, decide, is_wanted)
 
+    # -- the status
+
     def describe(self, status: NodeStatus) -> NodeStatus:
         local, is_restoring = self._local, self.context.progress.is_restoring
         timers, jobs = (0, 0) if is_restoring else local.set_aside()
         release, lacks = local.release()
-        if self.executor is not None:
-            status = with_execution(status, self.executor, self.timers, self.context.clock.now_ns())
+        if self._executor is not None:
+            status = _with_execution(status, self._executor, self.timers, self.context.clock.now_ns())
         return msgspec.structs.replace(
             status,
             records_checksum=local.records_checksum(),
-            stuck=tuple(f"node {status.id} {each}" for each in self._supervisor.problems()),
-            abandoned_threads=self._supervisor.lingering,
             timers_set_aside=timers,
             jobs_set_aside=jobs,
             release=release,
@@ -138,10 +132,11 @@ class ObjectsRuntime(MachineRuntime):
             oldest_taken_job_s=max((queue.taken_s for queue in self._application.queues()), default=0.0),
         )
 
-    def sample(self) -> int:
-        delay_ns = 0 if self.timers is None else self.timers.delay_ns()
+    def sample(self) -> None:
         self._application.note_taken_jobs()
-        return delay_ns
+
+    def timer_delay_ns(self) -> int:
+        return 0 if self.timers is None else self.timers.delay_ns()
 
     def faults(self) -> Iterable[Fault]:
         # All nodes have the same queues. The status would repeat each sentence for each of them.
@@ -160,10 +155,11 @@ class ObjectsRuntime(MachineRuntime):
                 remedy = "`requeue` or `remove` them"
                 yield Fault("dead_letters", f"has dead letters {where} ({queue.dead_letters:,}): {remedy}")
 
-    def _add_types(self, values: dict[str, Schema]) -> None:
+    # -- timers, and the types of jobs
+
+    def _add_types(self, admission: Admission, values: dict[str, Schema]) -> None:
         """Workers need a type before its first job, so it cannot wait for the next tick."""
-        assert self.admission is not None, "the node meets other releases"
-        self.admission.puts.add_types(values)
+        admission.puts.add_types(values)
         self._job_types.compare(values)
         if self.timers is not None:
             self.context.clock.call_soon(lambda: self.context.guard(self._job_types.tick))
@@ -182,14 +178,14 @@ class ObjectsRuntime(MachineRuntime):
         return self.timers.query_time_ns()
 
     def new_observers(self, requests: Requests) -> Iterable[Observer]:
-        pauses = TimerPauses(0) if self.executor is None else self.executor.timer_pauses
+        pauses = TimerPauses(0) if self._executor is None else self._executor.timer_pauses
         self.timers = TimerRunner(self.context, requests, self._program, self._releases, pauses)
         self.context.engine.clocks.start()
         # Before the others, because each of them appends nothing until the entry of another is committed.
         yield Requirements(self.context.engine, self._objects, self.context.guard)
         yield from super().new_observers(requests)
-        if self.executor is not None:
-            yield self.executor
+        if self._executor is not None:
+            yield self._executor
         yield self.timers
         yield self._application
 
@@ -203,7 +199,7 @@ def _log_lost_change(ports: Ports, node: NodeId, change: LostChange) -> None:
     ports.log("warning", "change_lost", fields)
 
 
-def with_execution(
+def _with_execution(
     status: NodeStatus, executor: Executor, timers: TimerRunner | None, now: int
 ) -> NodeStatus:
     is_leader = status.role == "leader"

@@ -54,13 +54,13 @@ def _warn_if_partial(machine: object, names: list[str]) -> None:
     missing = [name for name in optional if not hasattr(machine, name)]
     if present and missing:
         kind = type(machine).__name__
-        _warn(
+        warn_of_hook(
             f"a node never calls {kind}.{present[0]}, because {kind} has no {missing[0]}(): add that method, or "
             f"`{missing[0]} = None` if {present[0]}() has another purpose"
         )
 
 
-def _warn(text: str) -> None:
+def warn_of_hook(text: str) -> None:
     warnings.warn(text, RuntimeWarning, stacklevel=1)
 
 

@@ -7,6 +7,7 @@ describes what it needs as a protocol in its own module `plugin`.
 from __future__ import annotations
 
 from dataclasses import dataclass
+from typing import Final
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -20,4 +21,12 @@ class Plugin:
     caller: str
     """A `raft.api.plugin.CallerSide`."""
     node: str
-    """See `raft.node.plugin`."""
+    """A `raft.node.plugin.NodeSide`."""
+
+
+RESTORE_MARKS: Final[list[str]] = []
+"""The context managers within which `restore` of every state machine in memory runs, as `module:name`.
+
+A custom machine has no plug-in, but it may use replicated objects. They must know that a node calls them, because a request
+would otherwise be sent by each replica. So their package adds its mark when it is imported.
+"""

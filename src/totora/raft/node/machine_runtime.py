@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import Any
+from dataclasses import replace
 
 from ...types import NodeStatus
 from ..api.backend import Backend, ResultQueue
@@ -27,7 +27,7 @@ from ..state.stored.state import StoredState
 from .health.faults import Fault
 from .health.metrics import Metric
 from .node_links import NodeLinks
-from .optional_parts import Admitting, Executing, Migrations, Supervising
+from .optional_parts import Admitting, Executing, Migrations
 from .requests.requests import Requests
 
 
@@ -35,24 +35,28 @@ class MachineRuntime:
     """Applies the log to a custom state machine, and protects its state.
 
     executor: None: every node executes the commands that this one appends.
+    admission: None: calls are passed on as they arrive.
+    migrations: None: the leader raises a version without trying it.
     """
 
-    applier_kind: type[Any] = Applier
+    applier_kind: type[Applier] = Applier
+    """Applies the log to a state in memory, also in a replay before the start."""
 
     def __init__(
         self, local: LocalMachine, around: Surroundings, node: NodeContext, links: NodeLinks
     ) -> None:
         self._node = node
+        if node.ports.calls is not None:
+            around = replace(around, supervisor=node.supervisor)
         self.context = self._new_context(local, around)
         self.applier = self.context.applier
         self.replica = Replica(self.context, node.opened, links.links.send)
         self.executor: Executing | None = None
         self.admission: Admitting | None = None
         self.migrations: Migrations | None = None
-        self.supervisor: Supervising | None = None
 
     def _new_context(self, local: LocalMachine, around: Surroundings) -> Context:
-        applier = Applier(local, around, self._node.settings)
+        applier = self.applier_kind(local, around, self._node.settings)
         return Context(self._node, applier, StateSaver(self._node, applier))
 
     def new_observers(self, requests: Requests) -> Iterable[Observer]:
@@ -84,17 +88,25 @@ class MachineRuntime:
         return None
 
     def describe(self, status: NodeStatus) -> NodeStatus:
+        """The status, with the fields that only this kind of state machine has."""
         return status
 
-    def sample(self) -> int:
-        """See `Sources`."""
+    def sample(self) -> None:
+        """Called once a second, to measure what `faults` needs."""
+
+    def timer_delay_ns(self) -> int:
+        """For how long the earliest timer has been due; 0: none is."""
         return 0
 
     def faults(self) -> Iterable[Fault]:
+        """The present faults that only this kind of state machine can have."""
         return ()
 
     def local_decoders(self, backend: Callable[[], Backend]) -> tuple[ResultQueue | None, object]:
-        """What decodes results and stored values for callers in this process. None: they do it themselves."""
+        """What decodes results and stored values for callers in this process. None: they do it themselves.
+
+        The node only keeps the second decoder, for the objects that are bound to it.
+        """
         return None, None
 
     def metrics(self) -> Iterable[Metric]:

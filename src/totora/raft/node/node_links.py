@@ -47,13 +47,14 @@ class NodeLinks:
         clients: Callable[[], ClientAccess],
         salvage: Callable[[], Salvage | None],
     ) -> None:
-        self._engine, self._opened, self._ports, settings, self._guard, self._fail, self._log = context
+        self._engine, self._opened, self._ports, settings, self._guard, self._fail, self._log, _ = context
         self._node, self._clients, self._salvage = node, clients, salvage
         self.received: Callable[[NodeId, Message], None] = partial(self._guard, self._engine.message)
         kind = UdpLinks if settings.transport == "udp" else Links
         self.links: Final[PeerLinks] = kind(self._ports, settings, self)
         self.peers: Final = new_peers(self.links)
         self.releases: PeerReleases | None = None
+        """The `MachineRuntime` may set this before the node listens."""
 
     def rolled_back(self, peer: NodeId, why: str) -> None:
         self._node.rolled_back(peer, why)

@@ -58,6 +58,8 @@ from ..state.replica.node_context import NodeContext
 from ..state.replica.opening import Opened, cannot_listen, close_workers
 from ..state.replica.replica import Replica
 from ..state.replica.snapshots import Snapshots
+from ..state.supervision.scope import PlainScope
+from ..state.supervision.supervisor import Supervisor
 from ..system.worker import on_worker
 from .directory_watch import DirectoryWatch
 from .health.delays import Delays
@@ -137,7 +139,9 @@ class Runtime:
         self._timer_ns = FAR_NS
         self._engine = engine = self._new_engine(local, machine_version)
         start_id = ports.random.getrandbits(62) + 1
-        node = NodeContext(engine, opened, ports, settings, self.guard, self.fail, self._log)
+        new_scope = PlainScope if local is None else local.new_scope
+        self.supervisor = Supervisor(ports, settings, self.guard, self._log, new_scope)
+        node = NodeContext(engine, opened, ports, settings, self.guard, self.fail, self._log, self.supervisor)
 
         # The network.
         new_peers = partial(Peers, node, dict(nodes), machine_version, local, start_id)
@@ -159,7 +163,7 @@ class Runtime:
         # The state machine. The other parts work without one too.
         self.observers: Final = Observers()
         self.machine: MachineRuntime | None = None
-        replica = context = executor = gate = migrations = supervisor = None
+        replica = context = executor = gate = migrations = None
         if local is not None:
             self.machine = runtime_of(local, self._surroundings(), node, node_links)
             replica = self.machine.replica
@@ -167,8 +171,8 @@ class Runtime:
             gate = context.gate
             engine.executor = executor = self.machine.executor
             engine.admission = self.machine.admission
-            migrations, supervisor = self.machine.migrations, self.machine.supervisor
-        self.supervisor, self._releases = supervisor, node_links.releases
+            migrations = self.machine.migrations
+        self._releases = node_links.releases
         self._snapshots = Snapshots(node, replica)
         self._upgrader = Upgrader(node, replica, migrations, self._peers)
 
@@ -178,9 +182,7 @@ class Runtime:
             self, node, self._reader, self._snapshots, self._links, replica, self._watchers, admission
         )
         auditor = None if replica is None else replica.auditor
-        self._handover = Handover(
-            node, self.delays, auditor, executor, supervisor, self.send, self._yields_to_release
-        )
+        self._handover = Handover(node, self.delays, auditor, executor, self.send, self._yields_to_release)
         if gate is not None:
             gate.on_unusable = self._note_usability
         self._leader_notices = LeaderNotices(leader_feed, engine.raft, self._applied_index, gate)
@@ -198,7 +200,8 @@ class Runtime:
             self._snapshots,
             refused_replies=lambda: self.requests.refused_replies,
             refused_clients=lambda: self._links.counters.refused_clients,
-            sample=lambda: 0 if machine is None else machine.sample(),
+            timer_delay_ns=lambda: 0 if machine is None else machine.timer_delay_ns(),
+            sample_machine=lambda: None if machine is None else machine.sample(),
             is_short_of_space=lambda: self._maintenance.is_short,
             replica=self._replica,
             executor=None if machine is None else machine.executor,
@@ -419,8 +422,7 @@ class Runtime:
         self.is_open = False
         self._cause = cause
         self._leader_feed.close(cause)
-        if self.supervisor is not None:
-            self.supervisor.note_stop(cause)
+        self.supervisor.note_stop(cause)
         self._last_write = [] if cause is not None else self._engine.last_write()
         if self._timer is not None:
             self._timer.cancel()
@@ -433,8 +435,7 @@ class Runtime:
         self._watchers.stop(NodeStopped(cause))
         if self.machine is not None:
             self.machine.applier.stop(cause)
-        if self.supervisor is not None:
-            self.supervisor.stop()
+        self.supervisor.stop()
         if self._ports.calls is not None:
             self._ports.calls.close()
 

@@ -122,5 +122,7 @@ def _with_state(status: NodeStatus, replica: Replica) -> NodeStatus:
         quarantined=auditor.quarantine is not None,
         verifying=auditor.is_verifying,
         unacknowledged=tuple(each.difference for each in auditor.audit.found),
+        stuck=tuple(f"node {status.id} {each}" for each in replica.context.supervisor.problems()),
+        abandoned_threads=replica.context.supervisor.lingering,
         code_disagrees=auditor.code_disagrees,
     )

@@ -11,10 +11,10 @@ from ....raft.core.batch import Batch
 from ....raft.machine.moment import Moment
 from ....raft.machine.steps import Steps, Unfinished
 from ....raft.state.apply.batches import (
-    _NO_ENTRIES,
+    NO_ENTRIES,
     ExecutedBatches,
+    Payload,
     Target,
-    _Payload,
 )
 from ....raft.wire.results import encode_without_digests
 from ....types import LogIndex
@@ -37,14 +37,14 @@ class RecordedBatches:
         self._time, self._clock, self._executed = self._local.time, self._around.clock, executed
         self._skipped, self._apply_effects = frozenset(settings.skip_entries), self._local.effects_applier()
         self.reader: Final = EffectsReader()
-        self.entries = _NO_ENTRIES
+        self.entries = NO_ENTRIES
         self.last_index: LogIndex = 0
         self._group: Sequence[Batch] = ()
         """The batches that are applied together, because all their calls have effects. Empty: there is a single other batch."""
 
     def clear(self) -> None:
         self.reader.clear()
-        self.entries, self._group = _NO_ENTRIES, ()
+        self.entries, self._group = NO_ENTRIES, ()
 
     def read(self, batch: Batch, upcoming: deque[Batch] | None) -> bool:
         """Returns whether the batch has calls with effects. upcoming: the batches that may join its group."""
@@ -75,7 +75,7 @@ class RecordedBatches:
             self._run.moment = Moment(batch, self._time.age_ns)
             self.last_index = batch.last_index if batch.count == 1 else 0
 
-    def apply(self, entries: Iterable[Effects | _Payload]) -> Steps[None] | None:
+    def apply(self, entries: Iterable[Effects | Payload]) -> Steps[None] | None:
         """An error stops the node, because the leader has decided their outcomes."""
         progress = self._progress
         for entry in entries:
@@ -105,7 +105,7 @@ class RecordedBatches:
     def end(self, first_index: LogIndex, outcomes: list[object], moment: Moment | None) -> None:
         """All nodes have the leader's results, so there are no digests to compare. Each keeps them for a repeated request."""
         progress = self._progress
-        group, self._group, self.entries = self._group, (), _NO_ENTRIES
+        group, self._group, self.entries = self._group, (), NO_ENTRIES
         if not group:  # This node has executed some of the calls.
             self._executed.end(first_index, outcomes, moment)
             return

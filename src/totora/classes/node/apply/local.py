@@ -15,8 +15,9 @@ from ....raft.core.version_numbers import program_of
 from ....raft.machine.steps import Steps
 from ....raft.schema.depth import CALL_DEPTH_MAX
 from ....raft.schema.interface import refusal_in
-from ....raft.state.apply.local_machine import LocalMachine, _Fail
+from ....raft.state.apply.local_machine import Fail, LocalMachine, RecordedMigrations
 from ....raft.state.apply.machine_state import MachineState
+from ....raft.state.apply.progress import ignore
 from ....raft.state.apply.timekeeping import MachineTime
 from ....raft.wire.entries import EntryReader
 from ...caller.execution import Execution
@@ -31,8 +32,9 @@ from ...ready_made.set_aside import SetAside
 from ...saving.reuse import require_former_set_up
 from ...store.effects import Effects, EffectsReader
 from ...transactions import nesting
-from ...transactions.running import RUNNING
+from ...transactions.running import RUNNING, CurrentCall
 from ..user_code.completeness import Completeness
+from .queries import ObjectQueries
 from .state import ObjectsState
 from .timekeeping import ObjectsTime
 
@@ -47,6 +49,8 @@ class LocalObjects(LocalMachine):
         self.group, self.replicas = self.objects.group, self.objects.objects
         self.declarations = declarations_of(self.objects.program.release)
         self.running, self.depth_max = RUNNING, CALL_DEPTH_MAX
+        self.query_source = ObjectQueries(self.objects)
+        self.new_scope = partial(CurrentCall, may_keep=True)
         self.start_command = getattr(machine, "start_command", machine.apply)
         self.start_query = getattr(machine, "start_query", machine.query)
         self._usable_types: object = None
@@ -56,22 +60,26 @@ class LocalObjects(LocalMachine):
     @property
     def conversion_versions(self) -> tuple[int, ...]:
         """The versions with which plain classes become transactional."""
-        return tuple(sorted({each.__totora_converted__ for each in self.replicas.values()} - {1}))
+        return tuple(sorted({each.__totora_converted__ for each in self.objects.objects.values()} - {1}))
 
     @property
     def has_catalog(self) -> bool:
         return self.group.database.catalog is not None
 
-    def new_run(self, *reports: Any, is_for_calls: bool = False) -> Execution:
-        run = Execution(*reports)
-        if is_for_calls:
-            run.group = self.group
+    def new_run(
+        self, warn: Callable[..., None] = ignore, latest_version: Callable[[], int] | None = None
+    ) -> Execution:
+        run = Execution(warn, latest_version)
+        run.group = self.group
         return run
+
+    def new_migration_run(self) -> Execution:
+        return Execution()
 
     def begin_log(self, rules: int) -> None:
         super().begin_log(rules)
         if rules < Rule.OWN_VIEWS:
-            require_former_set_up(self.replicas.values())
+            require_former_set_up(self.objects.objects.values())
 
     def name_of_command(self, command: object) -> str:
         return name_of_command(command)
@@ -83,6 +91,7 @@ class LocalObjects(LocalMachine):
         return self.objects.program.kept.reader(self.commands)
 
     def release(self) -> tuple[str | None, tuple[str, ...]]:
+        """`release` and `lacks` of the status."""
         name = (self.program ^ self.codec.types.stored_digest) & 0xFFFFFFFF
         return f"{name:08x}", self.objects.program.usability.lacked
 
@@ -96,7 +105,7 @@ class LocalObjects(LocalMachine):
         return type(command).__name__
 
     def skip(self, command: object) -> None:
-        skip_timer(self.replicas, command)
+        skip_timer(self.objects.objects, command)
 
     def refusal_in(self, payload: bytes | memoryview) -> str | None:
         return refusal_in(payload) if self.rules >= Rule.CHECKED_CALLS else None
@@ -111,16 +120,20 @@ class LocalObjects(LocalMachine):
     def apply_ranges(self, reader: EffectsReader) -> Steps[None]:
         return EffectsApplier(self.objects.program).apply_ranges(reader.ranges)
 
-    def ends_agreement(self, batch: Batch) -> bool:
+    def apply_migrations(self, effects: list[Effects]) -> Steps[None]:
+        return EffectsApplier(self.objects.program).migrate(effects)
+
+    def must_prepare(self, batch: Batch) -> bool:
+        """If every node executes a command of the user, the stored values may get other types than the agreed ones."""
         return bool(self.objects.database.agreed) and may_run_commands(self.objects.program, batch)
 
-    def end_agreement(self) -> Steps[None]:
+    def prepare(self) -> Steps[None]:
         return self.objects.end_agreement()
 
     def migrate(
-        self, before: int, now: int, recorded: list[Effects] | None, *, is_tentative: bool
+        self, before: int, now: int, recorded: RecordedMigrations | None, *, is_tentative: bool
     ) -> Steps[bool]:
-        effects = None if recorded is None else EffectsApplier(self.objects.program).migrate(recorded)
+        effects = None if recorded is None else recorded()
         steps: Steps[bool] = self.machine.migrate_in_steps(
             before, now, is_trial=is_tentative, recorded=effects
         )
@@ -152,7 +165,8 @@ class LocalObjects(LocalMachine):
         return self.objects.group.lost_changes.describe()
 
     def set_aside(self) -> tuple[int, int]:
-        jobs = (len(each.jobs) for each in self.replicas.values() if isinstance(each, SetAside))
+        """The numbers of timers and of jobs that wait for another release."""
+        jobs = (len(each.jobs) for each in self.objects.objects.values() if isinstance(each, SetAside))
         return len(self.objects.timers.ids_set_aside), sum(jobs)
 
     def records_checksum(self) -> int:
@@ -183,16 +197,16 @@ class LocalObjects(LocalMachine):
         return None
 
     def watch_completeness(self) -> Callable[[], bool]:
-        own = [each for each in self.replicas.values() if not is_ready_made(type(each))]
+        own = [each for each in self.objects.objects.values() if not is_ready_made(type(each))]
         if own and all(each.__totora_transactional__ for each in own):
             # The rows are the state by definition, and a replay would not be allowed to give another one.
             return lambda: True
-        return Completeness(self.replicas, self.signature.classes).holds
+        return Completeness(self.objects.objects, self.signature.classes).holds
 
     def may_be_refused(self, settings: Settings) -> bool:
         return bool(self.objects.program.plain_classes) and settings.execute_on != "all"
 
-    def check_program(self, settings: Settings, fail: _Fail, *, has_effects: bool = False) -> None:
+    def check_program(self, settings: Settings, fail: Fail, *, has_effects: bool = False) -> None:
         objects = self.objects
         # The leader alone has executed commands, so they may not be deterministic. Only the user can tell.
         if (has_effects or objects.database.agreed) and self.may_be_refused(settings):

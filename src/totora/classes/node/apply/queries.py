@@ -1,62 +1,119 @@
-"""`ThreadedScheduler`: gives a thread to the queries of replicated objects that may be slow."""
+"""`ObjectQueries`: which queries of replicated objects get a thread, and what they read there."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from functools import partial
-from typing import Any, Final
+from collections.abc import Callable, Iterable
+from functools import cached_property
+from typing import Final
 
-from ....errors import Unavailable
-from ....raft.state.apply.parked import Caller
-from ....raft.state.apply.query_scheduler import QueryScheduler, _decoded, _invalid
-from ....raft.state.apply.threaded_queries import EncodedQuery, ThreadedQueries, ThreadedQuery
-from ....raft.wire.entries import EntryCodec
+from ....errors import RaftError
+from ....raft.machine.view import View
+from ....raft.machine.waiters import Waiters
+from ....raft.state.apply.query_source import Method, Reading
+from ....raft.wire.object_entries import name_of_call
+from ...caller.execution import Execution
+from ...declaring.call_types import CallType
+from ...declaring.metadata import numbers_of, waiters_of
+from ...declaring.state_version import StateVersion
+from ...objects import Objects
+from ...transactions.query_view import QueryView
 from ...transactions.running import HERE
+from ..user_code.passive import is_passive, is_passive_value
+from ..user_code.query_code import may_use_plain_objects
+from ..user_code.short_code import is_short
 
 
-class ThreadedScheduler(QueryScheduler):
-    _in_thread = ThreadedQuery
+class ObjectQueries:
+    """The `QuerySource` of replicated objects. Only transactional ones have earlier versions."""
 
-    def __init__(self, threaded: ThreadedQueries, *others: Any) -> None:
-        super().__init__(*others)
-        self.threaded: Final = threaded
+    def __init__(self, objects: Objects) -> None:
+        self._objects: Final = objects
 
-    def decode(self, query: bytes) -> Any:
-        """Decode a query of a client, or leave that to its thread. Raises InvalidRequest."""
-        if self._codec is None:
-            self._codec = EntryCodec(self._query_type, name="the machine's query type")
-        try:
-            message = self.threaded.message_to_decode_later(query)
-        except (ValueError, RecursionError) as error:
-            raise _invalid(error) from error
-        if message is None:
-            return _decoded(self._codec, query)
-        return EncodedQuery(message, partial(_decoded, self._codec, query))
+    def analyze(self, message: type) -> Method:
+        kind = self._objects.kind_of_query(message)
+        if self._may_run_code_for_export(kind):
+            # It belongs to no object with versions, so commands wait for it.
+            return Method(message.__name__, is_own=False, is_short=False, may_get_thread=True, is_pinned=True)
+        is_own = self._objects.is_own_query(message)
+        is_transactional = kind.replica.__totora_transactional__
+        has_plain = not all(each.__totora_transactional__ for each in self._objects.listed.values())
+        return Method(
+            message.__name__,
+            is_own=is_own,
+            is_short=(is_transactional or not is_own) and is_short(kind),
+            may_get_thread=is_transactional,
+            is_pinned=is_transactional and has_plain and may_use_plain_objects(kind),
+        )
 
-    def judge(self, query: object) -> tuple[bool, bool]:
-        method = self.threaded.method_of(query)
-        return method.is_own, method.is_short
+    def _may_run_code_for_export(self, kind: CallType) -> bool:
+        """The description of the records compares each attribute with its initial value. All else of an export uses bytes."""
+        program = self._objects.program
+        if kind.replica is not program.records or kind.method.name != "describe":
+            return False
+        places = program.release.places.values()
+        return not all(is_passive(each.hint) for each in places if each.store and each.store.keys is None)
 
-    def refuse(self, why: str) -> None:
-        self.threaded.refuse(lambda: Unavailable(why))
+    @cached_property
+    def _decoded_later(self) -> dict[str, type]:
+        """By their names, the messages of the transactional queries whose arguments are not passive."""
+        return {
+            message.__name__: message
+            for message, kind in self._objects.program.queries.items()
+            if kind.replica.__totora_transactional__ and not is_passive(message)
+        }
 
-    @property
-    def do_commands_wait(self) -> bool:
-        return self.threaded.do_commands_wait
+    def message_to_decode_later(self, query: bytes) -> type | None:
+        return self._decoded_later.get(name_of_call(query)) if self._decoded_later else None
 
-    def prepare(self, query: object, caller: Caller | None) -> Callable[[], object]:
-        if not (method := self.threaded.method_of(query)).may_get_thread:
-            return partial(self.runner.ask, query)
-        if method.is_short:
-            return partial(self.runner.ask if caller is None else self._ask_for_client, query)
-        return ThreadedQuery(query, method)
-
-    def _ask_for_client(self, query: object) -> object:
+    def ask_for_client(self, ask: Callable[[object], object], query: object) -> object:
         HERE.call.is_for_client = True
         try:
-            return self.runner.ask(query)
+            return ask(query)
         finally:
             HERE.call.is_for_client = False
 
-    def _ask_in_thread(self) -> bool:
-        return self.threaded.ask_next()
+    def begin_reading(self, read_time: Callable[[], int] | None) -> Reading:
+        return _ObjectReading(self._objects, read_time)
+
+    def pins_all(self) -> bool:
+        return StateVersion.of(self._objects.group) is None
+
+    def waiters(self) -> Iterable[Waiters]:
+        return map(waiters_of, self._objects.listed.values())
+
+    def is_passive(self, error: RaftError) -> bool:
+        return is_passive_value(error)
+
+
+class _ObjectReading:
+    """The `Reading` of a `StateVersion`. While a class is converted there is none, so all its queries are pinned."""
+
+    def __init__(self, objects: Objects, read_time: Callable[[], int] | None) -> None:
+        self._objects: Final = objects
+        self._read_time: Final = read_time
+        self._version: Final = StateVersion.of(objects.group)
+        self._execution: Execution
+
+    def new_view(self, method: Method) -> View:
+        return QueryView(is_pinned=method.is_pinned or self._version is None)
+
+    def run(self, job: Callable[[], None]) -> None:
+        if self._version is not None:
+            self._version.show_to(HERE.call)
+        self._execution = execution = Execution()  # It belongs to the thread that creates it.
+        execution.group = self._objects.group
+        execution.read_time = self._read_time
+        with execution:
+            job()
+
+    def ask(self, view: View, decode: Callable[[], object], *, is_for_client: bool) -> object:
+        self._execution.query_ns = None
+        HERE.call.view = view
+        HERE.call.is_for_client = is_for_client
+        return self._objects.query(decode())
+
+    def keep(self, view: View) -> None:
+        assert isinstance(view, QueryView), "`new_view` has made it"
+        if self._version is not None:
+            self._version.keep()
+        view.numbers = numbers_of(self._objects.listed.values())

@@ -16,7 +16,7 @@ from ....raft.state.apply.parts import (
 )
 from ....raft.state.apply.timekeeping import MachineTime
 from ....raft.wire.entries import EntryCodec
-from ...caller.execution import Execution, marked
+from ...caller.execution import marked
 from ...objects import Objects
 from ...saving.comparison import are_same, recorded_checksums
 from ...saving.footer import (
@@ -34,12 +34,14 @@ from .stored_values import ObjectValues
 
 
 class ObjectParts(StateParts):
+    """The parts of replicated objects, which end with their checksums."""
+
     def footer(self) -> Iterator[Piece]:
         return pieces_of(footer_of(self.capture, self._program) if isinstance(self.capture, Capture) else ())
 
 
 class ObjectsState(MachineState):
-    """The same for replicated objects, whose last part has checksums. checks_all: see `StoredValues`."""
+    """The state of replicated objects, whose last part has checksums. checks_all: see `ObjectValues`."""
 
     parts_kind = ObjectParts
     is_canonical = True
@@ -126,9 +128,6 @@ class ObjectsState(MachineState):
             "may differ between the nodes, and an edited program is refused"
             for name in changed_by_prepare(self._replicas)
         ]
-
-    def _restoring(self) -> Execution:
-        return marked()
 
     def begin_replay(self) -> None:
         for _, _, store in tables_in(self._replicas):

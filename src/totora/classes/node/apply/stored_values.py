@@ -66,7 +66,10 @@ class _Source(NamedTuple):
 
 
 class ObjectValues(StoredValues):
-    """Those of replicated objects."""
+    """The stored values of replicated objects.
+
+    checks_all: a start also reads the values whose code is known, and `problems` remembers what it finds.
+    """
 
     def __init__(self, objects: Objects, *, checks_all: bool = False) -> None:
         self._checks_all: Final = checks_all

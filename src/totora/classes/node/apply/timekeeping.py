@@ -7,16 +7,14 @@ from typing import Any
 
 from ....ports import Clock
 from ....raft.machine.moment import Run
-from ....raft.state.apply.timekeeping import (
-    MachineTime,
-)
+from ....raft.state.apply.timekeeping import MachineTime
 from ...declaring.replicated import Replicated
 from ...objects import Objects
 from ...transactions.running import RUNNING
 
 
 class ObjectsTime(MachineTime):
-    """The same for replicated objects. They get the complete version, and not only that of the program."""
+    """Replicated objects get the complete version, and not only that of the program."""
 
     def __init__(self, machine: Any) -> None:
         super().__init__(machine)

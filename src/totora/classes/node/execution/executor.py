@@ -28,6 +28,7 @@ from ....raft.core.summary import HOLDER_MASK
 from ....raft.core.version_numbers import library_of
 from ....raft.node.peers import Peers
 from ....raft.state.observers import Observer
+from ....raft.state.replica.context import Context
 from ....raft.wire.object_entries import GROUP_MAX
 from ....types import LogIndex, Term
 from ...effects.leader_state import LeaderState
@@ -35,7 +36,6 @@ from ...effects.recorder import Recorder, roles_of
 from ...effects.timer_pauses import TimerPauses
 from ...objects import Objects
 from ..replica.confirmation import Confirmation
-from ..replica.context import ObjectsContext
 from .appender import Appender
 from .bypass import Bypass
 from .order import CONFIRMATION_NS, CallOrder
@@ -68,7 +68,7 @@ class Executor(Observer):
 
     def __init__(
         self,
-        context: ObjectsContext,
+        context: Context,
         objects: Objects,
         threads: CallThreads,
         confirmation: Confirmation,

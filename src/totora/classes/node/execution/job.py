@@ -6,12 +6,13 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final
 
+from ....errors import CommandInterrupted
 from ....ports import Clock
 from ....raft.machine.moment import Moment
-from ....raft.state.supervision.attempts import Attempts, Call
+from ....raft.state.supervision.attempts import Attempts, Call, why_blocking
 from ...caller.execution import Execution
 from ...effects.leader_state import EFFECTS_BYTES_MAX
-from ...effects.recorder import Recorder
+from ...effects.recorder import Recorder, TimerSuspected
 from ...transactions.running import CurrentCall
 from ..user_code.passive import passive_error
 from .deadlines import Deadlines
@@ -180,7 +181,7 @@ class Job:
             raise failure.error
         proposal = self._work.proposal
         self.call = (0, timer) if timer else (proposal.session, proposal.sequence + self._position)
-        self._attempts.begin(self.call, name, is_short=self.is_short)
+        self._attempts.begin(self.call, name, is_short=self.is_short, refuse_blocker=refuse_blocker)
 
     def blocked(self) -> None:
         """It has kept the event loop from running."""
@@ -192,6 +193,15 @@ class Job:
             if isinstance(details, dict) and "exc_info" in details:  # The event loop formats this error.
                 details["exc_info"] = passive_error(details["exc_info"])
         self.warnings.append(partial(_warn_with, values, fields))
+
+
+def refuse_blocker(attempts: Attempts, call: Call, name: str) -> CommandInterrupted:
+    """The error for a call that keeps blocking the event loop. A timer has no caller to tell, so it is only postponed."""
+    is_timer = call[0] == 0
+    if is_timer:
+        attempts.allow_once_more(call)
+        return TimerSuspected(f"{name} has blocked the event loop of a leader, so its timer is postponed")
+    return CommandInterrupted(f"{why_blocking(name)}, or set execute_on='all'")
 
 
 def _warn_with(values: tuple[object, ...], fields: dict[str, object], warn: Callable[..., None]) -> None:

@@ -19,6 +19,7 @@ from ....raft.core.versions import awaits_first_version
 from ....raft.machine.migration_failed import MigrationFailed
 from ....raft.machine.moment import Moment
 from ....raft.state.apply.migration import MIGRATION_DRAWS
+from ....raft.state.replica.context import Context
 from ....raft.state.supervision.naming import Activity
 from ....raft.state.supervision.supervisor import SupervisedCall, Terms
 from ...caller.execution import marked
@@ -26,7 +27,6 @@ from ...declaring.migrations import timed_out
 from ...effects.migrating import MigrationRecorder
 from ...objects import Objects
 from ...store.effects import is_last_piece, pieces_of
-from ..replica.context import ObjectsContext
 from .appender import Pieces, piece_bytes_for
 
 FIRST_READS_NS: Final = 2_000_000_000
@@ -44,7 +44,7 @@ class LeaderMigration:
 
     def __init__(
         self,
-        context: ObjectsContext,
+        context: Context,
         objects: Objects,
         batch: Batch,
         is_wanted: Callable[[], bool],

@@ -12,11 +12,11 @@ from ....raft.core.batch import Batch, Kind
 from ....raft.core.roles import Leader
 from ....raft.machine.moment import Moment
 from ....raft.state.apply.progress import SLOW_NS
+from ....raft.state.replica.context import Context
 from ....raft.state.supervision.naming import Activity
 from ....raft.state.supervision.supervisor import SupervisedCall, Terms
 from ...objects import Objects
 from ...transactions.running import CurrentCall
-from ..replica.context import ObjectsContext
 from .deadlines import Deadlines
 from .job import Job
 from .order import CallOrder
@@ -46,7 +46,7 @@ class Runner:
 
     def __init__(
         self,
-        context: ObjectsContext,
+        context: Context,
         objects: Objects,
         threads: CallThreads,
         order: CallOrder,

@@ -11,12 +11,13 @@ from ....raft.core.batch import Batch
 from ....raft.core.version_numbers import program_of
 from ....raft.machine.migration_failed import MigrationFailed
 from ....raft.machine.steps import Steps
+from ....raft.state.replica.context import Context
 from ....raft.state.supervision.naming import Activity
 from ....raft.state.supervision.supervisor import SupervisedCall, Terms
 from ...caller.execution import Execution
 from ...declaring.migrations import timed_out
 from ...declaring.replicated import is_plain
-from .context import ObjectsContext
+from ...transactions.running import CurrentCall
 
 SLICE_NS: Final = 50_000_000
 """After this time and the current step, the worker does its other jobs."""
@@ -36,7 +37,7 @@ class MigrationRun:
 
     def __init__(
         self,
-        context: ObjectsContext,
+        context: Context,
         batch: Batch,
         is_wanted: Callable[[], bool],
         timed_out: Callable[[MigrationFailed], None],
@@ -122,7 +123,9 @@ class MigrationRun:
 
     def _is_harmless(self) -> bool:
         """Whether the abandoned thread is in a transaction, which cannot commit, and the user has no plain objects."""
-        transaction = self._call.current.transaction
+        scope = self._call.scope
+        assert isinstance(scope, CurrentCall), "`LocalObjects` has made it"
+        transaction = scope.transaction
         if transaction is None or transaction.group is None:
             return False
         return not any(map(is_plain, transaction.group.objects.values()))

@@ -20,11 +20,11 @@ from ....raft.core.batch import Batch
 from ....raft.core.summary import Snapshot
 from ....raft.machine.migration_failed import MigrationFailed
 from ....raft.state.apply.parts import parts_of
+from ....raft.state.replica.context import Context
 from ....raft.state.replica.saver import SaveJob
 from ....raft.storage.memory import MemoryDisk
 from ....raft.storage.snapshots import SnapshotFiles
 from ...caller.execution import marked
-from .context import ObjectsContext
 from .migration_run import MigrationRun
 
 
@@ -40,7 +40,7 @@ class TentativeMigration:
 
     def __init__(
         self,
-        context: ObjectsContext,
+        context: Context,
         batch: Batch,
         decide: Callable[[MigrationFailed | None, str | None], bool],
         is_wanted: Callable[[], bool],

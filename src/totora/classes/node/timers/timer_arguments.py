@@ -6,16 +6,16 @@ from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from itertools import takewhile
-from typing import Final, NamedTuple, TypeAlias, cast
+from typing import Final, NamedTuple, TypeAlias
 
 from ....ports import Clock
 from ....raft.schema.matching import Mismatch
+from ....raft.state.replica.context import Context
 from ...effects.timer_pauses import TimerPauses
 from ...program.program import Program
 from ...store.tasks import Task
 from ...transactions.running import HERE
 from ..apply.stored_values import ObjectValues
-from ..replica.context import ObjectsContext
 from ..threads.task_runner import TaskRunner
 
 STUCK_NS_MAX: Final = 1_000_000_000
@@ -77,13 +77,15 @@ class TimerArguments:
     """
 
     def __init__(
-        self, context: ObjectsContext, program: Program, pauses: TimerPauses, on_end: Callable[[], None]
+        self, context: Context, program: Program, pauses: TimerPauses, on_end: Callable[[], None]
     ) -> None:
         self._context: Final = context
         self._program: Final = program
         self._pauses: Final = pauses
         self._on_end: Final = on_end
-        self._values: Final = cast(ObjectValues, context.local.state.values)
+        values = context.local.state.values
+        assert isinstance(values, ObjectValues), "only objects have timers"
+        self._values: Final = values
         self._tasks: Final = TaskRunner(context.supervisor)
         self._limit_ns: Final = context.settings.command_timeout_ns
         self._stuck_ns: Final = min(STUCK_NS_MAX, self._limit_ns // 4)

@@ -16,12 +16,12 @@ from ....raft.node.requests.requests import Requests
 from ....raft.session.groups import LENGTH_BYTES, Appended
 from ....raft.state.apply.progress import ignore
 from ....raft.state.observers import Observer
+from ....raft.state.replica.context import Context
 from ....raft.wire.object_entries import name_of_call
 from ....types import LogIndex
 from ...declaring.timers import REPEATING_IDS, TIMERS
 from ...effects.timer_pauses import TimerPauses
 from ...program.program import Program
-from ..replica.context import ObjectsContext
 from ..requests.releases import Releases
 from .held_timers import HeldTimers
 from .timer_arguments import TimerArguments
@@ -62,7 +62,7 @@ class TimerRunner(Observer):
 
     def __init__(
         self,
-        context: ObjectsContext,
+        context: Context,
         requests: Requests,
         program: Program,
         releases: Releases | None,

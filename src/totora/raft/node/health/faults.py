@@ -61,7 +61,8 @@ class Sources(NamedTuple):
 
     refused_replies: returns the number of queries and other reads of clients that were answered with Overloaded.
     refused_clients: returns the number of clients for whose connections there was no room.
-    sample: called once a second. It returns for how long the earliest timer has been due. Only the leader knows that.
+    timer_delay_ns: returns for how long the earliest timer has been due. Only the leader knows that.
+    sample_machine, of_machine: `sample` and `faults` of the `MachineRuntime`.
     is_short_of_space: see `LogMaintenance.is_short`.
     """
 
@@ -69,7 +70,8 @@ class Sources(NamedTuple):
     snapshots: Snapshots
     refused_replies: Callable[[], int]
     refused_clients: Callable[[], int]
-    sample: Callable[[], int]
+    timer_delay_ns: Callable[[], int]
+    sample_machine: Callable[[], None]
     is_short_of_space: Callable[[], bool]
     replica: Replica | None
     executor: Executing | None
@@ -86,7 +88,6 @@ class Faults:
     def __init__(self, node: NodeContext, sources: Sources) -> None:
         self._engine = node.engine
         self._clock = node.ports.clock
-        self._settings = node.settings
         self._sources = sources
         self.program: ProgramState | None = None
         self.has_quota_alarm: Callable[[], bool] = lambda: False
@@ -112,7 +113,8 @@ class Faults:
         replica = self._sources.replica
         if replica is not None and not replica.context.progress.is_restoring:
             self._is_over_quota = self.has_quota_alarm()
-        self._timer_delay_ns = self._sources.sample()
+        self._timer_delay_ns = self._sources.timer_delay_ns()
+        self._sources.sample_machine()
 
     def count_refusal(self, reason: PortRefusal) -> None:
         self._port_refusals[reason] += 1

@@ -15,7 +15,7 @@ from ...core.roles import Leader
 from ...core.rules import Rule
 from ...state.replica.divergence import Auditor
 from ...state.replica.node_context import NodeContext
-from ..optional_parts import Executing, Supervising
+from ..optional_parts import Executing
 from .delays import SECOND_NS, SLOW_NS, WINDOW, Delays
 
 SPEEDUP_MIN: Final = 4
@@ -53,14 +53,13 @@ class Handover:
         delays: Delays,
         auditor: Auditor | None,
         executor: Executing | None,
-        supervisor: Supervising | None,
         send: Callable[[NodeId, Message], object],
         yields: Callable[[], bool],
     ) -> None:
         self._yields = yields
         self._engine, self._raft = node.engine, node.engine.raft
         self._delays = delays
-        self._auditor, self._executor, self._supervisor = auditor, executor, supervisor
+        self._auditor, self._executor, self._supervisor = auditor, executor, node.supervisor
         self._settings = settings = node.settings
         self._clock = node.ports.clock
         self._send = send
@@ -109,19 +108,14 @@ class Handover:
         """What makes this node a bad leader; None: nothing does."""
         if self._is_quarantined:
             return "quarantined"
-        if (
-            self._supervisor is not None
-            and self._supervisor.lingering
-            and not self._has_long_work
-            and leader.upgrade is None
-        ):
+        if self._supervisor.lingering and not self._has_long_work and leader.upgrade is None:
             return _LINGERING
         return "slow" if self._is_too_slow else None
 
     @property
     def _has_long_work(self) -> bool:
         """A command that began after a call was abandoned does not count, because it may wait for a lock of that call."""
-        if (executor := self._executor) is None or self._supervisor is None:
+        if (executor := self._executor) is None:
             return False
         return executor.is_appending or executor.running_ns > self._supervisor.abandoned_ns
 
@@ -145,9 +139,7 @@ class Handover:
         if self._raft.rules_known.get(peer, 0) < Rule.HEALTH_REPORTS:
             return
         penalty_ns = self._penalty_delay_ns if self._clock.now_ns() < self._penalty.until_ns else 0
-        if (
-            self._supervisor is not None and self._supervisor.lingering
-        ):  # It may hold a lock that commands need, so any delay is possible.
+        if self._supervisor.lingering:  # It may hold a lock that commands need, so any delay is possible.
             penalty_ns = NUMBER_MAX
         is_wrong = self._is_quarantined or (self._auditor is not None and self._auditor.is_wrong)
         priority = (

@@ -33,7 +33,18 @@ from .migration import Migrator
 from .progress import SLOW_NS, Progress, Surroundings, ignore
 from .query_runner import Host
 from .query_scheduler import QueryScheduler
-from .stages import BETWEEN_BATCHES, READABLE, SUSPENDED, BetweenBatches, InBatch, InSteps, Lent, Restoring
+from .stages import (
+    BETWEEN_BATCHES,
+    READABLE,
+    SUSPENDED,
+    Batches,
+    BetweenBatches,
+    InBatch,
+    InSteps,
+    Lent,
+    Restoring,
+)
+from .threaded_queries import ThreadedQueries
 
 __totora_calls_user__ = True  # `place_in` looks for the user's line only inside the calls of this module.
 
@@ -99,7 +110,7 @@ class Applier:
     `progress.stage` says what it is doing (`stages`).
 
     `StoredApplier` uses only the public attributes, and the methods of the section "beginning a batch". It also replaces
-    `_new_queries` and `_new_gate`.
+    `_new_queries` and `_new_gate`. The applier of a plug-in can pass its own `Batches` to `_begin_commands`.
 
     chunk_bytes: see `CommittedBatches`.
     """
@@ -112,7 +123,6 @@ class Applier:
         self._around = around
         self._clock = around.clock
         self._slice_steps = settings.threshold(SLICE_STEPS_MAX)
-        self._slice_ns = SLICE_NS
         self._portion_count = settings.threshold(PORTION)
         self._logged = RateLimiter(WARN_EVERY_NS)
         self._observer: ApplyObserver | None = None
@@ -140,10 +150,11 @@ class Applier:
             around.read_time,
         )
         self.queries: Final = self._new_queries(host)
+        self._threaded: Final = self.queries.threaded
         self.gate: Final = self._new_gate()
 
         # The batches.
-        self._run = local.new_run(self.warn, around.latest_version, is_for_calls=True)
+        self._run = local.new_run(self.warn, around.latest_version)
         self.source: Final = CommittedBatches(
             around.reader, progress, settings.threshold(chunk_bytes), self.wake
         )
@@ -155,8 +166,12 @@ class Applier:
         )
 
     def _new_queries(self, host: Host) -> QueryScheduler:
+        source, supervisor = self.local.query_source, self._around.supervisor
+        threaded = None
+        if source is not None and supervisor is not None:
+            threaded = ThreadedQueries(source, self.calls, supervisor, host)
         return QueryScheduler(
-            self.local, self.calls, host, self._slice_steps, self._slice_ns, self.long_calls
+            self.local, self.calls, threaded, host, self._slice_steps, SLICE_NS, self.long_calls
         )
 
     def _new_gate(self) -> CallGate:
@@ -228,15 +243,14 @@ class Applier:
             before.on_replaced()
         progress.former_index = max(progress.former_index, progress.applied_index)
         progress.restore_count += 1
-        self._state_replaced(progress.former_index)
+        if self._threaded is not None:
+            self._threaded.state_replaced(progress.former_index)
+        self.calls.state_replaced(progress.former_index)
         # The snapshot may contain the batches that were loaded or begun.
         self.source.upcoming.clear()
         self._executed.clear()
         self.queries.runner.unfinished = None
         self.long_calls.command = None
-
-    def _state_replaced(self, former_index: LogIndex) -> None:
-        self.calls.state_replaced(former_index)
 
     def restored(self, index: LogIndex) -> None:
         """The state contains the entries up to `index`."""
@@ -320,6 +334,10 @@ class Applier:
     def _execute_entries(self) -> bool:
         """Execute entries for one slice. Returns whether there is nothing more to do."""
         progress = self.progress
+        if self._threaded is not None and self._threaded.slow:
+            has_work = self._due or progress.first_index <= self.source.commit_index
+            if not (has_work and self._threaded.may_change_state()):
+                return True
         progress.began_ns = self._clock.awake_ns()
         progress.until_ns = progress.began_ns + SLICE_NS
         steps_left = self._slice_steps
@@ -370,20 +388,15 @@ class Applier:
     def _begin_batch(self, steps: int) -> int:
         """Begin the first of the upcoming batches. Returns the number of steps."""
         batch = self.source.upcoming.popleft()
-        if batch.kind != Kind.ENTRIES:
-            self._advance(InSteps(self._pass_internal(batch), BETWEEN_BATCHES))
-            return 1
-        stage = InBatch(self._executed)
-        if not self._time.is_at(batch) or batch.rules != self._run.rules or self._is_upgrade(batch):
-            self._advance(InSteps(self._enter_commands(batch), stage))
-            return 1
-        self._executed.begin(batch)
-        self.progress.stage = stage
-        return self._continue_batch(stage, steps)
-
-    def _enter_commands(self, batch: Batch) -> Steps[None]:
-        yield from self._enter(batch)
-        self._executed.begin(batch)
+        if batch.kind == Kind.ENTRIES:
+            return self._begin_commands(batch, self._executed, steps)
+        if batch.kind == Kind.EFFECTS:  # Executing their calls again could change what was acknowledged.
+            raise ConfigurationError(
+                f"entry {batch.first_index:,} has the effects of replicated objects, which this state machine cannot "
+                "apply: start the node with those objects"
+            )
+        self._advance(InSteps(self._pass_internal(batch), BETWEEN_BATCHES))
+        return 1
 
     def _is_upgrade(self, batch: Batch) -> bool:
         """Whether another version or other rules come into force with this batch."""
@@ -442,6 +455,25 @@ class Applier:
 
     # -- commands
 
+    def _begin_commands(self, batch: Batch, batches: Batches, steps: int) -> int:
+        """Returns the number of steps."""
+        stage = InBatch(batches)
+        must_enter = not self._time.is_at(batch) or batch.rules != self._run.rules or self._is_upgrade(batch)
+        if must_enter or (batches is self._executed and self.local.must_prepare(batch)):
+            self._advance(InSteps(self._prepare_commands(batch, batches, must_enter=must_enter), stage))
+            return 1
+        # The leader has appended it together with the previous one, so there is nothing to prepare.
+        batches.begin(batch)
+        self.progress.stage = stage
+        return self._continue_batch(stage, steps)
+
+    def _prepare_commands(self, batch: Batch, batches: Batches, *, must_enter: bool) -> Steps[None]:
+        if must_enter:
+            yield from self._enter(batch)
+        if batches is self._executed and self.local.must_prepare(batch):
+            yield from self.local.prepare()
+        batches.begin(batch)
+
     def _continue_batch(self, stage: InBatch, steps: int) -> int:
         """Execute at most this many entries, or end the batch. Returns the number of steps."""
         progress = self.progress
@@ -493,10 +525,9 @@ class Applier:
 
     def _report_if_slow(self, name: str, began_ns: int) -> None:
         if (duration_ns := self._clock.now_ns() - began_ns) >= SLOW_NS:
-            self._took_long(name, duration_ns)
-
-    def _took_long(self, name: str, duration_ns: int) -> None:
-        self._around.on_slow(name, duration_ns)
+            self._around.on_slow(name, duration_ns)
+            if self._threaded is not None:
+                self._threaded.took_long(name)
 
     def warn(
         self, event: str, level: str = "warning", details: dict[str, object] | None = None, /, **fields: str
@@ -510,3 +541,5 @@ class Applier:
         if self._portion is not None:
             self._portion.cancel()
         self.calls.stop(cause)
+        if self._threaded is not None:
+            self._threaded.stop(cause)

@@ -1,4 +1,4 @@
-"""The two ways to apply a batch of calls: `ExecutedBatches` runs them, and `RecordedBatches` stores the leader's effects.
+"""`ExecutedBatches`: applies a batch of commands by running them. A plug-in may add another kind of `Batches`.
 
 The applier chooses one for each batch. It calls `begin`, then `apply` with slices of `entries`, and then `end`.
 """
@@ -36,12 +36,12 @@ COPIED_BYTES_MAX: Final = 1_024
 
 SKIPPED: Final = "the command was not executed, because it is in Settings.skip_entries"
 
-_Payload: TypeAlias = bytes | memoryview
-_NO_ENTRIES: Final[Iterator[Any]] = iter(())
+Payload: TypeAlias = bytes | memoryview
+NO_ENTRIES: Final[Iterator[Any]] = iter(())
 
 
 class Target(NamedTuple):
-    """The state machine that both ways change, and the calls that wait for it."""
+    """The state machine that batches change, and the calls that wait for it."""
 
     local: LocalMachine
     progress: Progress
@@ -71,11 +71,11 @@ class ExecutedBatches:
         self._failures = failures
         self._skipped = frozenset(settings.skip_entries)
         self._whole_count = settings.threshold(WHOLE_MAX)
-        self.entries = _NO_ENTRIES
+        self.entries = NO_ENTRIES
         self.last_index: LogIndex = 0
 
     def clear(self) -> None:
-        self.entries = _NO_ENTRIES
+        self.entries = NO_ENTRIES
 
     def begin(self, batch: Batch) -> None:
         self._around.settle((batch,))
@@ -84,7 +84,7 @@ class ExecutedBatches:
         self.entries = payloads_of(batch) if batch.count <= self._whole_count else batch.each_payload()
         self._on_begin(batch)
 
-    def apply(self, payloads: Iterable[_Payload]) -> Steps[None] | None:
+    def apply(self, payloads: Iterable[Payload]) -> Steps[None] | None:
         """The work for each entry. Everything that can be done once for a batch is done elsewhere."""
         progress = self._progress
         local = self._local
@@ -131,7 +131,7 @@ class ExecutedBatches:
         return rest
 
     def _finish_command(
-        self, payload: _Payload, steps: Steps[object], outer: BaseException | None
+        self, payload: Payload, steps: Steps[object], outer: BaseException | None
     ) -> Steps[None]:
         began_ns = self._clock.now_ns()
         try:
@@ -189,7 +189,7 @@ def _leave_out(command: object) -> None:
     """No caller gets this result: calls wait until the state is replaced, or the node stops."""
 
 
-def payloads_of(batch: Batch) -> Iterator[_Payload]:
+def payloads_of(batch: Batch) -> Iterator[Payload]:
     """The entries of a batch: copies if they are short, and otherwise views."""
     if batch.size_bytes > batch.count * COPIED_BYTES_MAX:
         return iter(batch.payloads())

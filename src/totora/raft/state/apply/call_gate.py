@@ -37,7 +37,7 @@ class CallGate:
         expedite: Callable[[LogIndex], None],
     ) -> None:
         self._local, self._progress, self.calls, self.queries = local, progress, calls, queries
-        self._refuse_queries, self._wake, self._expedite = queries.refuse, wake, expedite
+        self._threaded, self._wake, self._expedite = queries.threaded, wake, expedite
         self.refusal: str | None = None
         self.refused_calls = 0
         self._is_held = False
@@ -70,7 +70,8 @@ class CallGate:
         self._is_held = is_held
         if refusal is not None:
             self.calls.refuse(refusal, lambda: Unavailable(refusal))
-            self._refuse_queries(refusal)
+            if self._threaded is not None:
+                self._threaded.refuse(lambda: Unavailable(refusal))
         if is_held:
             self.calls.hold()
         elif self.calls.is_held:

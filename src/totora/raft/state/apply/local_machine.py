@@ -8,11 +8,12 @@ from __future__ import annotations
 import sys
 from collections.abc import Callable, Mapping
 from functools import partial
-from typing import Any, Final
+from typing import Any, Final, TypeAlias
 
 from ....config import Settings
 from ....errors import ConfigurationError
 from ....ports import SnapshotMachine
+from ...core.batch import Batch
 from ...core.rules import Rule
 from ...core.summary import LogSummary
 from ...deferred import is_generator_expression, require_finished
@@ -23,10 +24,16 @@ from ...machine.steps import Steps
 from ...schema.declarations import Declarations
 from ...wire.entries import EntryCodec, EntryReader
 from ..fingerprint.program import fingerprint_of
+from ..supervision.scope import CallScope, PlainScope
 from .machine_state import MachineState
+from .progress import ignore
+from .query_source import QuerySource
 from .timekeeping import MachineTime
 
-_Fail = Callable[[ConfigurationError], None]
+Fail: TypeAlias = Callable[[ConfigurationError], None]
+
+RecordedMigrations: TypeAlias = Callable[[], Steps[None]]
+"""Stores the effects of migrations that the leader alone has run."""
 
 
 class LocalMachine:
@@ -37,6 +44,7 @@ class LocalMachine:
     program: the fingerprint of its program. state: saves and restores it.
     replicas, declarations: its replicated objects and their declarations.
     running: has the execution of the current call. depth_max: the limit for the nesting of a command.
+    query_source: None: no query runs beside commands. new_scope: see `Supervisor`.
     rules: of the batch that was begun last. commands: the codec of the commands that the version in force knows.
     """
 
@@ -52,9 +60,11 @@ class LocalMachine:
         self.start_command = machine.apply
         self.start_query: Callable[[Any], object] = partial(run_query, machine)
         self.rules, self.commands, self.depth_max = 0, codec.of_version(1), sys.maxsize
-        self.replicas: Mapping[str, Any] = {}
+        self.replicas: Mapping[str, object] = {}
         self.declarations: Declarations | None = None
         self.running: dict[Any, None] = {}
+        self.query_source: QuerySource | None = None
+        self.new_scope: Callable[[], CallScope] = PlainScope
         self.first_rules = 0
         """Those of the first entry of the log, if this process has applied it."""
         self.time, self.state = self._set_up()
@@ -71,26 +81,42 @@ class LocalMachine:
 
     @property
     def conversion_versions(self) -> tuple[int, ...]:
+        """The versions with which the state changes its form without a migration."""
         return ()
 
     @property
     def has_catalog(self) -> bool:
+        """Whether the state itself records the types of its values."""
         return False
 
-    def new_run(self, *reports: Any, is_for_calls: bool = False) -> Run:
-        """reports: the functions that warn, and that return the latest version."""
+    def new_run(
+        self, warn: Callable[..., None] = ignore, latest_version: Callable[[], int] | None = None
+    ) -> Run:
+        """The run for the commands or queries of this thread. warn: logs an event. latest_version: see `Surroundings`."""
         return Run()
+
+    def new_migration_run(self) -> Run:
+        """The run for the migrations to one version."""
+        return Run()
+
+    def must_prepare(self, batch: Batch) -> bool:
+        """Whether the state needs `prepare` before this node executes these commands."""
+        return False
+
+    def prepare(self) -> Steps[None]:
+        yield from ()
 
     def begin_log(self, rules: int) -> None:
         """The first entry of the log has these rules."""
         self.first_rules = rules
 
     def name_of_command(self, command: object) -> str:
+        """The name of a decoded command, for messages."""
         return type(command).__name__
 
     def depth_refusal(self) -> Exception:
         """The error for a command beyond `depth_max`."""
-        raise NotImplementedError
+        return ValueError(f"the command has more than {self.depth_max} levels of nesting")
 
     def reader(self) -> EntryReader[Any]:
         """Decodes the commands that this node executes now."""
@@ -126,7 +152,7 @@ class LocalMachine:
         return None
 
     def migrate(
-        self, before: int, now: int, recorded: list[Any] | None, *, is_tentative: bool
+        self, before: int, now: int, recorded: RecordedMigrations | None, *, is_tentative: bool
     ) -> Steps[bool]:
         """Run the migrations between two versions, or apply their effects. Returns whether one has run."""
         yield from ()
@@ -172,5 +198,5 @@ class LocalMachine:
         """Whether `check_program` can fail on any state."""
         return False
 
-    def check_program(self, settings: Settings, fail: _Fail, *, has_effects: bool = False) -> None:
+    def check_program(self, settings: Settings, fail: Fail, *, has_effects: bool = False) -> None:
         """Call `fail` if this program must not run on its state. has_effects: the log has effects that are not applied yet."""

@@ -9,11 +9,12 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import AbstractContextManager, nullcontext
+from contextlib import ExitStack
 from functools import reduce
 from hashlib import blake2b
 from itertools import chain, dropwhile, islice, starmap, takewhile, zip_longest
 from operator import eq
+from pkgutil import resolve_name
 from typing import Any, Final
 from zlib import crc32
 
@@ -23,6 +24,7 @@ from ....types import LogIndex
 from ...core.version_numbers import program_of
 from ...core.versions import known_here, require_known
 from ...deferred import require_finished
+from ...machine.plugin import RESTORE_MARKS
 from ...machine.signature import Signature
 from ...wire.entries import EntryCodec
 from .calls import KeptResults
@@ -117,18 +119,18 @@ class MachineState:
                 "there is a snapshot, and this machine has no restore(): start the node with the one that wrote it"
             )
         parts = self.restore_head(pieces)
-        with self._restoring():
+        with ExitStack() as marks:
+            for name in RESTORE_MARKS:
+                marks.enter_context(resolve_name(name)())
             restore: Callable[[Iterator[bytes]], object] = machine.restore
             # If its body has not run, the node must stop. It would serve the former state, and its next snapshot would save that.
             require_finished(f"{type(machine).__name__}.restore", restore(self._measured(parts)))
-
-    def _restoring(self) -> AbstractContextManager[object]:
-        return nullcontext()
 
     def begin_replay(self) -> None:
         """The log is about to be executed on the restored state."""
 
     def restore_warnings(self) -> list[str]:
+        """What the user should know about the last restore."""
         return []
 
     def restore_head(self, pieces: Iterator[bytes]) -> Iterator[bytes]:

@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, Final
+from typing import Final
 
 from ...core.batch import Batch
 from ...core.version_numbers import is_undecided, joined, library_version, program_of
 from ...machine.moment import Moment, Run
 from ...machine.steps import Steps
 from .checksum_entries import checksum_entry_in
-from .local_machine import LocalMachine
+from .local_machine import LocalMachine, RecordedMigrations
 from .progress import Progress
 
 MIGRATION_DRAWS: Final = 1 << 64
@@ -22,7 +22,7 @@ class Migrator:
 
     on_migrated: called with a batch at which a migration of the user has run.
     tried: the next batch, if the state has the effect of its migrations already (`TentativeMigration`).
-    recorded: the effects of the migrations of the next batch, if the leader alone has run them.
+    recorded: stores the effects of the migrations of the next batch, if the leader alone has run them.
     """
 
     def __init__(
@@ -35,7 +35,7 @@ class Migrator:
         self._local, self._time, self._codec = local, local.time, local.codec
         self._progress, self._log, self._on_migrated = progress, log, on_migrated
         self.tried: Batch | None = None
-        self.recorded: list[Any] | None = None
+        self.recorded: RecordedMigrations | None = None
 
     def begin(self) -> None:
         """The state machine is new, or has the state of a snapshot."""
@@ -54,7 +54,7 @@ class Migrator:
         self._know_version()
         return may_migrate and (yield from self._migrate(batch, before, recorded))
 
-    def _migrate(self, batch: Batch, before: int, recorded: list[Any] | None) -> Steps[bool]:
+    def _migrate(self, batch: Batch, before: int, recorded: RecordedMigrations | None) -> Steps[bool]:
         time = self._time
         if is_undecided(batch.machine_version):
             return False
@@ -65,9 +65,11 @@ class Migrator:
         assert tried in (None, batch), "a migrated state is kept only for the entry of its version"
         self._local.record_migration(None)
         if recorded is not None:
-            yield from self._migrations(batch, before, self._local.new_run(), recorded)
+            yield from self._migrations(batch, before, self._local.new_migration_run(), recorded)
             self._progress.migrated_index = batch.first_index
-        elif tried is not None or (yield from self._migrations(batch, before, self._local.new_run(), None)):
+        elif tried is not None or (
+            yield from self._migrations(batch, before, self._local.new_migration_run(), None)
+        ):
             self._progress.migrated_index = batch.first_index
             self._on_migrated(batch)
         self._log("info", "machine_version", version=version, index=batch.first_index)
@@ -78,7 +80,7 @@ class Migrator:
         batch: Batch,
         before: int,
         run: Run,
-        recorded: list[Any] | None,
+        recorded: RecordedMigrations | None,
         *,
         is_tentative: bool = False,
     ) -> Steps[bool]:

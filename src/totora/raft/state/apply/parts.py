@@ -36,7 +36,14 @@ class Piece(NamedTuple):
 
 
 class Captured(Protocol):
-    """A state at one moment, while it is being saved."""
+    """A state at one moment, while it is being saved. Its properties are complete after the last fragment.
+
+    losses: a sentence for each kind of value that a restart would change.
+    changes: the same for small changes, which do not prevent checkpoints.
+    needs_new_release: earlier releases of totora refuse this state.
+    wide_label: an attribute whose values need the wide encoding; None: there is none.
+    compared_checksums: what the members compare, by name.
+    """
 
     @property
     def losses(self) -> Sequence[str]: ...
@@ -48,12 +55,16 @@ class Captured(Protocol):
     def wide_label(self) -> str | None: ...
     @property
     def compared_checksums(self) -> dict[str, int]: ...
-    def step(self) -> bool: ...
+
+    def step(self) -> bool:
+        """Do a short piece of the work during which the state must not change. False: it is done."""
+        ...
+
     def fragments(self) -> Iterator[Fragment]: ...
 
 
 class PlainCapture:
-    """Parts whose content totora does not know, with the interface of `Capture`."""
+    """Parts whose content totora does not know, as a `Captured` state."""
 
     losses: Sequence[str] = ()
     changes: Sequence[str] = ()

@@ -10,6 +10,7 @@ from ....ports import Clock
 from ....types import LogIndex
 from ...core.batch import Batch
 from ...core.version_numbers import PROGRAM_VERSION_MAX
+from ..supervision.supervisor import Supervisor
 from .checksum_entries import Digests
 from .reading import LogReader
 from .stages import BETWEEN_BATCHES, SUSPENDED, Stage
@@ -34,6 +35,7 @@ class Surroundings:
     must_decode: true if nothing has verified our entry type. An entry that does not decode may be our fault then, so
         it stops the node instead of being skipped.
     latest_version: the version at the end of the log, see `raft.core.versions.may_have_older_members`.
+    supervisor: has threads for code of the user that may be slow; None: all of it runs on the event loop.
     read_time: returns the time for a query, in any thread; None: there are no queries.
     """
 
@@ -47,6 +49,7 @@ class Surroundings:
     log: Callable[..., None] = ignore
     must_decode: Callable[[], bool] = lambda: False
     latest_version: Callable[[], int] = lambda: PROGRAM_VERSION_MAX
+    supervisor: Supervisor | None = None
     read_time: Callable[[], int] | None = None
 
 

@@ -15,6 +15,23 @@ from .long_calls import LongCalls
 __totora_calls_user__ = True  # `place_in` looks for the user's line only inside the calls of this module.
 
 
+@dataclass(frozen=True, slots=True)
+class Host:
+    """What the queries need from their applier.
+
+    readable_index: the entry after which the state is; 0: another thread uses the state machine.
+    wake: runs a slice soon. on_end: gets the name of each slow query, and when it began.
+    read_time: see `Surroundings`.
+    """
+
+    clock: Clock
+    log: Callable[..., None]
+    readable_index: Callable[[], LogIndex]
+    wake: Callable[[], None]
+    on_end: Callable[[str, int], None]
+    read_time: Callable[[], int] | None
+
+
 class QueryRunner:
     """Runs queries in the thread that creates it.
 
@@ -25,7 +42,7 @@ class QueryRunner:
     def __init__(self, local: LocalMachine, host: Host, long_calls: LongCalls) -> None:
         self._start, self._running = local.start_query, local.running
         self._clock, self._on_end, self._long_calls = host.clock, host.on_end, long_calls
-        self._run: Final = local.new_run(is_for_calls=True)
+        self._run: Final = local.new_run()
         self._run.read_time = host.read_time
         self.unfinished: tuple[object, Steps[object], int] | None = None
 
@@ -55,20 +72,3 @@ class QueryRunner:
         if self.unfinished:
             (query, _, began_ns), self.unfinished = self.unfinished, None
             self._on_end(type(query).__name__, began_ns)
-
-
-@dataclass(frozen=True, slots=True)
-class Host:
-    """What the queries need from their applier.
-
-    readable_index: the entry after which the state is; 0: another thread uses the state machine.
-    wake: runs a slice soon. on_end: gets the name of each slow query, and when it began.
-    read_time: see `Surroundings`.
-    """
-
-    clock: Clock
-    log: Callable[..., None]
-    readable_index: Callable[[], LogIndex]
-    wake: Callable[[], None]
-    on_end: Callable[[str, int], None]
-    read_time: Callable[[], int] | None

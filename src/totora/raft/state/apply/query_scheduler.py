@@ -14,21 +14,21 @@ from .local_machine import LocalMachine
 from .long_calls import LongCalls
 from .parked import Caller, Query
 from .query_runner import Host, QueryRunner
+from .threaded_queries import EncodedQuery, ThreadedQueries, ThreadedQuery
 
 
 class QueryScheduler:
     """Gives queries as much time between two slices of commands as one such slice has.
 
     slice_steps, slice_ns: the limits of a slice.
+    threaded: runs the queries that may be slow; None: there are no threads, or the state has no `QuerySource`.
     """
-
-    _in_thread: type | None = None
-    """The type of the functions `Query.ask` that need a thread."""
 
     def __init__(
         self,
         local: LocalMachine,
         calls: Calls,
+        threaded: ThreadedQueries | None,
         host: Host,
         slice_steps: int,
         slice_ns: int,
@@ -39,31 +39,35 @@ class QueryScheduler:
         self._slice_steps = slice_steps
         self._slice_ns = slice_ns
         self.runner: Final = QueryRunner(local, host, long_calls)
+        self.threaded: Final = threaded
         self._query_type = local.signature.query
         self._codec: EntryCodec[Any] | None = None
         self.asked_ns = 0
         """The time that queries have taken outside a slice. The applier resets it after each slice."""
 
     def decode(self, query: bytes) -> Any:
-        """Decode a query of a client. Raises InvalidRequest."""
+        """Decode a query of a client, or leave that to its thread. Raises InvalidRequest."""
         if self._codec is None:
             self._codec = EntryCodec(self._query_type, name="the machine's query type")
-        return _decoded(self._codec, query)
+        try:
+            message = None if self.threaded is None else self.threaded.source.message_to_decode_later(query)
+        except (ValueError, RecursionError) as error:
+            raise _invalid(error) from error
+        if message is None:
+            return _decoded(self._codec, query)
+        return EncodedQuery(message, partial(_decoded, self._codec, query))
 
     def judge(self, query: object) -> tuple[bool, bool]:
         """Whether a query is code of totora, and whether it is provably short."""
-        return False, False
-
-    def refuse(self, why: str) -> None:
-        """End the queries that run in threads."""
-
-    def _ask_in_thread(self) -> bool:
-        raise NotImplementedError
+        if self.threaded is None:
+            return False, False
+        method = self.threaded.method_of(query)
+        return method.is_own, method.is_short
 
     @property
     def do_commands_wait(self) -> bool:
         """Whether committed commands wait for a query in a thread."""
-        return False
+        return self.threaded is not None and self.threaded.do_commands_wait
 
     @property
     def has_ready(self) -> bool:
@@ -71,7 +75,13 @@ class QueryScheduler:
 
     def prepare(self, query: object, caller: Caller | None) -> Callable[[], object]:
         """The function `Query.ask`, whose type says whether the query runs in a thread."""
-        return partial(self.runner.ask, query)
+        if self.threaded is None or not (method := self.threaded.method_of(query)).may_get_thread:
+            return partial(self.runner.ask, query)
+        if not method.is_short:
+            return ThreadedQuery(query, method)
+        if caller is None:
+            return partial(self.runner.ask, query)
+        return partial(self.threaded.source.ask_for_client, self.runner.ask, query)
 
     def ask_soon(
         self,
@@ -88,9 +98,9 @@ class QueryScheduler:
         """
         calls = self._calls
         ask = self.prepare(query, caller)
-        needs_thread = type(ask) is self._in_thread
+        needs_thread = type(ask) is ThreadedQuery
         # It must not overtake a query that waits for the event loop.
-        is_behind = bool(calls.ready) and type(calls.ready[0].ask) is not self._in_thread
+        is_behind = bool(calls.ready) and type(calls.ready[0].ask) is not ThreadedQuery
         has_time = self.asked_ns < self._slice_ns
         if needs_thread or is_behind or is_busy or not has_time:
             calls.await_index(index, deadline_ns, ask, respond, caller)
@@ -105,9 +115,9 @@ class QueryScheduler:
         until_ns = self._clock.now_ns() + self._slice_ns
         continues_query = self.runner.unfinished is not None
         for _ in range(self._slice_steps):
-            if type(self._calls.ready[0].ask) is not self._in_thread:
+            if self.threaded is None or type(self._calls.ready[0].ask) is not ThreadedQuery:
                 self._calls.ask_next()
-            elif not self._ask_in_thread():
+            elif not self.threaded.ask_next():
                 return
             if not self.has_ready or self._clock.now_ns() >= until_ns:
                 return

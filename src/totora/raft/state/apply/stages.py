@@ -16,6 +16,7 @@ from typing import Any, Final, Protocol, TypeAlias
 from msgspec import Struct
 
 from ....types import LogIndex
+from ...core.batch import Batch
 from ...machine.moment import Moment
 from ...machine.steps import Steps
 
@@ -29,6 +30,8 @@ class Batches(Protocol):
 
     entries: Iterator[Any]
     last_index: LogIndex
+
+    def begin(self, batch: Batch) -> None: ...
 
     def apply(self, entries: Iterable[Any], /) -> Steps[None] | None:
         """Apply entries until the time of the slice is over. Returns the rest of a command that needs more steps."""

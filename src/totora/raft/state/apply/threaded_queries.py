@@ -1,4 +1,4 @@
-"""`ThreadedQueries`: runs the queries of transactional objects that may be slow, on a version of the state.
+"""`ThreadedQueries`: runs the queries that may be slow, on a version of the state that a `QuerySource` supplies.
 
     a group of ready queries -> a thread, while the event loop waits -> answers
                                           `-> one takes long: it keeps the thread, and the event loop goes on
@@ -12,34 +12,23 @@ from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, replace
-from functools import cached_property, partial
-from typing import TYPE_CHECKING, Final, NamedTuple, cast
+from functools import partial
+from typing import Final, NamedTuple
 
-from ....classes.caller.execution import Execution
-from ....classes.declaring.call_types import CallType
-from ....classes.declaring.metadata import numbers_of, waiters_of
-from ....classes.declaring.state_version import StateVersion
-from ....classes.node.user_code.passive import is_passive, is_passive_value
-from ....classes.node.user_code.query_code import may_use_plain_objects
-from ....classes.node.user_code.short_code import is_short
-from ....classes.transactions.query_view import QueryView
-from ....classes.transactions.running import HERE
 from ....errors import NodeStopped, NotYet, QueryFailed, RaftError, Unavailable
 from ....ports import CallInterrupted
 from ....types import LogIndex
+from ...machine.view import View
 from ...machine.waiters import Wakes, topic_of
 from ...system.rate_limit import RateLimiter
 from ...wire.client import error_of, failure
-from ...wire.object_entries import name_of_call
 from ...wire.results import EncodedAnswer, encode_answer
 from ..supervision.naming import REPEAT_NS, Activity
 from ..supervision.supervisor import WAIT_NS, SupervisedCall, Supervisor, Terms
 from .calls import Calls
 from .parked import Query
 from .query_runner import Host
-
-if TYPE_CHECKING:
-    from ....classes.objects import Objects
+from .query_source import Method, QuerySource, Reading
 
 THREADS_MAX: Final = 16
 THREADS_PER_METHOD_MAX: Final = 4
@@ -51,24 +40,8 @@ GROUP_MAX: Final = 256
 """The queries that a thread gets at once. It begins none after half of the time that the event loop waits."""
 
 
-@dataclass(slots=True)
-class Method:
-    """What is known about a query method.
-
-    is_own: it is code of totora. is_short: see `short_code.is_short`. may_get_thread: it gets a thread unless it is short.
-    is_pinned: see `QueryView`. running: its slow calls.
-    """
-
-    name: str
-    is_own: bool
-    is_short: bool
-    may_get_thread: bool
-    is_pinned: bool
-    running: int = 0
-
-
 class EncodedQuery(NamedTuple):
-    """A query whose arguments are not passive, so its thread decodes them. decode: raises InvalidRequest."""
+    """A query whose arguments may run code of the user, so its thread decodes them. decode: raises InvalidRequest."""
 
     message: type
     decode: Callable[[], object]
@@ -84,7 +57,7 @@ class ThreadedQuery:
 
     def __init__(self, message: object, method: Method) -> None:
         self.message, self.method = message, method
-        self.view: QueryView
+        self.view: View
         self.answer: object = None
         self.error: Exception | None = None
         self.waits_until_ns: int | None = None
@@ -100,7 +73,9 @@ class ThreadedQuery:
 
 
 def _threaded(query: Query) -> ThreadedQuery:
-    return cast(ThreadedQuery, query.ask)
+    ask = query.ask
+    assert type(ask) is ThreadedQuery, "only such queries are taken"
+    return ask
 
 
 def _is_unwanted(query: Query) -> bool:
@@ -110,34 +85,28 @@ def _is_unwanted(query: Query) -> bool:
 class _Group:
     """The job of a thread. It takes queries from the left of `rest`, and the event loop takes them back from the right."""
 
-    def __init__(self, objects: Objects, queries: list[Query], host: Host) -> None:
-        self._objects, self._clock, self._read_time = objects, host.clock, host.read_time
-        self.version: Final = StateVersion.of(objects.group)
+    def __init__(self, source: QuerySource, queries: list[Query], host: Host) -> None:
+        self._source, self._clock = source, host.clock
+        self.reading: Final = source.begin_reading(host.read_time)
         for query in queries:
             threaded = _threaded(query)
-            threaded.view = QueryView(is_pinned=threaded.method.is_pinned or self.version is None)
+            threaded.view = self.reading.new_view(threaded.method)
         self._first: Final = queries[0]
         self.rest: Final = deque(queries[1:])
 
     def __call__(self) -> None:
         until_ns, query = self._clock.awake_ns() + WAIT_NS // 2, self._first
-        if self.version is not None:
-            self.version.show_to(HERE.call)
-        with Execution() as execution:
-            execution.group, execution.read_time = self._objects.group, self._read_time
-            while True:
-                execution.query_ns = None
-                self._execute(query)
-                if not self.rest or self._clock.awake_ns() >= until_ns:
-                    return
-                try:
-                    query = self.rest.popleft()
-                except IndexError:  # The event loop was faster.
-                    return
+        while True:
+            self._execute(query)
+            if not self.rest or self._clock.awake_ns() >= until_ns:
+                return
+            try:
+                query = self.rest.popleft()
+            except IndexError:  # The event loop was faster.
+                return
 
     def _execute(self, query: Query) -> None:
         threaded = _threaded(query)
-        HERE.call.view, HERE.call.is_for_client = threaded.view, query.caller is not None
         try:
             threaded.answer = self._answer_of(threaded, is_for_client=query.caller is not None)
         except Exception as error:
@@ -150,11 +119,11 @@ class _Group:
     def _answer_of(self, threaded: ThreadedQuery, *, is_for_client: bool) -> object:
         """Describing or encoding an outcome may run code of the user too. So the event loop gets one that needs neither."""
         try:
-            answer = self._objects.query(threaded.decoded())
+            answer = self.reading.ask(threaded.view, threaded.decoded, is_for_client=is_for_client)
         except QueryFailed as error:
             answer = error
         except RaftError as error:
-            if is_for_client and not is_passive_value(error):
+            if is_for_client and not self._source.is_passive(error):
                 raise error_of(failure(0, error)) from None  # This is all that the client would get of it.
             raise
         except Exception as error:
@@ -170,7 +139,7 @@ class _Slow:
     """
 
     query: Query
-    view: QueryView
+    view: View
     call: SupervisedCall
     index: LogIndex
     began_ns: int
@@ -190,14 +159,15 @@ class ThreadedQueries:
     """Each query gets exactly one outcome: from its thread, at its timeout, or when its caller or the node gives up.
 
     A query begins again only if it was not executed on one state: its state was replaced because it was in doubt, or it
-    used a plain object in a way that its code does not show.
+    became pinned only after the state had changed (`View`).
 
     slow: the queries that run beside the event loop. They are not in `calls` meanwhile.
     do_commands_wait: committed commands wait for one of them.
     """
 
-    def __init__(self, objects: Objects, calls: Calls, supervisor: Supervisor, host: Host) -> None:
-        self._objects, self._calls, self._supervisor, self._host = objects, calls, supervisor, host
+    def __init__(self, source: QuerySource, calls: Calls, supervisor: Supervisor, host: Host) -> None:
+        self.source: Final = source
+        self._calls, self._supervisor, self._host = calls, supervisor, host
         self._clock: Final = host.clock
         self._methods: Final[dict[type, Method]] = {}
         self.slow: Final[list[_Slow]] = []
@@ -210,45 +180,8 @@ class ThreadedQueries:
         try:
             return self._methods[message]
         except KeyError:
-            method = self._methods[message] = self._analyze(message)
+            method = self._methods[message] = self.source.analyze(message)
             return method
-
-    def _analyze(self, message: type) -> Method:
-        kind = self._objects.kind_of_query(message)
-        if self._may_run_code_for_export(kind):
-            # It belongs to no object with versions, so commands wait for it.
-            return Method(message.__name__, is_own=False, is_short=False, may_get_thread=True, is_pinned=True)
-        is_own = self._objects.is_own_query(message)
-        is_transactional = kind.replica.__totora_transactional__
-        has_plain = not all(each.__totora_transactional__ for each in self._objects.listed.values())
-        return Method(
-            message.__name__,
-            is_own=is_own,
-            is_short=(is_transactional or not is_own) and is_short(kind),
-            may_get_thread=is_transactional,
-            is_pinned=is_transactional and has_plain and may_use_plain_objects(kind),
-        )
-
-    def _may_run_code_for_export(self, kind: CallType) -> bool:
-        """The description of the records compares each attribute with its initial value. All else of an export uses bytes."""
-        program = self._objects.program
-        if kind.replica is not program.records or kind.method.name != "describe":
-            return False
-        places = program.release.places.values()
-        return not all(is_passive(each.hint) for each in places if each.store and each.store.keys is None)
-
-    @cached_property
-    def _decoded_later(self) -> dict[str, type]:
-        """By their names, the messages of the transactional queries whose arguments are not passive."""
-        return {
-            message.__name__: message
-            for message, kind in self._objects.program.queries.items()
-            if kind.replica.__totora_transactional__ and not is_passive(message)
-        }
-
-    def message_to_decode_later(self, query: bytes) -> type | None:
-        """The type of an encoded query, if only its thread may decode it. Raises ValueError, RecursionError."""
-        return self._decoded_later.get(name_of_call(query)) if self._decoded_later else None
 
     def took_long(self, name: str) -> None:
         """A call was slow. If it is a query that looked short, the next ones no longer count as short."""
@@ -269,10 +202,8 @@ class ThreadedQueries:
         for caller in callers:
             caller.flush()
         call = SupervisedCall(self._supervisor)
-        group, began_ns = _Group(self._objects, queries, self._host), self._clock.now_ns()
-        has_ended = call.run(group)
-        if not has_ended and group.version is not None:
-            group.version.keep()
+        group, began_ns = _Group(self.source, queries, self._host), self._clock.now_ns()
+        has_ended = call.run(partial(group.reading.run, group))
         with suppress(IndexError):
             while group.rest:
                 self._calls.ask_first(group.rest.pop(), after=passed)
@@ -280,7 +211,7 @@ class ThreadedQueries:
                 if (unserved := queries.pop().caller) is not None and not has_ended:
                     unserved.queued()
         if not has_ended:
-            self._detach(queries.pop(), call, began_ns)
+            self._detach(queries.pop(), group.reading, call, began_ns)
         for query in queries:
             self._answer(query)
         for caller in callers:
@@ -322,9 +253,7 @@ class ThreadedQueries:
         return not self.slow or (
             sum(not slow.call.is_abandoned for slow in self.slow) < THREADS_MAX
             and method.running < THREADS_PER_METHOD_MAX
-            and not (
-                self.do_commands_wait and (method.is_pinned or StateVersion.of(self._objects.group) is None)
-            )
+            and not (self.do_commands_wait and (method.is_pinned or self.source.pins_all()))
         )
 
     def _answer(self, query: Query) -> None:
@@ -339,11 +268,11 @@ class ThreadedQueries:
 
     # -- slow queries
 
-    def _detach(self, query: Query, call: SupervisedCall, began_ns: int) -> None:
+    def _detach(self, query: Query, reading: Reading, call: SupervisedCall, began_ns: int) -> None:
         threaded = _threaded(query)
-        threaded.view.numbers = numbers_of(self._objects.listed.values())
+        reading.keep(threaded.view)
         threaded.method.running += 1
-        wakes = Wakes(waiters_of(each) for each in self._objects.listed.values())
+        wakes = Wakes(self.source.waiters())
         generation = self._calls.parked.generation
         slow = _Slow(query, threaded.view, call, self._host.readable_index(), began_ns, wakes, generation)
         self.slow.append(slow)

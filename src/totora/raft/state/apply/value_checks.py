@@ -28,6 +28,7 @@ class StoredValues:
 
     @property
     def checksums(self) -> dict[str, int]:
+        """Those of the code that decodes the values, by their names in `Catalog.decoding`."""
         return {}
 
     def edited_since(self, former: Catalog | None) -> list[str]:
@@ -38,6 +39,7 @@ class StoredValues:
         """Raises ConfigurationError if the code rejects or changes one of these values in the restored state."""
 
     def problems(self) -> tuple[str, ...]:
+        """A sentence for each kind of value that this program would reject or change."""
         return ()
 
     def completed(

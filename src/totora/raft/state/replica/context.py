@@ -18,7 +18,7 @@ class Context:
     """
 
     def __init__(self, node: NodeContext, applier: Applier, saver: StateSaver) -> None:
-        self.engine, _, ports, self.settings, self.guard, self.fail, self.log = node
+        self.engine, _, ports, self.settings, self.guard, self.fail, self.log, self.supervisor = node
         self.raft, self.clock, self.keeper = node.engine.raft, ports.clock, ports.keeper
         self.local, self.progress, self.gate = applier.local, applier.progress, applier.gate
         self.applier, self.program, self.saver = applier, applier.local.program, saver

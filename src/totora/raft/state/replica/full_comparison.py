@@ -22,6 +22,9 @@ PAUSE_NS: Final = 2_000_000_000
 STEP_NS: Final = BUSY_TICK_NS
 """The time between two questions to the members."""
 
+ATTEMPT_INTERVALS: Final = 2
+"""A member that saves its state skips a comparison point. So another is requested after this many intervals of checkpoints."""
+
 
 class FullComparison:
     """One comparison, during one term. Only what follows the present end of the log counts.
@@ -131,7 +134,3 @@ def _first_difference(reports: Mapping[NodeId, StateReport | None]) -> str | Non
         if report is not None and report.is_quarantined:  # Release 0.3.0 sends no sentence.
             return f"node {id} differs from a majority"
     return None
-
-
-ATTEMPT_INTERVALS: Final = 2
-"""A member that saves its state skips a comparison point. So another is requested after this many intervals of checkpoints."""

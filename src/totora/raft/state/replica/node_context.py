@@ -8,6 +8,7 @@ from typing import NamedTuple
 from ....config import Settings
 from ....ports import Ports
 from ...session.engine import Engine
+from ..supervision.supervisor import Supervisor
 from .opening import Opened
 
 
@@ -21,3 +22,4 @@ class NodeContext(NamedTuple):
     guard: Callable[..., None]
     fail: Callable[[BaseException], None]
     log: Callable[..., None]
+    supervisor: Supervisor

@@ -39,7 +39,7 @@ class Snapshots:
     """The snapshots of one node. replica: None: the log is the state."""
 
     def __init__(self, node: NodeContext, replica: Replica | None) -> None:
-        self._engine, opened, ports, _, self._guard, self._fail, self._log = node
+        self._engine, opened, ports, _, self._guard, self._fail, self._log, _ = node
         self._files, self._worker, self._replica = opened.snapshots, ports.keeper, replica
         self._machine = None if replica is None else replica.context.applier
         self._saver = StateSaver(node, None) if replica is None else replica.context.saver

@@ -43,7 +43,7 @@ class StoredQueries(QueryScheduler):
     def __init__(
         self, local: LocalStored, calls: Calls, host: Host, long_calls: LongCalls, jobs: Jobs
     ) -> None:
-        super().__init__(local, calls, host, GROUP_MAX, GROUP_NS, long_calls)
+        super().__init__(local, calls, None, host, GROUP_MAX, GROUP_NS, long_calls)
         self._data, self._jobs, self._wake = local.data, jobs, host.wake
         self._is_asking = False
 

@@ -11,7 +11,6 @@ from collections import deque
 from collections.abc import Callable
 from typing import Final, TypeAlias
 
-from ....classes.effects.recorder import TimerSuspected
 from ....errors import CommandInterrupted, StorageError
 from ....ports import CrashNote
 from ....types import LogIndex
@@ -33,11 +32,22 @@ _MIGRATION: Final = 1 << 63
 Call: TypeAlias = tuple[int, int]
 """A session and the number of an entry in it, 0 and the ID of a timer, or a program and its version. The number is never 0."""
 
+RefuseBlocker: TypeAlias = Callable[["Attempts", Call, str], CommandInterrupted]
+
 _CURRENT: Final = struct.Struct("<QQ112s")
 _ENDED: Final = struct.Struct("<QQQ")
 _NO_CALL: Final = bytes(16)
 _UNNAMED: Final = struct.pack("<QQ", 1, 0)
 """The file has this instead of `_NO_CALL` once short commands run without a note."""
+
+
+def why_blocking(name: str) -> str:
+    """The message for a call that is refused because it keeps blocking the event loop."""
+    return (
+        f"{name} has blocked the event loop of a leader {ENDS_MAX} times until it lost its leadership, so this call "
+        "is not executed again, and has had no effect. It probably holds the interpreter's lock in one long "
+        "function, such as a sort or a regular expression: do the work in smaller steps"
+    )
 
 
 class Attempts:
@@ -98,24 +108,25 @@ class Attempts:
         for call in list(self._losses)[:-CALLS_MAX]:
             del self._losses[call]
 
-    def begin(self, call: Call, name: str, *, is_short: bool = False) -> None:
-        """Code of the user is about to run for this call. Raises CommandInterrupted if it must not."""
+    def allow_once_more(self, call: Call) -> None:
+        """Give another attempt to a call that is refused because it has blocked the event loop."""
+        self._losses[call] -= 1
+
+    def begin(
+        self, call: Call, name: str, *, is_short: bool = False, refuse_blocker: RefuseBlocker | None = None
+    ) -> None:
+        """Code of the user is about to run for this call. Raises CommandInterrupted if it must not.
+
+        refuse_blocker: makes that error for a call that keeps blocking the event loop, in place of the usual one.
+        """
         if self._ends and self._ends.get(call, 0) >= ENDS_MAX:
             raise CommandInterrupted(
                 f"the process of a leader has ended {ENDS_MAX} times during {name}, so this call is not executed again, "
                 "and has had no effect: look for a lack of memory or disk space, or a crash of an extension"
             )
         if self._losses and self._losses.get(call, 0) >= ENDS_MAX:
-            is_timer = call[0] == 0
-            if is_timer:
-                self._losses[call] -= 1  # It gets one more attempt after its delay.
-                raise TimerSuspected(
-                    f"{name} has blocked the event loop of a leader, so its timer is postponed"
-                )
-            raise CommandInterrupted(
-                f"{name} has blocked the event loop of a leader {ENDS_MAX} times until it lost its leadership, so this call "
-                "is not executed again, and has had no effect. It probably holds the interpreter's lock in one long "
-                "function, such as a sort or a regular expression: do the work in smaller steps, or set execute_on='all'"
+            raise (
+                refuse_blocker(self, call, name) if refuse_blocker else CommandInterrupted(why_blocking(name))
             )
         self._short_calls += is_short
         if not is_short or self._short_calls <= SHORT_NOTED_MAX or self._notes_all:

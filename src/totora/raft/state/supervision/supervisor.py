@@ -11,11 +11,11 @@ from dataclasses import dataclass
 from functools import cached_property, partial
 from typing import Final
 
-from ....classes.transactions.running import CurrentCall
 from ....config import Settings
 from ....ports import CallThread, Ports, Timer
 from .attempts import Attempts
 from .naming import LONG_NS, Activity, Naming
+from .scope import CallScope
 
 WAIT_NS: Final = 5_000_000
 """The event loop waits this long for a job. That costs less than a report of the thread, and the effects join the next write."""
@@ -56,13 +56,20 @@ class _Watch:
 class Supervisor:
     """The threads of one node. calls: those that run beside the event loop, also abandoned ones.
 
+    new_scope: makes the scope of a call, which depends on the kind of state.
     on_stop: functions that answer those who still wait for such a call when the node stops.
     stop_cause: the error that has stopped the node, if any.
     """
 
     def __init__(
-        self, ports: Ports, settings: Settings, guard: Callable[..., None], log: Callable[..., None]
+        self,
+        ports: Ports,
+        settings: Settings,
+        guard: Callable[..., None],
+        log: Callable[..., None],
+        new_scope: Callable[[], CallScope],
     ) -> None:
+        self.new_scope: Final = new_scope
         self.ports: Final = ports
         self.guard: Final = guard
         self.log: Final = log
@@ -132,7 +139,7 @@ class SupervisedCall:
         self._clock: Final = supervisor.ports.clock
         self._on_block: Final = on_block
         self._thread = supervisor.take_thread()
-        self.current: Final = CurrentCall(may_keep=True)
+        self.scope: Final = supervisor.new_scope()
         self._began_ns: Final = self._clock.awake_ns()
         self._seen_ns = self._began_ns
         """When the event loop last looked at the call."""
@@ -150,7 +157,7 @@ class SupervisedCall:
 
     @property
     def is_abandoned(self) -> bool:
-        return self.current.is_expired
+        return self.scope.is_expired
 
     @property
     def abandoned_ns(self) -> int:
@@ -179,7 +186,7 @@ class SupervisedCall:
             self._thread.call(partial(self._execute, part))
 
     def _execute(self, job: Callable[[], None]) -> None:
-        with self.current:
+        with self.scope:
             if not self.is_abandoned:
                 job()
         self._ended_ns = self._clock.awake_ns()
@@ -194,7 +201,7 @@ class SupervisedCall:
         if not self.is_abandoned:
             self._look()
             self._abandoned_at_age_ns = self.age_ns
-            self.current.is_expired = True
+            self.scope.is_expired = True
             if self._thread is not None:
                 self._thread.interrupt()
 
@@ -207,7 +214,7 @@ class SupervisedCall:
 
     def close(self) -> None:
         """Abandon the call and forget it."""
-        self.current.is_expired = True
+        self.scope.is_expired = True
         self._unwatch()
         self.free_worker()
 

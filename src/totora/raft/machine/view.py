@@ -1,0 +1,23 @@
+"""`View`: tells whether a query in a thread has read one state, while commands continue (docs/design/slow-calls.md)."""
+
+from __future__ import annotations
+
+
+class View:
+    """One execution of a query.
+
+    is_pinned: the query uses a part of the state that has no earlier versions. So commands should wait for it.
+    is_outdated: the state may have changed since the query began. The event loop sets this before the change.
+
+    The two flags need no lock. Each thread sets its own before it acts, and the outcome is dropped if both are set.
+    """
+
+    is_outdated = False
+
+    def __init__(self, *, is_pinned: bool) -> None:
+        self.is_pinned = is_pinned
+
+    @property
+    def is_consistent(self) -> bool:
+        """Whether everything that the query has read belongs to one state."""
+        return not (self.is_pinned and self.is_outdated)
