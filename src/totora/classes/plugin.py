@@ -10,6 +10,8 @@ PLUGIN: Final = Plugin(
     service="totora.classes.caller.service:SIDE",
     testing="totora.classes.node.testing:SIDE",
     caller="totora.classes.caller.plugin:SIDE",
+    checking="totora.classes.node.checking:SIDE",
+    offline="totora.classes.offline.plugin:SIDE",
     node="totora.classes.node.plugin:SIDE",
 )
 

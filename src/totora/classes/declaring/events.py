@@ -70,6 +70,9 @@ class EncodedEvents(list[bytes]):
         """The events for display. One that the class of this program rejects has builtin types."""
         return list(map(self._decode, map(self.prepared, self)))
 
+    __totora_compared__ = decoded
+    """The simulator compares these in place of the bytes."""
+
 
 def decoded_events(kept: list[Any]) -> list[Any]:
     """The events of a history in either form."""

@@ -2,6 +2,7 @@
 
 - `advancing`: lets time pass at once on the only node of a test: `Service.advance`.
 - `apply`: applies the log to objects.
+- `checking`: the `CheckingSide` of replicated objects, for the simulator and `totora run --dev`.
 - `execution`: the leader executes the commands of transactional classes, and appends their effects.
 - `health`: measures the application.
 - `hooks`: checks that each call of a node runs the body of the method of a replicated object.

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import click
 
-from ...classes.offline.missing_declarations import Conflicts
 from ...raft.offline import upgrade_check
+from ...raft.offline.missing_declarations import Conflicts
 from ...raft.service.service import Service
 from ..support.exits import Failed
 from ..support.options import json_option

@@ -12,6 +12,8 @@ from ...config import Settings
 from ...errors import ConfigurationError
 from ...ports import Ports
 from ...raft.api.discovery_names import Discovery
+from ...raft.machine.listing import Listed
+from ...raft.machine.signature import Described
 from ...raft.node.health.program import ProgramState
 from ...raft.node.node import Node
 from ...raft.system.descriptors import raise_limit
@@ -53,12 +55,12 @@ def node(**values: Any) -> None:
 
 def run_node(
     options: NodeOptions,
-    objects: Sequence[Any] | None,
+    objects: Sequence[Listed] | None,
     defaults: Settings,
     companion: Callable[[Node[Any]], Coroutine[Any, Any, int]] | None = None,
     *,
     program: ProgramState | None = None,
-    combine: Callable[[Sequence[Any]], Any] = list,
+    combine: Callable[[Sequence[Listed]], Sequence[Listed] | Described] = list,
     ports: Callable[[], Ports] | None = None,
 ) -> NoReturn:
     """Run a node until SIGTERM or Ctrl-C, and raise SystemExit. Otherwise raises the error that stopped it.
@@ -113,7 +115,7 @@ def run_node(
         raise SystemExit(run(running, "in order"))
 
 
-def _etcd_server(options: NodeOptions, objects: Sequence[Any]) -> _Server:
+def _etcd_server(options: NodeOptions, objects: Sequence[Listed]) -> _Server:
     """The server for etcd's API. Raises UsageError."""
     if options.etcd is None:
         if options.etcd_advertise or options.etcd_name or options.etcd_token_ttl:

@@ -15,6 +15,8 @@ import msgspec
 
 from ...config import checked_nodes, is_loopback
 from ...environment import DEV_NODES, REPLACED_ARGUMENTS, ClusterConfig, variable_of
+from ...raft.machine.checking import checking_side
+from ...raft.machine.listing import required_plugin
 from ...raft.node.node import Node
 from ...raft.service.service import Service, for_new_cluster
 from ...raft.system.breakpoints import dev_ports
@@ -187,7 +189,6 @@ def _free_address() -> Address:
 
 def _run_dev_node(service: Service, options: NodeOptions, directory: DevDirectory) -> None:
     """The second process of --dev."""
-    from ...classes.node.user_code.mistakes import checked_objects  # Other nodes do not need it.
 
     async def report_start(node: Node[Any]) -> int:
         directory.set_status("started")
@@ -199,6 +200,7 @@ def _run_dev_node(service: Service, options: NodeOptions, directory: DevDirector
     options = replace(options, node_id=1, nodes=checked_nodes(os.environ[DEV_NODES]), data=data)
     with directory.reporting_refusal():
         settings = for_new_cluster(service.settings)
-        combine = partial(checked_objects, 1, execute_on=settings.execute_on)
+        side = checking_side(required_plugin(service.objects))
+        combine = partial(side.with_checks, 1, execute_on=settings.execute_on)
         ports = partial(dev_ports, partial(node_ports, data, None))
         run_node(options, service.objects, settings, report_start, combine=combine, ports=ports)

@@ -9,7 +9,7 @@ from typing import Protocol, cast
 import msgspec
 
 from ...errors import ConfigurationError, OutcomeUnknown
-from ..machine.listing import NOTHING_TO_REPLICATE, Listed, as_list, plugin_of
+from ..machine.listing import Listed, as_list, required_plugin
 from ..machine.plugin import Plugin
 from ..machine.signature import Described, Signature
 from ..methods.binding import Caller, Relay
@@ -75,7 +75,4 @@ def together(objects: Iterable[Listed] | Described | None, machine: object) -> D
     if isinstance(signature, Signature) and signature.has_objects:  # They are combined already.
         return cast(Described, objects)
     listed = as_list(cast("Iterable[Listed]", objects))
-    plugin = plugin_of(listed)
-    if plugin is None:
-        raise ConfigurationError(NOTHING_TO_REPLICATE)
-    return caller_side(plugin).combine(listed)
+    return caller_side(required_plugin(listed)).combine(listed)

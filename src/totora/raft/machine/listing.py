@@ -30,7 +30,7 @@ Listed: TypeAlias = Replica | Composite
 
 def is_listed(given: object) -> TypeGuard[Listed]:
     """Whether this can be an item of `objects=[...]`."""
-    return _is_replica(given) or isinstance(given, Composite)
+    return is_replica(given) or isinstance(given, Composite)
 
 
 def as_list(objects: Iterable[Listed]) -> list[Listed]:
@@ -43,13 +43,21 @@ def as_list(objects: Iterable[Listed]) -> list[Listed]:
 
 def plugin_of(objects: Sequence[Listed]) -> Plugin | None:
     """None: the list contains no replicated object. Raises the errors of `flattened`."""
-    return next((each.__totora_plugin__ for each in flattened(objects) if _is_replica(each)), None)
+    return next((each.__totora_plugin__ for each in flattened(objects) if is_replica(each)), None)
+
+
+def required_plugin(objects: Sequence[Listed]) -> Plugin:
+    """Like `plugin_of`, but raises ConfigurationError if the list contains no replicated object."""
+    plugin = plugin_of(objects)
+    if plugin is None:
+        raise ConfigurationError(NOTHING_TO_REPLICATE)
+    return plugin
 
 
 def flattened(objects: Iterable[object]) -> Iterator[Replica]:
     """The replicated objects in a list. Raises ConfigurationError for anything else."""
     for each in objects:
-        if _is_replica(each):
+        if is_replica(each):
             yield each
         elif isinstance(each, type) and (_has_plugin(each) or hasattr(each, "replicated")):
             raise ConfigurationError(f"{each.__name__} is a class: pass an object of this class")
@@ -60,7 +68,7 @@ def flattened(objects: Iterable[object]) -> Iterator[Replica]:
             raise ConfigurationError(f"{each!r} is no replicated object: derive its class from Replicated")
 
 
-def _is_replica(given: object) -> TypeGuard[Replica]:
+def is_replica(given: object) -> TypeGuard[Replica]:
     return _has_plugin(given.__class__)  # Unlike `type`, this sees through a proxy, as `isinstance` does.
 
 

@@ -20,6 +20,10 @@ class Plugin:
     """A `raft.service.plugin.TestingSide`."""
     caller: str
     """A `raft.api.plugin.CallerSide`."""
+    checking: str
+    """A `raft.machine.checking.CheckingSide`."""
+    offline: str
+    """A `raft.offline.plugin.OfflineSide`."""
     node: str
     """A `raft.node.plugin.NodeSide`."""
 

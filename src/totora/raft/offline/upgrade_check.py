@@ -20,13 +20,6 @@ from types import UnionType
 from typing import Any, Final, NoReturn, Self, TypeAlias
 
 from ...class_names import encoded_as
-from ...classes.declaring.listing import Handle
-from ...classes.declaring.replicated import Replicated
-from ...classes.effects.recorder import may_run_commands
-from ...classes.node.apply.local import LocalObjects
-from ...classes.offline.missing_declarations import find_conflicts
-from ...classes.store.effects import EffectsReader
-from ...classes.transactions.indexes.unique import problems_in
 from ...config import Settings
 from ...errors import ConfigurationError, NodeStopped, ReplayMismatch, SnapshotFailed, StorageError
 from ...ports import Ports, StateMachine, StreamHandler
@@ -34,7 +27,7 @@ from ...stored import StoredMachine
 from ...types import Address, LogIndex, NodeId
 from ..core.batch import Batch, Kind
 from ..core.version_numbers import program_of
-from ..methods.marks import require_no_replaced_migrations
+from ..machine.listing import Listed
 from ..node.node import Node
 from ..service.service import Service
 from ..state.apply.checksum_entries import checksum_entry_in
@@ -50,6 +43,8 @@ from ..system.disk import RealDisk
 from ..system.files import temporary_directory
 from ..system.machine_directory import MACHINE_DIRECTORY
 from ..system.real import real_ports
+from .missing_declarations import find_conflicts
+from .plugin import CheckedObjects, objects_of
 
 POLL_S: Final = 0.01
 SNAPSHOT_TIMEOUT_S: Final = 3_600.0
@@ -94,7 +89,7 @@ class UpgradeReport:
 
 def check_upgrade(
     source: str | PathLike[str],
-    objects: Service | Iterable[Replicated | Handle] | None = None,
+    objects: Service | Iterable[Listed] | None = None,
     *,
     machine: StateMachine[Any, Any, Any, Any] | StoredMachine[Any, Any, Any, Any] | None = None,
     entry_type: type[Any] | UnionType | None = None,
@@ -130,18 +125,17 @@ def check_upgrade(
                 f"{type(machine).__name__} chooses its files itself, so the check could change the data of a node: "
                 "give it open(directory), and keep its files there"
             )
-        if isinstance(node._local_machine, LocalObjects):
-            for replica in node._local_machine.objects.program.listed.values():
-                require_no_replaced_migrations(type(replica))
+        if (checked := objects_of(node._local_machine)) is not None:
+            checked.require_migrations()
         with frozen(RealDisk(str(copy), read_only=True), random.SystemRandom()) as found:
-            unchecked = _uncertain_migration(found, node) or _unchecked(found, node._local_machine)
-            why_not_back, back_unless = _way_back(found, node, execute_on)
+            unchecked = _uncertain_migration(found, node) or _unchecked(found, node._local_machine, checked)
+            why_not_back, back_unless = checked.way_back(found, execute_on) if checked else (None, None)
         try:
             warnings = _run(_try_start(node))
         except ConfigurationError as error:
             if not isinstance(error, ReplayMismatch):  # A start reports only its first conflict.
                 with frozen(RealDisk(str(copy), read_only=True), random.SystemRandom()) as found:
-                    if conflicts := find_conflicts(str(source), found, node._codec, node._local_machine):
+                    if conflicts := find_conflicts(str(source), found, node._codec, checked):
                         raise conflicts from None
             message = str(error).replace(str(copy), str(source))
             if isinstance(error, ReplayMismatch):  # The log of the copy has skipped indexes.
@@ -157,28 +151,13 @@ def check_upgrade(
         warnings += (
             node._local_machine.state.values.problems() + node._local_machine.state.unmarked_conversions
         )
-        if isinstance(local := node._local_machine, LocalObjects):
-            for store in local.objects.program.stores.values():
-                warnings += tuple(problems_in(store.label, store.rows))
+    if checked is not None:
+        warnings += tuple(checked.warnings())
     if why_not_back is not None:
         warnings += (f"going back is not possible, even under a hold: {why_not_back}",)
     elif back_unless is not None:
         warnings += (f"going back is possible under a hold, unless {back_unless}",)
     return UpgradeReport(index, unchecked, warnings, why_not_back, back_unless)
-
-
-def _way_back(found: Frozen, node: _Node, execute_on: str | None) -> tuple[str | None, str | None]:
-    """`why_not_back` and `back_unless` of the status under a hold. The node of the check puts its version in force instead."""
-    local = node._local_machine
-    if not isinstance(local, LocalObjects):
-        return None, None
-    objects = local.objects
-    summary = found.recovered.summary
-    version = program_of(summary.machine_version) or 1
-    catalog = node._codec.types.catalog.after(found.identity.catalog, version)
-    releases = local.state.values.completed(catalog.releases, summary, execute_on)
-    why = releases[version].obstacle if version < objects.versions.previous.latest else None
-    return why, None if why else objects.versions.previous.condition(version)
 
 
 def _copy(source: Path, copy: Path) -> tuple[NodeId, LogIndex]:
@@ -219,7 +198,7 @@ def _uncertain_migration(found: Frozen, node: _Node) -> str | None:
     return None
 
 
-def _unchecked(found: Frozen, local: LocalMachine | None) -> str | None:
+def _unchecked(found: Frozen, local: LocalMachine | None, objects: CheckedObjects | None) -> str | None:
     """Why a start on this data cannot notice every change of the state; None: it can."""
     if not found.identity.schemas:
         return (
@@ -243,7 +222,7 @@ def _unchecked(found: Frozen, local: LocalMachine | None) -> str | None:
     else:
         covered = [entry.first_index + len(entry.digests) - 1 for entry in entries]
     later = found.batches(max(covered, default=0) + 1, recovered.last_index)
-    first = next(_executed_again(later, local), None)
+    first = next(_executed_again(later, objects), None)
     if first is None:
         return None
     return (
@@ -252,18 +231,11 @@ def _unchecked(found: Frozen, local: LocalMachine | None) -> str | None:
     )
 
 
-def _executed_again(batches: Iterable[Batch], local: LocalMachine) -> Iterator[LogIndex]:
+def _executed_again(batches: Iterable[Batch], objects: CheckedObjects | None) -> Iterator[LogIndex]:
     """The first index of each batch whose effect depends on the code of the program."""
-    reader = EffectsReader()
-    for batch in batches:
-        if reader.read(batch) is not None or batch.kind != Kind.ENTRIES:
-            continue
-        if (
-            not isinstance(local, LocalObjects)
-            or local.objects.program.plain_classes
-            or may_run_commands(local.objects.program, batch)
-        ):
-            yield batch.first_index
+    if objects is not None:
+        return objects.executed_again(batches)
+    return (batch.first_index for batch in batches if batch.kind == Kind.ENTRIES)
 
 
 def _restores_exactly(found: Frozen, local: LocalMachine) -> bool:

@@ -20,7 +20,6 @@ from functools import partial
 from types import FrameType
 from typing import Final, NoReturn
 
-from ...classes.transactions.running import HERE
 from ...raft.state.fingerprint.callers import caller_of
 from ...raft.state.fingerprint.interception import Replacement, Report, Source, intercepted
 from ...raft.system import running_loop
@@ -63,7 +62,8 @@ def current_loop() -> VirtualLoop | None:
 
 def is_run_once() -> bool:
     """Whether the leader alone executes the current code, so that replicas cannot differ by it."""
-    return HERE.call.new_command is not None
+    loop = current_loop()
+    return loop is not None and loop.is_run_once()
 
 
 def report(frame: FrameType, does: str, what: str, instead: str) -> NoReturn:

@@ -70,6 +70,7 @@ class VirtualLoop(asyncio.BaseEventLoop):
 
     limit_ns: the maximum of `now_ns`. The run fails with `Endless` after it. None: no limit.
     events: the number of callbacks that ran.
+    is_run_once: whether the leader alone executes the current code. A host with replicated objects sets this function.
     """
 
     # BaseEventLoop stores ready callbacks in `_ready` and runs them in `_run_once`, in Python 3.11 to 3.14.
@@ -87,6 +88,7 @@ class VirtualLoop(asyncio.BaseEventLoop):
         self.now_ns = 0
         self.events = 0
         self.limit_ns = limit_ns
+        self.is_run_once: Callable[[], bool] = lambda: False
         self._heap: list[tuple[int, int, int, VirtualTimer]] = []
         self._order = 0
         self._iterations = 0

@@ -6,9 +6,9 @@ import random
 from collections.abc import Awaitable, Callable
 from typing import Any, Final
 
-from ...classes.objects import Objects
 from ...errors import CommandFailed, RaftError
 from ...raft.client.client import Client
+from ...raft.machine.checking import inspected
 from ..world import World
 
 CALLER_HOST: Final = "caller"
@@ -24,13 +24,15 @@ class Caller:
     """
 
     def __init__(self, world: World, rng: random.Random) -> None:
-        machine, ports = world.machine(), world.client_ports(rng, CALLER_HOST)
+        machine: Any = world.machine()
+        ports = world.client_ports(rng, CALLER_HOST)
+        has_objects = inspected(machine) is not None
         self._has_machine = machine is not None
         self.client: Final[Client[Any, Any, Any, Any]] = Client(
             world.addresses,
             entry_type=world.entry_type,
-            machine=None if machine is None or isinstance(machine, Objects) else type(machine),
-            objects=machine if isinstance(machine, Objects) else None,
+            machine=None if machine is None or has_objects else type(machine),
+            objects=machine if has_objects else None,
             settings=world.settings,
             ports=lambda: ports,
         )

@@ -1,0 +1,1 @@
+"""The Raft library and its tools work without the packages that are built on it."""
