@@ -18,5 +18,6 @@
 - `signature`: the types of a state machine: its commands, queries and results.
 - `sorted_keys`: keys in sorted order, for range queries.
 - `steps`: long work of a state machine, in steps between which the event loop can run.
+- `view`: tells whether a query in a thread has read one state, while commands continue.
 - `waiters`: who waits for which key or prefix of a replicated object.
 """

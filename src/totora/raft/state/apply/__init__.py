@@ -16,9 +16,10 @@
 - `progress`: what the parts that apply the log share: their `Progress`, and the `Surroundings` of the node.
 - `query_runner`: runs the queries of a state machine, one at a time and step by step.
 - `query_scheduler`: decides when the queries of a state machine run, so that neither they nor the commands starve.
+- `query_source`: what queries in threads need from a state.
 - `reading`: reads committed batches from memory, or from storage in a thread.
 - `stages`: the stages of an applier.
-- `threaded_queries`: runs the queries of transactional objects that may be slow, on a version of the state.
+- `threaded_queries`: runs the queries that may be slow, on a version of the state.
 - `timekeeping`: the time of a state machine, which is the age of the log.
 - `value_checks`: what the start of a node asks about values that are decoded only later.
 
