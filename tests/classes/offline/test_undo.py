@@ -39,6 +39,7 @@ from totora.classes.store.effects import Effects, decode_items, decode_noted_ite
 from totora.cli.records import batching, undoing
 from totora.cli.records.cluster import Cluster
 from totora.cli.records.importing import Import
+from totora.cli.records.undo_writer import UndoWriter
 from totora.objects import Counter, Dict, Queue, Set
 from totora.raft.core.batch import Kind
 from totora.raft.core.rules import Rule
@@ -257,6 +258,126 @@ def test_generated_mistakes_are_undone_and_all_later_writes_are_reported(site, s
         check_history(site, seed * 100 + number)
 
 
+# -- writes during the undo
+
+
+def before_each_transaction(patch, write, *, is_in_round_trip):
+    """Call `write` before the undo reads the log for a transaction, or between that and the entry."""
+    owner, name = (Cluster, "undo") if is_in_round_trip else (UndoWriter, "write")
+    method = getattr(owner, name)
+    sent = set()
+
+    async def overtaken(self, *arguments):
+        # A write of a record that is just being put back has a test of its own.
+        numbers = {each.number for each in arguments[1]} if is_in_round_trip else set()
+        if not numbers & sent:
+            await asyncio.to_thread(write)
+        changed = await method(self, *arguments)
+        sent.update(() if changed else numbers)
+        return changed
+
+    patch.setattr(owner, name, overtaken)
+
+
+def check_busy_undo(site, rng, patch, is_in_round_trip):
+    def write():
+        written, _ = random_entry(site, rng, state_of(site))
+        state = state_of(site)
+        late.update({key: state.get(key) for key in written})
+
+    before, first, late = state_of(site), site.index() + 1, {}
+    for _ in range(12):
+        random_entry(site, rng, {})
+    damaged = state_of(site)
+    patch.setattr(batching, "CHANGES_MAX", rng.choice([2, 5, 1_000]))
+    before_each_transaction(patch, write, is_in_round_trip=is_in_round_trip)
+    resolution = rng.choice(["keep", "keep-written"])
+    found = undo(site, f"{first}-{site.index()}", "--write", f"--conflicts={resolution}")
+    kept = [each for each in found["record"] if each["action"] == "keep"]
+    expected = before | {key_of(each): damaged.get(key_of(each)) for each in kept} | late
+    assert state_of(site) == {key: each for key, each in expected.items() if each is not None}
+    assert all(each["later"] and "(records)" not in str(each["later"]) for each in kept)
+    assert found["summary"][0]["conflicts"] == found["summary"][0]["keep"] == len(kept)
+    return len(kept)
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("is_in_round_trip", [False, True])
+@pytest.mark.parametrize("seed", range(2))
+def test_generated_writes_during_an_undo_are_kept_and_named(site, monkeypatch, seed, is_in_round_trip):
+    rng, kept = random.Random(seed), 0
+    for _ in range(5):
+        with monkeypatch.context() as patch:
+            kept += check_busy_undo(site, rng, patch, is_in_round_trip)
+    assert kept
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("is_in_round_trip", [False, True])
+@pytest.mark.parametrize(
+    ("late", "changes_max", "names"),
+    [
+        ({1: "b"}, 1_000, "bacde"),
+        ({1: "z"}, 1_000, "zbcde"),
+        ({4: "x"}, 1, "abcxe"),
+        ({3: "d"}, 1, "abdxe"),
+        ({6: "c"}, 1_000, "abdxec"),
+    ],
+)
+def test_late_conflict_keeps_the_rows_that_need_its_unique_value(
+    monkeypatch, late, changes_max, names, is_in_round_trip
+):
+    with running() as site:
+        site.write(dict(enumerate("abcde", 1)))
+        site.write(dict(enumerate("badxy", 1)))
+        writes = iter([late])
+        monkeypatch.setattr(batching, "CHANGES_MAX", changes_max)
+        before_each_transaction(
+            monkeypatch, lambda: site.write(next(writes, {})), is_in_round_trip=is_in_round_trip
+        )
+        said = site.run("undo", site.index(), "--write", "--conflicts=keep").stdout
+        assert "".join(site.names().values()) == names
+        assert said.count("\n! ") == sum(new != old for new, old in zip(names, "abcde", strict=False))
+        assert "only partly undone" in said
+
+
+def test_transaction_that_always_meets_a_write_is_divided(site, monkeypatch):
+    async def overtaken(self, id, writes, *more, method=Cluster.undo):
+        if len(writes) > 3:
+            await site.book.do([("put", "numbers", msgspec.msgpack.decode(writes[0].record[0]), 7)])
+        return await method(self, id, writes, *more)
+
+    bad = put(site, **dict.fromkeys("abcdefghijkl", 1))
+    monkeypatch.setattr(Cluster, "undo", overtaken)
+    undo(site, bad, "--write", "--conflicts=keep")
+    assert numbers(site) == dict.fromkeys("abcdhi", 7)
+
+
+def test_equal_write_that_cannot_be_put_back_is_reported_at_the_end(site, monkeypatch):
+    async def overtaken(*arguments, method=Cluster.undo):
+        await site.book.do([("put", "numbers", ord("a"), next(values, 3))])
+        return await method(*arguments)
+
+    put(site, a=1, b=1)
+    bad, values = put(site, a=2, b=2), iter([2])
+    monkeypatch.setattr(batching, "CHANGES_MAX", 1)
+    monkeypatch.setattr(Cluster, "undo", overtaken)
+    said = site.run("undo", bad, "--write", "--conflicts=keep", code=1).stderr
+    assert "correct that: Book.numbers[97]" in said
+    assert numbers(site) == {"a": 3, "b": 1}
+
+
+@pytest.mark.parametrize("changes_max", [1, 1_000])
+def test_printed_command_takes_the_undo_back(site, monkeypatch, changes_max):
+    monkeypatch.setattr(batching, "CHANGES_MAX", changes_max)
+    site.words = [part for each in site.words for part in each.split("=", 1)]
+    bad = put(site, a=1, b=1, c=1)
+    said = site.run("undo", bad, "--object", "Book", "--write", "--conflicts", "keep").stdout
+    put(site, c=5)
+    assert invoke(*shlex.split(said.partition("to take this back: totora ")[2])).exit_code == 0
+    assert numbers(site) == {"a": 1, "b": 1, "c": 5}
+
+
 # -- conflicts
 
 
@@ -343,6 +464,7 @@ def test_write_after_the_plan_stops_the_undo(site, monkeypatch, number, is_in_ro
         assert "has overwritten what was written just before it" in said
     else:
         assert "since the plan" in said
+        assert "stop the writers" in said
         assert numbers(site) == {"a": 2, "b": number}
 
 
@@ -524,7 +646,7 @@ def test_failed_undo_with_a_ready_made_object_has_written_nothing(site, monkeypa
     last = site.index()
     with monkeypatch.context() as patch:
         patch.setattr(Cluster, "undo", overtaken)
-        assert "has changed since the plan" in site.run("undo", first, last, "--write", code=1).stderr
+        assert "was written since the plan" in site.run("undo", first, last, "--write", code=1).stderr
     undo(site, first, last, "--write", "--conflicts=keep")
     assert numbers(site) == {"a": 1, "b": 1}
     assert site.prices.get.wait("x") == 7

@@ -9,6 +9,7 @@ from totora.classes.declaring.tables.store import Store
 from totora.classes.effects import imports
 from totora.classes.transactions.draft import Draft
 from totora.cli.records.touches import Touches
+from totora.cli.records.undo_writer import UndoWriter
 from totora.cli.records.undoing import Undo
 from totora.cli.records.uniqueness import Uniqueness
 
@@ -61,7 +62,7 @@ BUGS: Final = (
     _bug(
         "undo_trusts_its_plan",
         "An undo writes no record that was written since its plan.",
-        (Undo.write, "self._require_untouched(writes)", "pass"),
+        (UndoWriter._attempt, "self._keep(LateConflict(write, touches))", "pass"),
         "test_write_after_the_plan_stops_the_undo",
     ),
     _bug(

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import shlex
 import sys
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any, Final
 
@@ -22,7 +22,8 @@ from ..records.later_changes import LaterChanges
 from ..records.mistake import Mistake
 from ..records.plan import Plan, new_plan
 from ..records.undo_report import UndoReport
-from ..records.undoing import Resolution, Undo
+from ..records.undo_writer import KEEPING, STOP_WRITERS, Resolution
+from ..records.undoing import Undo
 from ..support.cluster_options import ClusterOptions, cluster_options
 from ..support.exits import Failed
 from ..support.options import INDEX
@@ -33,6 +34,9 @@ from ..support.text import count, escape
 from ..support.user_code import import_named, objects_in, objects_option
 
 _WORDS: Final = "totora.undo.words"
+
+_CONNECTING: Final = ("--objects", "--nodes", "--timeout", "--tls-", "--insecure-plaintext")
+"""The beginnings of the options that every undo in this cluster needs."""
 
 
 class _KeepsWords(click.Command):
@@ -107,14 +111,16 @@ def undo(
     written returns to its state before the first of them, and those that they have added are deleted.
 
     A record that another entry has assigned or deleted since is a conflict. So is a mutable row that a command has fetched,
-    because it has possibly set a field to the same value. Then nothing is written without --conflicts.
+    because it has possibly set a field to the same value. Then nothing is written without --conflicts. With keep
+    and keep-written, a conflict that comes after the plan is kept and named too. For overwrite, stop the writers first.
 
-    Up to 1,000 records that fit into an entry are one transaction. After an interruption, run the same command again. This
-    process holds the whole state, as with totora state.
+    Up to 1,000 records that fit into an entry are one transaction, which is divided if such conflicts make it fail three
+    times. After an interruption, run the same command again. This process holds the whole state, as with totora state.
 
     --json: objects whose kind is calls, record, lasting, warning, and finally summary. A record has action, object, attribute,
     key or member, before and after, with a new expiry ttl_s, and with a conflict later or duplicate. An item of later with
-    number and last stands for several calls that have fetched the whole table.
+    number and last stands for several calls that have fetched the whole table. A record whose conflict came after the plan
+    comes again, with late and without values.
     """
     if bool(ranges) == (first is not None) or (ranges and last is not None):
         raise click.UsageError("give either the indexes of the entries, or --from and possibly --to")
@@ -125,6 +131,7 @@ def undo(
             "run it without --write, which prints the command"
         )
     words: list[str] = click.get_current_context().meta[_WORDS]
+    connecting = _connecting_options(words)
     found = import_named(name)
     whole = Objects(objects_in(found))
     started: list[Undo] = []
@@ -156,8 +163,10 @@ def undo(
             will_write = write and refusal is None
             await work.require_room(is_dry_run=not will_write)
             if will_write:
-                await _write(work)
-            report.summary(transactions, is_written=will_write)
+                await _write(work, report, take_back)
+                transactions = len(work.writer.entries)
+            report.summary(transactions, take_back(), is_written=will_write)
+            work.writer.require_nothing_overwritten()
             command = _command_to_write(words, end if is_open else None, later.index)
             if refusal is not None:
                 print(f"to write this plan, add your choice to: {command}", file=sys.stderr)
@@ -165,13 +174,18 @@ def undo(
             if work.planned and not write:
                 print(f"nothing was written; to write this plan: {command}", file=sys.stderr)
 
+    def take_back() -> str:
+        # A choice to overwrite applies only to the conflicts that the user has seen.
+        choice = [f"--conflicts={resolution}"] if resolution in KEEPING else []
+        return shlex.join(
+            ["totora", "undo", *map(str, started[0].writer.entries), *connecting, *choice, "--write"]
+        )
+
     def account() -> str:
-        if not started or not (started[0].written or started[0].is_writing):
+        if not started or not (started[0].writer.written or started[0].writer.is_writing):
             return "nothing was written"
         work = started[0]
-        number = (
-            f"{'at least ' if work.is_writing else ''}{work.written:,} of {count(work.planned, 'record')}"
-        )
+        number = f"{'at least ' if work.writer.is_writing else ''}{work.writer.written:,} of {count(work.planned, 'record')}"
         return f"{number} were written, and the same command plans the rest"
 
     try:
@@ -221,10 +235,26 @@ def _command_to_write(words: Sequence[str], end: LogIndex | None, seen: LogIndex
     return shlex.join(["totora", "undo", *kept, *added, f"--seen={seen}", "--write"])
 
 
+def _connecting_options(words: Sequence[str]) -> list[str]:
+    """Those among the arguments of the current command, with their values."""
+    options = (each for each in click.get_current_context().command.params if isinstance(each, click.Option))
+    with_value = {name for each in options if not each.is_flag for name in each.opts}
+    found: list[str] = []
+    rest = iter(words)
+    for word in rest:
+        option = [word, next(rest)] if word in with_value else [word]
+        if word.startswith(_CONNECTING):
+            found += option
+    return found
+
+
 def _why_refused(work: Undo, resolution: Resolution | None) -> str | None:
     if work.unseen:
-        return f"this would overwrite {count(work.unseen, 'conflict')} that your plan did not have: read this plan first"
-    if work.duplicates and resolution not in ("keep", "keep-written"):
+        return (
+            f"this would overwrite {count(work.unseen, 'conflict')} that your plan did not have: "
+            f"{STOP_WRITERS}, and read the new plan"
+        )
+    if work.duplicates and resolution not in KEEPING:
         return (
             f"a unique index refuses {count(work.duplicates, 'record')}: free those values first, or leave all conflicts "
             "as they are with --conflicts keep"
@@ -237,11 +267,17 @@ def _why_refused(work: Undo, resolution: Resolution | None) -> str | None:
     return None
 
 
-async def _write(work: Undo) -> None:
+async def _write(work: Undo, report: UndoReport, take_back: Callable[[], str]) -> None:
     progress = Progress()
     step = f"writing {count(work.planned, 'record')}"
     progress(step, 0)
+    work.writer.on_warning = report.warning
     try:
-        await work.write(lambda done: progress(step, done))
-    except VersionTooNew as error:
-        raise Failed(error.why) from error
+        await work.write(lambda done: progress(step, done), report.step)
+    except BaseException as error:
+        if work.writer.entries:  # The next run names only its own entries.
+            print(f"to take back the transactions that were confirmed: {take_back()}", file=sys.stderr)
+        if isinstance(error, VersionTooNew):
+            raise Failed(error.why) from error
+        raise
+    report.late_warnings()

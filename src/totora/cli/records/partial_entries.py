@@ -22,18 +22,19 @@ class PartialEntries:
         self._plan = plan
         self._database: Final = plan.database
         self._database.execute(
-            "CREATE TABLE decided (source, key, kept, PRIMARY KEY (source, key)) WITHOUT ROWID"
+            "CREATE TABLE decided (source, key, kept, late, PRIMARY KEY (source, key)) WITHOUT ROWID"
         )
         self._database.execute("CREATE INDEX former_by_entry ON former (entry)")
 
-    def decide(self, source: Source, key: bytes, *, is_kept: bool) -> None:
-        """Note that a record is kept, or returns. This replaces an earlier decision."""
-        row = self._plan.position_of(source), key, is_kept
-        self._database.execute("REPLACE INTO decided VALUES (?, ?, ?)", row)
+    def decide(self, source: Source, key: bytes, *, is_kept: bool, is_late: bool = False) -> None:
+        """Note that a record is kept, or returns. This replaces an earlier decision. is_late: the plan is printed already."""
+        row = self._plan.position_of(source), key, is_kept, is_late
+        self._database.execute("REPLACE INTO decided VALUES (?, ?, ?, ?)", row)
 
-    def entries(self) -> Iterator[LogIndex]:
-        query = f"SELECT entry {_OF_ENTRIES} GROUP BY entry HAVING min(kept) < max(kept) ORDER BY entry"
-        return (entry for (entry,) in self._database.execute(query))
+    def entries(self, *, only_late: bool) -> Iterator[LogIndex]:
+        condition = "min(kept) < max(kept) AND max(late) >= ?"
+        query = f"SELECT entry {_OF_ENTRIES} GROUP BY entry HAVING {condition} ORDER BY entry"
+        return (entry for (entry,) in self._database.execute(query, (only_late,)))
 
     def records_of(self, entry: LogIndex, *, are_kept: bool) -> Iterator[tuple[Source, bytes]]:
         query = f"SELECT source, key {_OF_ENTRIES} WHERE entry = ? AND kept = ?"

@@ -37,7 +37,7 @@ class UndoReport:
             self._print({"kind": "calls", **calls._asdict()}, [f"undo {calls_text(calls)}"])
 
     def step(self, step: Step) -> None:
-        is_conflict = bool(step.later or step.duplicate)
+        is_conflict = bool(step.later or step.duplicate or step.is_late)
         if step.action is Action.UNCHANGED and not is_conflict:
             return
         self._has_fetches |= any(each.is_fetch for each in step.later)
@@ -69,6 +69,8 @@ class UndoReport:
             data["later"] = [_data_of_touch(each) for each in step.later]
         if step.duplicate:
             data["duplicate"] = step.duplicate
+        if step.is_late:
+            data["late"] = True
         return data
 
     def warnings(self, cluster: Cluster, touches: Touches) -> None:
@@ -80,10 +82,18 @@ class UndoReport:
                 [f"cannot be taken back: {escape(what)} ({number:,})"],
             )
         for text in self._warnings(cluster, touches):
-            self._print({"kind": "warning", "text": text}, [f"warning: {text}"])
+            self.warning(text)
+
+    def late_warnings(self) -> None:
+        """Those for the conflicts that came after the plan."""
+        for text in self._partial_warnings(only_late=True):
+            self.warning(text)
+
+    def warning(self, text: str) -> None:
+        self._print({"kind": "warning", "text": text}, [f"warning: {text}"])
 
     def _warnings(self, cluster: Cluster, touches: Touches) -> Iterator[str]:
-        yield from self._partial_warnings()
+        yield from self._partial_warnings(only_late=False)
         for source, calls in touches.later_writers():
             yield f"{escape(source.label)} was written later, which may depend on what is undone: {calls_text(calls)}"
         if self._has_fetches:
@@ -97,11 +107,12 @@ class UndoReport:
         yield from self._undo.unique.warnings()
         yield from self._later.warnings()
 
-    def _partial_warnings(self) -> Iterator[str]:
-        entries = self._undo.partial.entries()
+    def _partial_warnings(self, *, only_late: bool) -> Iterator[str]:
+        entries = self._undo.partial.entries(only_late=only_late)
+        reason = "because of conflicts since the plan" if only_late else "if conflicts are kept"
         for entry in islice(entries, None if self._as_json else SHOWN_MAX):
             yield (
-                f"if conflicts are kept, entry {entry:,} is only partly undone, so check that its records still fit together, "
+                f"{reason}, entry {entry:,} is only partly undone, so check that its records still fit together, "
                 f"such as a counter of IDs and its rows. Kept: {self._names(entry, are_kept=True)}. "
                 f"Returned: {self._names(entry, are_kept=False)}"
             )
@@ -114,14 +125,15 @@ class UndoReport:
         rest = sum(1 for _ in records)
         return f"{names} and {rest:,} more" if rest else names
 
-    def summary(self, transactions: int, *, is_written: bool) -> None:
+    def summary(self, transactions: int, take_back: str, *, is_written: bool) -> None:
+        """take_back: the command that undoes what was written."""
         undo = self._undo
         counts = undo.counts
         data: dict[str, Any] = {"kind": "summary", **{each.value: counts[each] for each in Action}}
         data |= {
             "conflicts": undo.conflicts + undo.duplicates,
             "transactions": transactions,
-            "entries": undo.entries,
+            "entries": undo.writer.entries,
         }
         verbs = ("added", "changed", "deleted") if is_written else ("would add", "change", "delete")
         changes = ", ".join(f"{verb} {counts[action]:,}" for verb, action in zip(verbs, _MARKS, strict=True))
@@ -129,11 +141,8 @@ class UndoReport:
         if transactions > 1:
             text += f"; in {transactions:,} transactions"
         lines = [text]
-        if len(undo.entries) == 1:
-            lines.append(f"to take this back: totora undo {undo.entries[0]}")
-        elif undo.entries:
-            entries = f"{undo.entries[0]}-{undo.entries[-1]}"
-            lines.append(f"to take this back: totora undo {entries} --object '(records)' --command undo")
+        if undo.writer.entries:
+            lines.append(f"to take this back: {take_back}")
         self._print(data, lines)
 
     def _print(self, data: dict[str, Any], lines: Iterable[str]) -> None:
@@ -158,6 +167,8 @@ def _lines_of(label: str, step: Step) -> Iterator[str]:
 
 
 def _later_text(step: Step) -> str:
+    if not step.later:  # No entry names a key that expires.
+        return "has changed since the plan"
     writes = [each for each in step.later if not each.is_fetch]
     fetches = [each for each in step.later if each.is_fetch]
     return "; ".join(_touches_text(touches) for touches in (writes, fetches) if touches)

@@ -7,9 +7,7 @@ import time
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Iterator
 from enum import Enum
-from itertools import chain
-from secrets import token_bytes
-from typing import Final, Literal, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 from ...classes.program.records.sources import Source
 from ...errors import InvalidRequest, VersionTooNew
@@ -19,15 +17,13 @@ from ..support.text import escape
 from .batching import batches, room_bytes, writes_bytes
 from .cluster import Cluster
 from .former_values import Former, FormerValues
-from .history import History
 from .later_changes import LaterChanges
 from .line_format import Formats
 from .partial_entries import PartialEntries
 from .plan import Plan, Write
 from .touches import Touch
+from .undo_writer import PROTECTING_FETCHES, LateConflict, Resolution, UndoWriter
 from .uniqueness import Uniqueness
-
-Resolution: TypeAlias = Literal["keep", "keep-written", "overwrite"]
 
 _PIECE_BYTES: Final = 64
 """The most that the call of a piece adds to an entry."""
@@ -63,6 +59,7 @@ class Step(NamedTuple):
 
     later: the other entries that have touched it since, in their order. duplicate: why a unique index refuses it.
     expiry: None: that stays as it is.
+    is_late: the conflict came after the plan. The record then has this second step, which has no values.
     """
 
     source: Source
@@ -73,6 +70,7 @@ class Step(NamedTuple):
     later: list[Touch]
     duplicate: str | None = None
     expiry: Expiry | None = None
+    is_late: bool = False
 
 
 class _Record(NamedTuple):
@@ -91,8 +89,6 @@ class Undo:
 
     counts: the records by their action. conflicts: those that were touched later. duplicates: those that an index refuses.
     unseen: those that it would overwrite although they were assigned or deleted after that entry.
-    written: the records that are known to be written. is_writing: the outcome of a further transaction is unknown.
-    entries: those of its own transactions.
     """
 
     def __init__(
@@ -111,11 +107,10 @@ class Undo:
         self._former = former
         self._resolution = resolution
         self._seen = seen
-        self._protects_fetches: Final = resolution in (None, "keep")
-        self._piece_bytes = entry_max_bytes - _PIECE_BYTES
-        self._room_bytes = room_bytes(cluster.sources, self._piece_bytes)
+        self._protects_fetches: Final = resolution in PROTECTING_FETCHES
+        piece_bytes = entry_max_bytes - _PIECE_BYTES
+        self._room_bytes = room_bytes(cluster.sources, piece_bytes)
         self._too_large: Write | None = None
-        self._planned_index: Final = later.index
         self.formats: Final = Formats(cluster.sources, cluster.id, cluster.version)
         self.unique: Final = Uniqueness(cluster, plan, self.formats, self._room_bytes)
         self.partial: Final = PartialEntries(plan)
@@ -125,9 +120,11 @@ class Undo:
         self.duplicates = 0
         self.unseen = 0
         self.planned = 0
-        self.written = 0
-        self.is_writing = False
-        self.entries: Final[list[LogIndex]] = []
+        self.writer: Final = UndoWriter(
+            cluster, later, plan.touches, self.unique, self.formats, resolution, piece_bytes
+        )
+        # How each write was counted, so that a late conflict can correct that.
+        plan.database.execute("CREATE TABLE counted (number INTEGER PRIMARY KEY, action, is_conflict)")
 
     # -- planning
 
@@ -151,18 +148,28 @@ class Undo:
                     self.unseen += self._is_unseen(step.later)
                     write = self._write_for(record, step)
                     writes.append((write, present))
+                    counted = write.number, step.action.value, bool(step.later)
+                    self._plan.database.execute("INSERT INTO counted VALUES (?, ?, ?)", counted)
                     if _size_of([write]) > self._room_bytes:
                         self._too_large = write
                 yield step
             self._plan.add_writes(write for write, _ in writes)
             await self.unique.add(writes)
         for write, why in self.unique.remove_duplicates():
-            self.planned -= 1
-            self.duplicates += 1
-            self.counts[Action.ADD if write.is_new else Action.CHANGE] -= 1
-            self.counts[Action.KEEP] += 1
-            self.partial.decide(write.source, write.record[0], is_kept=True)
+            self._count_as_kept(write, is_duplicate=True, is_late=False)
             yield Step(write.source, write.record[0], Action.KEEP, write.expected, write.record[1], [], why)
+
+    def _count_as_kept(self, write: Write, *, is_duplicate: bool, is_late: bool) -> None:
+        query = "SELECT action, is_conflict FROM counted WHERE number = ?"
+        action, was_conflict = self._plan.database.execute(query, (write.number,)).fetchone()
+        self.planned -= 1
+        self.counts[Action(action)] -= 1
+        self.counts[Action.KEEP] += 1
+        if is_duplicate:
+            self.duplicates += 1
+        elif not was_conflict:
+            self.conflicts += 1
+        self.partial.decide(write.source, write.record[0], is_kept=True, is_late=is_late)
 
     async def require_room(self, *, is_dry_run: bool) -> None:
         """After `steps`. Raises Failed if a record needs several entries, and the cluster cannot join them."""
@@ -273,62 +280,25 @@ class Undo:
 
     # -- writing
 
-    def transactions(self) -> Iterator[list[Write]]:
-        all_groups = self.unique.groups(self._plan.writes_by_kind())
-        for groups in batches(all_groups, _size_of, self._room_bytes, len):
-            yield list(chain.from_iterable(groups))
+    def transactions(self) -> Iterator[list[list[Write]]]:
+        """The `Uniqueness.groups` of each one."""
+        return batches(self.unique.groups(self._plan.writes_by_kind()), _size_of, self._room_bytes, len)
 
-    async def write(self, progress: Callable[[float], None]) -> None:
-        """Write the plan. Raises Failed, and leaves out the rest, if a record has been touched since."""
-        history = History(self._cluster.log)
-        for writes in self.transactions():
-            await self._follow(history)
-            self._require_untouched(writes)
-            id = token_bytes(16)
-            self.is_writing = True
-            try:
-                changed = await self._cluster.undo(id, writes, self._piece_bytes)
-            except (InvalidRequest, VersionTooNew):
-                self.is_writing = False
-                raise
-            self.is_writing = False
-            if changed:
-                raise Failed(f"{self._label(writes[changed[0]])} has changed since the plan")
-            self.written += len(writes)
-            await self._follow(history)
-            self.entries.append(self._later.undos[id])
-            self._require_not_overwritten(writes, self.entries[-1])
-            progress(self.written / self.planned)
+    async def write(self, progress: Callable[[float], None], show: Callable[[Step], None]) -> None:
+        """Write the plan. A record that has been touched since is kept and shown, if the user has chosen to keep conflicts.
 
-    async def _follow(self, history: History) -> None:
-        await self._later.follow(history)
-        if self._later.gap is not None:
-            raise Failed(self._later.gap)
+        Otherwise this raises Failed, and leaves out the rest.
+        """
 
-    def _since_plan(self, writes: list[Write]) -> Iterator[tuple[Write, Touch]]:
-        for write in writes:
-            with_fetches = self._protects_fetches and not write.is_new  # No command can fetch a missing row.
-            for touch in self._plan.touches.after(
-                write.source, write.record[0], self._planned_index, with_fetches=with_fetches
-            ):
-                yield write, touch
+        def keep(conflict: LateConflict) -> None:
+            write, later, duplicate = conflict
+            self._count_as_kept(write, is_duplicate=duplicate is not None, is_late=True)
+            show(Step(write.source, write.record[0], Action.KEEP, None, None, later, duplicate, is_late=True))
 
-    def _require_untouched(self, writes: list[Write]) -> None:
-        for write, touch in self._since_plan(writes):
-            raise Failed(f"{self._label(write)} was {touch.verb} since the plan, by {_by(touch)}")
-
-    def _require_not_overwritten(self, writes: list[Write], entry: LogIndex) -> None:
-        """The cluster compares only values. So it misses a write of an equal one within the round trip."""
-        missed = [
-            f"{self._label(write)} by {_by(touch)}"
-            for write, touch in self._since_plan(writes)
-            if touch.entry < entry
-        ]
-        if missed:
-            raise Failed(
-                f"entry {entry:,} of this undo has overwritten what was written just before it, so correct that: "
-                + ", ".join(missed)
-            )
+        self.writer.on_conflict = keep
+        for groups in self.transactions():
+            await self.writer.write(groups)
+            progress(self.writer.written / self.planned if self.planned else 1)
 
     def _label(self, write: Write) -> str:
         return self.formats[write.source].label(write.record[0])
@@ -343,7 +313,3 @@ def _expiry_change(before_ns: int, after_ns: int) -> Expiry | None:
 
 def _size_of(writes: list[Write]) -> int:
     return writes_bytes(writes) + len(writes) * _RETURNED_BYTES
-
-
-def _by(touch: Touch) -> str:
-    return f"{escape(touch.command)} in entry {touch.entry:,}"

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Container, Iterable, Iterator, Mapping, Sequence
 from typing import Final, TypeAlias
 
 from ...classes.program.records.records import CHANGES_MAX
@@ -55,6 +55,14 @@ class Uniqueness:
             await self._add_holders(source, claims)
 
     async def _add_holders(self, source: Source, claims: list[_Claim]) -> None:
+        async for number, name, keys in self._holders(source, claims):
+            rows = ((number, self._plan.position_of(source), name, key) for key in keys)
+            self._database.executemany("INSERT INTO holders VALUES (?, ?, ?, ?)", rows)
+
+    async def _holders(
+        self, source: Source, claims: list[_Claim]
+    ) -> AsyncIterator[tuple[int, str, tuple[bytes, ...]]]:
+        """The number and the index of each claim, with the keys of the rows that have its value now."""
         if not self._cluster.has_holders:
             self._unchecked[source] = "a member runs a totora before 0.7.0"
             return
@@ -63,12 +71,8 @@ class Uniqueness:
                 self._unchecked[source] = "a value is too large for the query"
                 continue
             found = await self._cluster.holders(source, [value for _, value in batch])
-            rows = (
-                (number, self._plan.position_of(source), name, key)
-                for (number, (name, _)), keys in zip(batch, found, strict=True)
-                for key in keys
-            )
-            self._database.executemany("INSERT INTO holders VALUES (?, ?, ?, ?)", rows)
+            for (number, (name, _)), keys in zip(batch, found, strict=True):
+                yield number, name, keys
 
     def warnings(self) -> Iterator[str]:
         for source, why in self._unchecked.items():
@@ -107,10 +111,10 @@ class Uniqueness:
                     f"exchanges unique values among more than the {CHANGES_MAX:,} rows that fit into a transaction",
                 )
             else:
-                yield (
-                    write,
-                    f"would be a duplicate in {escape(name)} of {self._formats[write.source].label(other)}",
-                )
+                yield write, self._duplicate_text(write.source, name, other)
+
+    def _duplicate_text(self, source: Source, index: str, holder: bytes) -> str:
+        return f"would be a duplicate in {escape(index)} of {self._formats[source].label(holder)}"
 
     def _spread(self) -> None:
         """A row that is not written keeps its values, so no other row can get them."""
@@ -144,6 +148,35 @@ class Uniqueness:
         waiting = {number for group in self._groups for number in group}
         yield from ([write] for write in writes if write.number not in waiting)
         yield from ([self._plan.write(number) for number in group] for group in self._groups)
+
+    # -- conflicts that come after the plan
+
+    async def refused_now(self, writes: Sequence[Write]) -> list[tuple[Write, str]]:
+        """The rows of a transaction that want the value of a row outside it, and their `dependents`, with the reasons."""
+        query = "SELECT name, head FROM uniques WHERE number = ? AND gets AND NOT had"
+        refused: dict[Write, str] = {}
+        for source in dict.fromkeys(each.source for each in writes):
+            own = {each.number: each for each in writes if each.source is source}
+            own_keys = {each.record[0] for each in own.values()}
+            claims = [(number, value) for number in own for value in self._database.execute(query, (number,))]
+            async for number, name, keys in self._holders(source, claims):
+                if others := set(keys) - own_keys:
+                    refused[own[number]] = self._duplicate_text(source, name, min(others))
+        return [*refused.items(), *self.dependents(list(refused), writes)]
+
+    def dependents(self, kept: Sequence[Write], writes: Sequence[Write]) -> Iterator[tuple[Write, str]]:
+        """The other rows of a transaction that cannot be written if these keep their values, with the reasons."""
+        query = f"SELECT other.number, name {_SAME_VALUE} WHERE own.number = ? AND own.had AND other.gets AND NOT other.had"
+        others = {each.number: each for each in writes}
+        for each in kept:
+            del others[each.number]
+        waiting = list(kept)
+        while waiting:
+            holder = waiting.pop()
+            for number, name in self._database.execute(query, (holder.number,)):
+                if (write := others.pop(number, None)) is not None:
+                    waiting.append(write)
+                    yield write, self._duplicate_text(holder.source, name, holder.record[0])
 
 
 def _size_of(claim: _Claim) -> int:
