@@ -56,7 +56,7 @@ def _subject(program, edit, owners, condition=lambda slot: True):
         used |= {each.slot.id for each in program.changes if each.slot}
     free = [each for each in program.of(*owners) if each.id not in used]
     return edit.choose(
-        each for each in free if each.kind not in ("timers", "calls", "derived") and condition(each)
+        each for each in free if each.kind not in ("timers", "calls", "derived", "lists") and condition(each)
     )
 
 
@@ -116,6 +116,10 @@ def use_sending(program, edit):
 
 def use_pruning(program, edit):
     return replace(program, prunes=True), None
+
+
+def use_lists(program, edit):
+    return _add(program, edit, "Shop", "lists", ("Row",))
 
 
 # -- additions
@@ -358,6 +362,7 @@ EDITS = PARTS | {kind: function for kind, (function, _) in (KINDS | ADDITIONS).i
 EDITS |= {
     "use sending": use_sending,
     "use pruning": use_pruning,
+    "use lists": use_lists,
     "replace migration": replace_migration,
     "rename migration": rename_migration,
 }

@@ -1,6 +1,6 @@
 """The acknowledged values, in a plain dictionary. It shares no code with totora.
 
-A path is the ID of an attribute or object, a key unless it is a plain attribute, and the IDs of fields.
+A path is the ID of an attribute or object, a key unless it is a plain attribute, a position in a list, and the IDs of fields.
 """
 
 from __future__ import annotations
@@ -87,6 +87,15 @@ class Model:
     def delete(self, row):
         self.values = {path: value for path, value in self.values.items() if path[:2] != row}
         self.seen = {path: value for path, value in self.seen.items() if path[:2] != row}
+
+    def length(self, row):
+        """The number of items in a row that is a list."""
+        return len({path[2] for path in self.values if path[:2] == row})
+
+    def drop_first_item(self, row):
+        for known in self.values, self.seen:
+            items = {path: known.pop(path) for path in list(known) if path[:2] == row}
+            known.update({(*row, path[2] - 1, *path[3:]): value for path, value in items.items() if path[2]})
 
     def migrate(self, migrated):
         """migrated: the migrations that have run, according to the cluster."""

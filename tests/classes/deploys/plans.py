@@ -101,7 +101,7 @@ def generate_additive(seed, kinds=tuple(ADDITIONS)):
 
 
 class _Generator:
-    """is_careless: commands prune rows whatever the releases are, and each new host gets a wrong release first."""
+    """is_careless: commands prune rows and rebuild lists whatever the releases are. Each new host gets a wrong release first."""
 
     is_additive = False
 
@@ -144,7 +144,7 @@ class _Generator:
         # This draws no random number, so the seeds that have found faults keep their plans.
         sends = self.seed % 7 in (1, 5) and not self.is_additive
         edits += (Edit("use sending", 0),) * sends
-        edits += (Edit("use pruning", 0),) * self.is_careless
+        edits += (Edit("use pruning", 0), Edit("use lists", 0)) * self.is_careless
         self.release(None, edits)
         self.calls(8 if self.is_careless else rng.choice((0, 0, 3, 6)))
         self.deploy_all()

@@ -22,6 +22,8 @@ RECORDS = ("Part", "Row", "Job", "Receipt")
 OBJECTS = ("Queue", "Dict", "Set")
 NUMBER_MAX = 3
 """The greatest `Row.number` that a strict `__post_init__` leaves as it is."""
+ITEMS_MAX = 3
+"""A list of records keeps this many of the latest."""
 
 
 def choose(options, *seed):

@@ -12,7 +12,7 @@ from tempfile import TemporaryDirectory
 from textwrap import indent
 from types import ModuleType
 
-from tests.classes.deploys.programs import NUMBER_MAX, RECORDS
+from tests.classes.deploys.programs import ITEMS_MAX, NUMBER_MAX, RECORDS
 
 MODULE = "generated_shop"
 
@@ -83,6 +83,8 @@ def built(value):
 def plain(value):
     if (name := type(value).__name__) in FIELDS:
         return {"": name} | {id: plain(getattr(value, NAMES[id])) for id in FIELDS[name]}
+    if isinstance(value, list) and value and type(value[0]).__name__ in FIELDS:
+        value = dict(enumerate(value))
     if hasattr(value, "items"):
         return {key: plain(each) for key, each in value.items()}
     return value.value if isinstance(value, enum.Enum) else value
@@ -123,6 +125,30 @@ def prune(self, text: str) -> str:
     else:
         del self.rows[old]
     self.rows[new] = built(value)
+    return self.last"""
+
+LISTS = """
+@command
+def change_list(self, text: str) -> str:
+    way, numbers, value = self.begin(text)
+    items = self.{id}.get(0, [])
+    if way == "append":
+        self.{id}[0] = [*items, built(value)][-{length}:]
+    else:
+        self.{id}[0] = [
+            each if number is None else built(plain(each) | dict(number=number)) for each, number in zip(items, numbers)
+        ]
+    return self.last"""
+
+SAVING_LISTS = """
+@query
+def get_list(self) -> list[Row]:
+    return self.{id}[0]
+
+@command
+def save_list(self, text: str, items: list[Row]) -> str:
+    self.begin(text)
+    self.{id}[0] = items
     return self.last"""
 
 TIMER = """
@@ -231,6 +257,7 @@ def _shop(program):
         "table": "{0}: Table[int, {1}] = Table()",
         "timers": "{0}: Table[int, {1}]",
         "notes": "{0}: Table[int, {1}]",
+        "lists": "{0}: Table[int, list[{1}]]",
         "calls": "{0}: Table[int, str]",
         "events": "{0} = Events({1})",
     }
@@ -252,6 +279,9 @@ def _shop(program):
     for slot in program.of("Shop"):
         if slot.kind == "timers":
             lines.append(TIMER.format(id=slot.id))
+        elif slot.kind == "lists":
+            lines.append(LISTS.format(id=slot.id, length=ITEMS_MAX))
+            lines += [SAVING_LISTS.format(id=slot.id)] * program.saves
         elif slot.kind == "notes":
             lines.append(NOTES.format(id=slot.id))
         elif slot.kind == "calls":

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 
 from tests.classes.deploys.hosts import SETTINGS
 from tests.classes.deploys.model import Failure, cells, same
-from tests.classes.deploys.programs import NUMBER_MAX, Slot, choose
+from tests.classes.deploys.programs import ITEMS_MAX, NUMBER_MAX, Slot, choose
 from totora import InvalidRequest, NotAppended, NotUnique, RaftError
 
 KEYS = range(4)
@@ -56,6 +56,10 @@ class Traffic:
                 options[slot.id] = lambda slot=slot: self._put(caller, slot, seed)
             elif slot.kind == "calls":
                 options[slot.id] = lambda slot=slot: self._call_with_key(caller, slot, seed)
+            elif slot.kind == "lists":
+                options["append"] = lambda slot=slot: self._append(caller, slot, seed)
+                if self.model.keys(slot.id):
+                    options["rebuild"] = lambda slot=slot: self._rebuild(caller, slot, seed)
         if self.receipts:
             options["retry"] = lambda: self._retry(caller, seed)
         chosen = options[choose(options, seed)]
@@ -100,7 +104,9 @@ class Traffic:
     def _choose_write(self, program, seed):
         """The action, the path, the value, and the delay of a timer."""
         places = [
-            each for each in program.of("Shop", "Service") if each.kind not in ("calls", *PUT_BY_CALLERS)
+            each
+            for each in program.of("Shop", "Service")
+            if each.kind not in ("calls", "lists", *PUT_BY_CALLERS)
         ]
         slot = self._choose_slot(places, seed)
         action, path = slot.kind, (slot.id,)
@@ -236,6 +242,42 @@ class Traffic:
             self.model.write(writer, path, number)
         is_excused = isinstance(error, NotUnique) and self._may_be_duplicate(path, number)
         return Outcome(f"updates row {key} with number={number}", error, True, is_excused)
+
+    async def _append(self, caller, slot, seed):
+        """Add an item to a list that keeps only the latest."""
+        row = slot.id, 0
+        values = [each.value(slot, seed) for each in self.programs]
+        text = self._text([("append", None, value) for value in values])
+        writer, _, error = await self._execute(lambda: caller.shop.change_list(text))
+        if writer:
+            if self.model.length(row) == ITEMS_MAX:
+                self.model.drop_first_item(row)
+            self.model.write(writer, (*row, self.model.length(row)), values[writer.number])
+        return Outcome(f"appends {values[(writer or caller.program).number]} to {row}", error)
+
+    async def _rebuild(self, caller, slot, seed):
+        """Replace items of a list by copies with a new `number`, in the command or in the caller. None leaves an item."""
+        row = slot.id, 0
+        numbers = [choose((None, 0, 1), seed, position) for position in range(self.model.length(row))]
+        text = self._text([("rebuild", numbers, None)] * len(self.programs))
+        saves = caller.program.saves and choose((False, True), seed, "saves")
+
+        async def save():
+            items = [
+                each if number is None else caller.built(caller.plain(each) | {"number": number})
+                for each, number in zip(await caller.shop.get_list(), numbers, strict=True)
+            ]
+            return await caller.shop.save_list(text, items)
+
+        writer, _, error = await self._execute(save if saves else lambda: caller.shop.change_list(text))
+        for position, number in enumerate(numbers):
+            if writer and number is not None:
+                self.model.write(writer, (*row, position, "number"), number)
+        releases = [caller.program, *map(self.hosts.program, self.hosts.members)]
+        stored = {path[-1] for path in (*self.model.values, *self.model.seen) if path[:2] == row and path[3:]}
+        is_lacked = not all(each.slot(id) for each in releases for id in stored)
+        call = f"{'saves' if saves else 'rebuilds'} {row} with the numbers {numbers}"
+        return Outcome(call, error, is_excused=is_lacked and "could reset" in str(error))
 
     async def _put(self, caller, slot, seed):
         target, path = caller.objects.get(slot.id, caller.shop), (slot.id, self.number)

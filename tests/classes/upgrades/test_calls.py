@@ -144,7 +144,7 @@ def test_old_caller_resets_no_field(base):
     Cluster(base).run(scenario, NOTE)
 
 
-# What a command does with the order of an old caller, and whether that is reported as a possible copy.
+# What a command does with the order of an old caller, and whether that is reported as a possible copy, or refused.
 WRITES = [
     ("self.feed.insert(0, order)", False),
     ("self.feed.reverse()", False),
@@ -153,8 +153,9 @@ WRITES = [
     ("self.rows[2] = order; self.rows[1].note = 'other'", False),
     ("self.feed.append(self.rows.pop(1)); self.rows[2] = order", False),
     ("self.rows.clear()", False),
-    ("self.feed = [order]", True),
-    ("self.feed[0] = order; self.feed[1].note = 'other'", True),
+    ("self.feed = [order]", "refused"),
+    ("self.feed[0] = order; self.feed[1].note = 'other'", False),
+    ("order.cents = 3; self.feed[0] = order", "refused"),
     ("self.feed.append(self.rows[1]); self.rows[1] = order", False),
     ("del self.rows[1]; self.rows[2] = order", False),
     ("del self.rows[1]; self.feed.append(order)", False),
@@ -184,8 +185,11 @@ def test_old_caller_may_move_delete_or_overwrite_a_value(monkeypatch):
         for how, _ in WRITES:
             await old.fill()
             reported.clear()
-            await old.write(how, old.Order(1))
-            outcomes.append((how, "Order.note" in reported))
+            try:
+                await old.write(how, old.Order(1))
+                outcomes.append((how, "Order.note" in reported))
+            except InvalidRequest:
+                outcomes.append((how, "refused"))
         assert outcomes == WRITES
 
     Cluster().run(scenario, edited("# methods", WRITING, source=NOTE))

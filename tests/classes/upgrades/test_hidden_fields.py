@@ -185,6 +185,14 @@ class Model:
         }
         return type(new)(**fields | {"note": old.note})
 
+    def lists(self):
+        """The cards in each collection without keys, by its row and field."""
+        return {
+            (key, name): [each for each in getattr(row, name) if each != 0]
+            for key, row in self.shop.rows.items()
+            for name in ("cards", "pair", "tags")
+        }
+
     def state(self):
         shop = self.shop
         return self.names["shown"]([shop.rows, shop.spare.get(self.case), shop.latest.get(self.case)])
@@ -192,6 +200,14 @@ class Model:
 
 def given_by(names):
     return names["new_row"](lambda n: names["Card"](n=n + 10))
+
+
+def replaces_noted_card(before, after):
+    """Whether a collection has lost a note, and got a card of `given_by`. The arguments are `Model.lists`."""
+    return any(
+        notes_in(before.get(place)) - notes_in(cards) and any(each.n > 10 for each in cards)
+        for place, cards in after.items()
+    )
 
 
 def notes_in(state):
@@ -246,7 +262,22 @@ def test_random_commands_are_exact_and_possible_copies_are_reported(style, round
         for case, end in enumerate(ENDS * rounds):
             steps = [*choice.sample(MOVES, choice.randrange(4)), end]
             before = (model := Model(names, case)).state()
-            model.run(code := "\n".join(steps))
+            rows, lists = dict(model.shop.rows), model.lists()
+            code = "\n".join(steps)
+            # A row takes its lists along when it moves, so find the keys that they have before the last step.
+            model.run("\n".join([*steps[:-1], "self.moved = dict(rows)", end]))
+            moved = {old: new for old in rows for new, row in model.shop.moved.items() if row is rows[old]}
+            lists = {(moved[key], name): cards for (key, name), cards in lists.items()}
+            keeps_latest = (
+                "insert(0" in end
+                and "del rows[a].cards[0]" not in steps
+                and not re.search("reverse|sorted", code)
+            )
+            if replaces_noted_card(lists, model.lists()) and not keeps_latest:
+                with pytest.raises((InvalidRequest, VersionTooNew), match=r"could reset `Card\.note`"):
+                    await old.do(case, code, given_by(old.names()))
+                assert await shop.state(case) == before, code
+                continue
             is_swapped = "over" in end and bool(set(steps) & set(MOVES[:4]))
             creates = bool(re.search("given|copy|Card", end))
             may_lose = creates and bool(notes_in(before) - notes_in(model.state()))

@@ -209,9 +209,9 @@ BUGS: Final = (
         "design/schemas.md#calls-between-releases",
     ),
     _bug(
-        "overwritten_list_is_not_reported",
-        "A command is reported if it overwrites an unread list whose records have values that its caller lacks.",
-        (HiddenFields._former, "self._rows[store, key] = ", "return "),
+        "overwritten_list_is_not_refused",
+        "A command is refused if it overwrites an unread list whose records have values that its caller lacks.",
+        (HiddenFields.complete, "self._require_kept_items()", "pass"),
         "test_old_caller_may_move_delete_or_overwrite_a_value",
         "design/schemas.md#calls-between-releases",
     ),

@@ -92,8 +92,8 @@ class Execution(Run):
     def many_lookups(self, index: str) -> None:
         self._warn("many_lookups", attribute=index)
 
-    def possible_copy(self, command: str, field: str) -> None:
-        self._warn("possible_copy", command=command, field=field)
+    def possible_copy(self, command: str, field: str, rows: str) -> None:
+        self._warn("possible_copy", command=command, field=field, rows=rows)
 
     def allow_page_before(self, owner: str) -> None:
         is_on_every_node = self.moment is not None and HERE.call.new_command is None

@@ -4,13 +4,15 @@ They stay with the record that was read, wherever it is stored. A new record und
 of the one that it replaces. A deletion removes them. If the command has read or overwritten their row, and creates a record of
 that class, it may have made a copy without them, which is reported. So is a deleted record in a timer.
 
+The items of a list have no keys. An update that may have rebuilt one without such a value is refused (`list_items`).
+
 A caller that has such a field sends its default, or the leader would not understand the call. Its record has that default
 wherever it is stored. A copy of it, or a timer, may have lost the default, which is reported too.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Container, Iterator
+from collections.abc import Callable, Collection, Container, Iterable, Iterator, Mapping
 from functools import cached_property
 from itertools import takewhile
 from typing import Any, Final
@@ -29,6 +31,7 @@ from ..values.parts import Part, Parts
 from ..values.written.check import Checks, failure_of
 from .agreement import is_only_read
 from .callers import CallerRefused, LeaderRefused, reset_text
+from .list_items import has_same_items, lost_values
 
 
 class TracedDraft(Draft):
@@ -80,8 +83,8 @@ class HiddenFields:
         self.arguments: Final[list[Part]] = []
         self.messages: Final[list[tuple[EventEmitted | JobAdded, Part]]] = []
         self.timers: Final[list[tuple[TimerSet | TimerRepeats, Part]]] = []
-        self.possible_copies: Final[set[str]] = set()
-        """The fields whose values a copy may have lost, such as "Ping.body". `complete` finds them."""
+        self.possible_copies: Final[dict[str, set[str]]] = {}
+        """The fields whose values a copy may have lost, such as "Ping.body", each with the names of the rows."""
         self._rows: Final[dict[tuple[RowStore, Any], Part]] = {}
         """Those that the command has read or overwritten. Its caller may have read the latter with a query."""
         self.read: Final[dict[int, Part]] = {}
@@ -92,8 +95,10 @@ class HiddenFields:
         """The records that were read, or are inside a kept value, and are stored again."""
         self._updated: Final[dict[Part, Part]] = {}
         """The new record for each one that it replaces."""
-        self._reset: Final[dict[Part, set[str]]] = {}
-        """Among the same replaced records, the fields whose values an argument has reset."""
+        self._reset: Final[dict[Part, tuple[set[str], str]]] = {}
+        """Among the same replaced records, the fields whose values an argument has reset, and the name of the row."""
+        self._changed_lists: Final[list[tuple[Part, Part, str]]] = []
+        """The collections whose items have no predecessors, each with its former state and the name of its row."""
         self._inside_arguments: Final[set[Part]] = set()
         self._in_rows: Final[dict[int, Part]] = {}
         """The new records of `_updated` by their `id`, so that messages get the values of their rows."""
@@ -122,6 +127,7 @@ class HiddenFields:
             rows[:] = [
                 (key, self._row(draft, key, row, draft.is_cleared or key in removed)) for key, row in rows
             ]
+        self._require_kept_items()
         # A message does not count as keeping a record, because a row may still have got a copy in its place.
         kept = self._stored | self._updated.keys()
         self._in_rows.update((id(each.value), each) for each in self._updated.values() if not each.is_shared)
@@ -130,27 +136,36 @@ class HiddenFields:
                 change.value = self._completed(part, None, change.queue)
             else:
                 change.event = self._completed(part, None, change.stream)
-        gone = {part for part in self._read_and_changed(encoded) if part not in kept}
+        gone = {part: place for part, place in self._read_and_changed(encoded) if part not in kept}
         for _, call in self.timers:
             for part in call:
                 self._note_in_timer(part, gone)
-        for part in gone:
-            self.possible_copies.update(map(part.name_of, self._missing_in_new_records(part)))
+        for part, place in gone.items():
+            self._note_copy(map(part.name_of, self._missing_in_new_records(part)), place)
         for part in self._reset.keys() - self._stored:
-            missing = self._reset[part] & self._missing_in_new_records(part)
-            self.possible_copies.update(map(part.name_of, missing))
+            names, place = self._reset[part]
+            self._note_copy(map(part.name_of, names & self._missing_in_new_records(part)), place)
 
-    def _note_in_timer(self, part: Part, gone: Container[Part]) -> None:
+    def _require_kept_items(self) -> None:
+        for part, former, place in self._changed_lists:
+            for record, name in lost_values(part, former, self._unset_in):
+                raise _refusal(record, name, place)
+
+    def _note_copy(self, fields: Iterable[str], place: str) -> None:
+        for field in fields:
+            self.possible_copies.setdefault(field, set()).add(place)
+
+    def _note_in_timer(self, part: Part, gone: Mapping[Part, str]) -> None:
         """A timer cannot hold the fields that the leader lacks. gone: the records that no row has any more."""
         if (source := self.read.get(id(part.value))) is None:
             self._note_created(part)
             # The timer forgets these defaults, so a row that gets this record keeps its value.
             sent = self._sent_defaults(part.label) if part.label in self._classes else ()
-            self.possible_copies.update(f"{part.label}.{name}" for name in sent)
+            self._note_copy((f"{part.label}.{name}" for name in sent), "a timer")
             return
         lost = source.hidden & source.used.keys()
         if source in gone:
-            self.possible_copies.update(map(source.name_of, lost))
+            self._note_copy(map(source.name_of, lost), gone[source])
         elif needed := lost - source.removed:
             raise _refusal(source, min(needed), "a timer")
 
@@ -160,13 +175,14 @@ class HiddenFields:
             return set()
         return part.used.keys() - self._created[part.label]
 
-    def _read_and_changed(self, encoded: list[tuple[Draft, Encoded]]) -> Iterator[Part]:
-        """The parts of the rows that the command has overwritten, or has read and deleted."""
+    def _read_and_changed(self, encoded: list[tuple[Draft, Encoded]]) -> Iterator[tuple[Part, str]]:
+        """The parts of the rows that the command has overwritten, or has read and deleted, each with the name of its row."""
         for draft, rows in encoded:
             changed = {*draft.removed, *(key for key, _ in rows)}
             for (store, key), row in self._rows.items():
                 if store is draft.store and (draft.is_cleared or key in changed):
-                    yield from row
+                    place = store.name_of(key)
+                    yield from ((part, place) for part in row)
 
     def require_complete_jobs(self) -> None:
         """A worker takes each default in a job for a value, and may save it. Raises LeaderRefused or CallerRefused."""
@@ -243,26 +259,36 @@ class HiddenFields:
             source = self._in_rows.get(id(part.value))
             if former is not None and not former.is_deleted and former.label == part.label:
                 source, self._updated[former] = former, part
-                self._note_update(part, former)
+                self._note_update(part, former, place)
         if self._is_argument(part):
             self._inside_arguments.update(part.inner.values())
-        changed: dict[Any, bytes] = {}
-        for slot, inner in part.inner.items():
-            former = None if source is None or type(slot) is int else source.inner.get(slot)
-            changed[slot] = self._completed(inner, former, place)
+        predecessors = {} if source is None else self._predecessors(part, source, place)
+        changed = {
+            slot: self._completed(inner, predecessors.get(slot), place) for slot, inner in part.inner.items()
+        }
         if source is not None:
             for name in sorted(names & source.used.keys()):
                 changed[name] = part.used[name] = _moved(source, part, name, place)
                 self._stored.update(source.inner.get(name, ()))
         return part.with_items(changed)
 
-    def _note_update(self, part: Part, former: Part) -> None:
+    def _predecessors(self, part: Part, source: Part, place: str) -> Mapping[Any, Part]:
+        """What the parts inside this one replace, by their slots."""
+        if part.record is not None or has_same_items(part, source, self._was_read):
+            return source.inner
+        self._changed_lists.append((part, source, place))
+        return {slot: each for slot, each in source.inner.items() if type(slot) is not int}
+
+    def _was_read(self, part: Part) -> bool:
+        return id(part.value) in self.read
+
+    def _note_update(self, part: Part, former: Part, place: str) -> None:
         """A new record replaces one that may have a value where the caller has sent the default."""
         names = self._sent_defaults(part.label) & former.used.keys()
         if self._is_argument(part):
-            self._reset[former] = names
+            self._reset[former] = names, place
         else:  # It keeps the value, but may be a copy of the argument.
-            self.possible_copies.update(map(former.name_of, names))
+            self._note_copy(map(former.name_of, names), place)
 
     def _sent_defaults(self, label: str) -> set[str]:
         """The fields of this class that the leader lacks, and that the caller has sent."""
@@ -287,11 +313,20 @@ class HiddenFields:
         """The lacked fields that the command has set."""
         return {name for name, value in part.used.items() if (part.label, name, value) not in self._given}
 
-    def _note_created(self, part: Part) -> set[str]:
-        """Returns the lacked fields that the command or its caller has set."""
+    def _set_or_sent_in(self, part: Part) -> set[str]:
+        """The lacked fields that the command or its caller has set."""
         names = self._set_in(part)
         if self._is_argument(part):
             names |= self._sent_defaults(part.label)
+        return names
+
+    def _unset_in(self, part: Part) -> set[str]:
+        """The lacked fields that have their defaults only because the record is new."""
+        return set() if self._was_read(part) else part.lacked.keys() - self._set_or_sent_in(part)
+
+    def _note_created(self, part: Part) -> set[str]:
+        """Returns the lacked fields that the command or its caller has set."""
+        names = self._set_or_sent_in(part)
         if part.label:
             self._created[part.label] = self._created.get(part.label, names) & names
         return names
@@ -318,4 +353,6 @@ def _moved(source: Part, target: Part, name: str, place: str) -> bytes:
 
 def _refusal(part: Part, name: str, place: str) -> Exception:
     text = reset_text(f"`{part.name_of(name)}`", place)
+    if name in part.removed:
+        text += ", or finalize its removal"
     return LeaderRefused(0, text) if name in part.hidden else CallerRefused(text)

@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Collection, Mapping
 from typing import Final
 
 from ..transactions.running import running_here
 
 SHOWN_MAX: Final = 16
 """The status has this many of them. The log names all."""
+
+ROWS_MAX: Final = 100
+"""The log names this many rows for each call and field."""
 
 
 class PossibleCopies:
@@ -18,15 +21,21 @@ class PossibleCopies:
         self._found: tuple[tuple[str, str], ...] = ()
         """Each command with a field. It is replaced as a whole, because another thread reads it."""
 
-    def report(self, command: str, fields: Iterable[str]) -> None:
+    def report(self, command: str, fields: Mapping[str, Collection[str]]) -> None:
+        """fields: each has the names of the rows that had a value in it."""
         for field in sorted(fields):
             if (command, field) not in self._found and len(self._found) < SHOWN_MAX:
                 self._found += ((command, field),)
             if (running := running_here()) is not None:
-                running.possible_copy(command, field)
+                running.possible_copy(command, field, _listed(fields[field]))
 
     def describe(self) -> tuple[str, ...]:
         return tuple(
             f"{command} deleted or received a record, and created one of its class; if that is a copy, it has lost {field}"
             for command, field in self._found
         )
+
+
+def _listed(rows: Collection[str]) -> str:
+    names = ", ".join(sorted(rows)[:ROWS_MAX])
+    return f"{names} and {len(rows) - ROWS_MAX:,} more" if len(rows) > ROWS_MAX else names

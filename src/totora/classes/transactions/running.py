@@ -129,8 +129,8 @@ class Running(Protocol):
         """Report that a command reads this index so often that its time grows quadratically."""
         ...
 
-    def possible_copy(self, command: str, field: str) -> None:
-        """Report that this command may have copied a record without the value of a field that a release lacks."""
+    def possible_copy(self, command: str, field: str, rows: str) -> None:
+        """Report that this command may have copied a record of these rows without a field that a release lacks."""
         ...
 
     def allow_page_before(self, owner: str) -> None:

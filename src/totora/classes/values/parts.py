@@ -21,6 +21,9 @@ from .written.check import encode_written
 _ITEMS: Final = msgspec.msgpack.Decoder(list[msgspec.Raw]).decode
 _FIELDS: Final = msgspec.msgpack.Decoder(dict[str, msgspec.Raw]).decode
 
+_CACHED_BYTES_MAX: Final = 3
+"""Python has only one object for each small number and single character. Their encodings have at most this size."""
+
 
 class Part:
     """A record or a collection in a stored value.
@@ -32,6 +35,7 @@ class Part:
     lacked: the fields that a release lacks. hidden: the names of those that this program lacks.
     removed: the hidden ones whose removal this program declares.
     used: the values of the lacked fields, except for defaults.
+    scalars: the strings, numbers and the like in its fields whose objects no other decoded record has.
     is_deleted: a command has deleted its key.
     is_shared: its object is the default of a field, so unrelated records have it too.
     """
@@ -46,6 +50,7 @@ class Part:
         self.hidden: Final[set[str]] = set()
         self.removed: Final[set[str]] = set()
         self.used: Final[dict[str, bytes]] = {}
+        self.scalars: Final[list[object]] = []
 
     def __iter__(self) -> Iterator[Part]:
         """This part and all inside it."""
@@ -53,6 +58,25 @@ class Part:
         for each in found:
             found += each.inner.values()
         return iter(found)
+
+    @property
+    def is_sequence(self) -> bool:
+        return self.record is None and self.data[0] in ARRAYS and not isinstance(self.value, AbstractSet)
+
+    def known(self) -> object:
+        """Its content without the lacked fields, for comparisons."""
+        if self.record is None and not self.items:
+            return self.data
+        items = {
+            slot: data for slot, data in self.items.items() if slot not in self.lacked and slot != UNSET_KEY
+        }
+        for field in self.record.fields if self.record else ():
+            # A default may be stored or omitted.
+            if field.name in items and field.name not in self.inner and has_default(field, items[field.name]):
+                del items[field.name]
+        return self.label, {
+            slot: self.inner[slot].known() if slot in self.inner else items[slot] for slot in items
+        }
 
     def name_of(self, field: str) -> str:
         return f"{self.label}.{self.lacked[field].attribute}"
@@ -152,6 +176,8 @@ class Parts(Rewriter):
             if name in part.items:
                 key = field.attribute
                 item = value.get(key) if isinstance(value, dict) else getattr(value, key, None)
+                if item is not None and _is_own_scalar(field, part.items[name]):
+                    part.scalars.append(item)
                 yield name, key, item, field.kind, wide.kind if wide else "any"
 
     def _items(
@@ -170,6 +196,11 @@ class Parts(Rewriter):
             has_key = is_map and at % 2
             part.items[slot := items[at - 1] if has_key and items[at - 1] not in part.items else at] = data
             yield slot, values[at - 1] if has_key else at, item, kind, wide
+
+
+def _is_own_scalar(field: Field, data: bytes) -> bool:
+    """Whether decoding makes a new object for this value. Records share their defaults, enum members and literals."""
+    return isinstance(field.kind, str) and len(data) > _CACHED_BYTES_MAX and not has_default(field, data)
 
 
 @lru_cache(maxsize=256)

@@ -71,7 +71,8 @@ EVENTS: Final[Mapping[str, str]] = {
     "large_attribute": "encodes all of {attribute} in each command that uses it, and it has more than 64 KiB: make it a Table",
     "possible_copy": (
         "executed {command}, which deleted or received a record, and created one of its class. If that is a copy, it "
-        "has lost {field}, which the release of the leader or the caller lacks: store the original record instead"
+        "has lost {field} of {rows}, which the release of the leader or the caller lacks: store the original "
+        "record instead"
     ),
     "catalog_stored": "has all stored types and rows from the log since entry {index:,}, so the program may change again",
     "release_unusable": "answers no calls: {why}",

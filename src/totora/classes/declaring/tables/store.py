@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import reprlib
 from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import suppress
 from typing import Any, Final, NamedTuple
@@ -99,7 +98,7 @@ class Store:
         return self.table.rows
 
     def name_of(self, key: Any) -> str:
-        return self.label if self.keys is None else f"{self.label}[{reprlib.repr(key)}]"
+        return self.label if self.keys is None else f"{self.label}[{key!r:.100}]"
 
     def encode(self, key: Any, value: Any, checks: Checks) -> bytes:
         """The row for a value. Raises InvalidRequest."""

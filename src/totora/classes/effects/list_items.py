@@ -1,0 +1,76 @@
+"""Compares the items of a list, tuple or set with those that it had before a command (docs/design/calls.md).
+
+They have no keys, so nothing says which former item a new record stands for.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator
+
+from ..values.parts import Part
+
+
+def has_same_items(part: Part, former: Part, was_read: Callable[[Part], bool]) -> bool:
+    """Whether each former item is still at its position, as itself or as a copy in which no known field differs."""
+
+    def is_same(new: Part | None, old: Part) -> bool:
+        if new is None or old.is_deleted:
+            return False
+        return new.value is old.value if was_read(new) else new.known() == old.known()
+
+    if not (part.is_sequence and former.is_sequence):
+        return False
+    return all(is_same(part.inner.get(position), old) for position, old in former.inner.items())
+
+
+def lost_values(part: Part, former: Part, unset_in: Callable[[Part], set[str]]) -> Iterator[tuple[Part, str]]:
+    """The records that have left the collection, each with a field whose value a new record there may have lost.
+
+    unset_in: the lacked fields of a record that nobody has set.
+    """
+    items, former_items = _items_of(part), _items_of(former)
+    added = _records_in(_without(items, former_items))
+    dropped = _records_in(_without(former_items, items))
+    # A new item may wrap a former record.
+    added, dropped = _without(added, dropped), _without(dropped, added)
+    if part.is_sequence and _keeps_latest(items, former_items) and not _is_built_from(added, dropped):
+        return
+    unset = {(each.label, name) for each in added for name in unset_in(each)}
+    # If only the caller lacks a field, the copies that the command makes have its values.
+    copied = Counter((each.label, name, value) for each in added for name, value in each.used.items())
+    for record in dropped:
+        for name, value in record.used.items():
+            if copied[record.label, name, value]:
+                copied[record.label, name, value] -= 1
+            elif (record.label, name) in unset:
+                yield record, name
+
+
+def _keeps_latest(items: list[Part], former_items: list[Part]) -> bool:
+    """Whether items were dropped only at one end and added only at the other, while at least one has stayed."""
+    count = len(items) - len(_without(items, former_items))
+    new = [id(each.value) for each in items]
+    old = [id(each.value) for each in former_items]
+    return count > 0 and (new[:count] == old[-count:] or new[-count:] == old[:count])
+
+
+def _is_built_from(added: list[Part], dropped: list[Part]) -> bool:
+    """Whether a field was certainly copied, as in `items.append(replace(items.pop(0)))`."""
+    objects = {id(each) for record in dropped for each in record.scalars}
+    return any(id(each) in objects for record in added for each in record.scalars)
+
+
+def _items_of(part: Part) -> list[Part]:
+    """Those that have no key, and contain records."""
+    return [item for slot, item in part.inner.items() if type(slot) is int and _records_in([item])]
+
+
+def _records_in(items: Iterable[Part]) -> list[Part]:
+    return [each for item in items for each in item if each.label]
+
+
+def _without(parts: list[Part], others: list[Part]) -> list[Part]:
+    """The parts whose objects are not among the others."""
+    objects = {id(each.value) for each in others if each.value is not None}
+    return [each for each in parts if id(each.value) not in objects]
