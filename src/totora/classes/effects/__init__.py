@@ -10,6 +10,7 @@
 - `imports`: checks the entry of an import or an undo.
 - `leader_state`: the state after all commands that this leader has executed, including those that are not applied yet.
 - `leader_timers`: the timers after all commands that this leader has executed.
+- `list_items`: compares the items of a list, tuple or set with those that it had before a command.
 - `migrating`: runs the migrations of an upgrade on a `LeaderState`, and returns their encoded effects.
 - `put_values`: gives a value that a caller has encoded for a `Dict`, `Set` or `Queue` the form of the agreed type.
 - `recorder`: executes calls on a `LeaderState`, and returns their encoded effects.

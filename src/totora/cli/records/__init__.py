@@ -20,6 +20,7 @@
 - `sqlite_file`: writes the pages of an export into a new SQLite file, with a table for each source.
 - `touches`: the entries that have assigned, deleted or fetched each record since a point, in a temporary database.
 - `undo_report`: prints the plan of an undo, as text or as JSON.
+- `undo_writer`: writes the plan of an undo while others use the same records.
 - `undoing`: decides what happens to each record of a mistake, and then writes that.
 - `uniqueness`: finds the planned rows that unique indexes would refuse, and an order in which they accept the others.
 """

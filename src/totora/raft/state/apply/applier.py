@@ -9,6 +9,7 @@ meanwhile, apart from slow queries on an earlier version of its rows (`threaded_
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Callable
 from functools import partial
 from itertools import islice
@@ -124,7 +125,8 @@ class Applier:
         self._clock = around.clock
         self._slice_steps = settings.threshold(SLICE_STEPS_MAX)
         self._portion_count = settings.threshold(PORTION)
-        self._logged = RateLimiter(WARN_EVERY_NS)
+        self._logged = defaultdict[str, RateLimiter](lambda: RateLimiter(WARN_EVERY_NS))
+        """By event, so that one with many causes suppresses no other."""
         self._observer: ApplyObserver | None = None
         self._is_replaying = True
         """Whether all batches of commands so far were older than this start."""
@@ -533,7 +535,7 @@ class Applier:
         self, event: str, level: str = "warning", details: dict[str, object] | None = None, /, **fields: str
     ) -> None:
         """Log an event, unless it was just logged with these fields. details: further fields."""
-        if self._logged.allows((event, *fields.values()), self._clock.now_ns()):
+        if self._logged[event].allows(tuple(fields.values()), self._clock.now_ns()):
             self._around.log(level, event, **fields, **details or {}, index=self.progress.applied_index + 1)
 
     def stop(self, cause: BaseException | None) -> None:
