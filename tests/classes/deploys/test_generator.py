@@ -17,6 +17,7 @@ from tests.classes.deploys.model import Failure, Model, compare_indexes
 from tests.classes.deploys.plans import Plan, Release, Step, generate, generate_additive
 from tests.classes.deploys.search import Outcome, search, until
 from tests.classes.deploys.shrink import shrink
+from totora.classes.effects.hidden_fields import HiddenFields
 from totora.sim import World
 
 
@@ -121,6 +122,18 @@ def test_run_leaves_no_cluster_in_memory(monkeypatch):
 def test_run_fails_if_a_write_is_dropped_or_refused(statement, kind, monkeypatch):
     monkeypatch.setattr(source, "SHARED", source.SHARED.replace("rows = getattr(self, name)", statement))
     assert run(plan_of([], [], STEPS)).failure.kind == kind
+
+
+@pytest.mark.ci
+def test_run_fails_if_a_rebuilt_item_loses_a_field(monkeypatch):
+    calls = [Step("call", seed=seed) for seed in range(1, 29)]
+    steps = STEPS[1], *calls[:20], Step("restart", release=0), *calls[20:], STEPS[1]
+    plan = plan_of(["use lists"], [Edit("add field", 9, "missing")], steps)
+    report = run(plan)
+    assert report.failure is None
+    assert "could reset" in report.text()
+    monkeypatch.setattr(HiddenFields, "_require_kept_items", lambda self: None)
+    assert run(plan).failure.kind == "value changed"
 
 
 def test_refusal_is_a_failure_only_if_the_manual_allows_the_release(monkeypatch):

@@ -1,4 +1,4 @@
-"""Compares the items of a list, tuple or set with those that it had before a command (docs/design/calls.md).
+"""Compares the items of a list, tuple or set with those that it had before a command (docs/design/schemas.md).
 
 They have no keys, so nothing says which former item a new record stands for.
 """

@@ -1,4 +1,4 @@
-"""`UndoWriter`: writes the plan of an undo while others use the same records (docs/design/import.md#undo)."""
+"""`UndoWriter`: writes the plan of an undo while others use the same records (docs/design/transactions.md#undo)."""
 
 from __future__ import annotations
 
