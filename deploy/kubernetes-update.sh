@@ -4,6 +4,7 @@
 set -eu
 
 name=${1:-raft}                                  # of the StatefulSet and its Service
+container=${CONTAINER:-raft}                     # of the node; a service mesh may add others
 wait_s=${WAIT_S:-300}                            # for each step
 exec_s=${EXEC_S:-30}                             # for each command in a pod
 security=${STATUS_OPTIONS---insecure-plaintext}  # how `totora status` connects from within a pod
@@ -50,7 +51,7 @@ is_replaced() {
 status_in() {
     host=$1
     shift
-    timeout "$exec_s" kubectl exec "$host" -- totora status --nodes "$nodes" $security "$@"
+    timeout "$exec_s" kubectl exec "$host" --container "$container" -- totora status --nodes "$nodes" $security "$@"
 }
 
 # Kubernetes learns only some seconds later that a member is down, and not that it is behind. So the cluster is asked too.

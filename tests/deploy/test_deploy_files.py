@@ -77,7 +77,7 @@ case "$*" in
     "get pod/raft-2"*hash*) printf old ;;
     "get pod"*hash*) printf new ;;
     "get pod"*) printf True ;;
-    exec*--can-stop*)
+    exec*"--container raft -- "*--can-stop*)
         case $(printenv "POD_${2#raft-}") in
             refuses) echo "$REFUSAL" >&2; exit 1 ;;
             lost) echo "error: unable to upgrade connection" >&2; exit 1 ;;
