@@ -184,9 +184,10 @@ class JudgesErrors(Protocol):
     would let this replica differ from the others. `LocalFailure`, an `OSError` of a full or damaged disk, and `MemoryError`
     in a command always stop the node.
 
-    Without this method, so does every `OSError`, and every error of a database driver such as `sqlite3`, except for
-    `IntegrityError` and `DataError`. Errors that have led to the raised one count too, unless it is raised `from None`.
-    A query, a snapshot or a stored result then stops the node only if the disk is full or damaged.
+    Without this method, so does every `OSError`, and every error of a driver that follows PEP 249, such as `sqlite3`, except
+    for `IntegrityError` and `DataError`. Other databases, such as LMDB, need this method. Errors that have led to the raised
+    one count too, unless it is raised `from None`. A snapshot or a stored result then stops the node only if the disk is full
+    or damaged, and a query only if it is damaged.
     """
 
     def is_storage_failure(self, error: Exception, /) -> bool:

@@ -31,7 +31,8 @@ from tests.monitoring.alerting import (
     samples_of,
     stretched,
 )
-from totora import Client, Overloaded, RaftError, SnapshotFailed, TransferFailed, Unavailable
+from tests.sqlite.shop import Ledger
+from totora import Client, Node, Overloaded, RaftError, SnapshotFailed, TransferFailed, Unavailable
 from totora.monitoring import Monitor
 from totora.raft.node.health import delays, faults
 from totora.raft.storage.snapshots import SnapshotFiles
@@ -209,6 +210,17 @@ async def next_log_file_has_no_room(site, monkeypatch):
     assert "lacks disk space" in site.nodes[1].status().stopping, "the others must not count on it"
     yield
     monkeypatch.setattr(RealFile, "pwrite", pwrite)  # No write follows.
+
+
+@causes("DataCheckFailed", says="has data that failed its check: a row is wrong")
+async def sqlite_does_not_accept_a_file(site, monkeypatch):
+    monkeypatch.setattr("totora.sqlite.store.check_file", lambda _: "a row is wrong")
+    await site.stop(*site.addresses)
+    for id in site.addresses:
+        site.nodes[id] = Node(
+            id, site.addresses, machine=Ledger(), data_dir=site.folder / f"sql{id}", settings=QUICK
+        )
+        await site.nodes[id].start()
 
 
 @causes("SlowDisk", says="has a slow disk")

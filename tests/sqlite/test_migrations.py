@@ -52,7 +52,7 @@ def test_restore_takes_the_version_of_the_snapshot(start):
         ),
     ],
 )
-def test_failed_migration_stops_the_node_and_can_be_corrected(start, script, reason):
+def test_untried_migration_that_fails_stops_the_node_and_can_be_corrected(start, script, reason):
     machine = start(machine_with(migrations={2: f"INSERT INTO items (name) VALUES ('undone'); {script}"}))
     run_all(machine, add("a"))
     with pytest.raises(LocalFailure, match=rf"Shop\.migrations\[2\] has failed.*{reason}"):

@@ -20,7 +20,7 @@ from tests.machinery.nodes import QUICK
 from tests.machinery.pages import ROOT
 from tests.sqlite.files import ROWS, rows_in
 from tests.sqlite.shop import Ledger, PricedLedger
-from totora import Client, CommandFailed, LocalFailure, Node, NodeStopped, QueryFailed, Settings, Unavailable
+from totora import Client, CommandFailed, Node, NodeStopped, QueryFailed, Settings, Unavailable
 
 PATIENT = Settings(request_timeout_s=HANG_S)
 
@@ -138,22 +138,18 @@ def test_migration_runs_at_the_same_entry_on_all_nodes(tmp_path):
     run(scenario())
 
 
-def test_errors_of_queries_leave_the_node_running_and_a_failed_migration_stops_it(tmp_path):
+def test_errors_of_queries_and_migrations_leave_the_node_running(tmp_path):
     addresses = free_addresses(1)
     broken = type("Ledger", (Ledger,), {"migrations": {2: "UPDATE rows SET name = json(name)"}})
-
-    async def run_broken():
-        """The version may come into force during the start, or after it."""
-        async with Node(1, addresses, machine=broken(), data_dir=tmp_path, settings=QUICK) as node:
-            raise await node.stopped()
 
     async def scenario():
         async with Node(1, addresses, machine=Ledger(), data_dir=tmp_path, settings=QUICK) as node:
             with pytest.raises(QueryFailed, match="a query cannot change"):
                 await node.query("DELETE FROM rows")
             await node.apply("a")
-        with pytest.raises(LocalFailure, match=r"migrations\[2\] has failed"):
-            await run_broken()
+        async with Node(1, addresses, machine=broken(), data_dir=tmp_path, settings=QUICK) as node:
+            assert await node.query(ROWS) == [(1, "a")]
+            assert "migrations[2] has failed in line 1" in node.status().upgrade.failed_migration
         async with Node(1, addresses, machine=PricedLedger(), data_dir=tmp_path, settings=QUICK) as node:
             assert await node.query(ROWS) == [(1, "a", 10)]
 

@@ -1,12 +1,14 @@
 """`SqliteMachine`: a state machine whose data is in SQLite (docs/guide/sqlite.md).
 
-- `added_columns`: checks the values that `ALTER TABLE ...
+- `added_columns`: checks the values that a new column gives to existing rows.
 - `authorizer`: judges the actions of a statement while SQLite compiles it.
+- `builds`: what differs between versions and builds of SQLite.
 - `checked`: what the connections for the user's SQL have in common, and the one for queries.
 - `commands`: executes the statements of commands, and undoes each command that fails.
 - `database`: `Database` and `Cursor`: the part of the interface of `sqlite3` that commands and queries can use.
 - `definitions`: checks that a restore can create each table with the same meaning.
 - `failures`: tells the errors that a statement has on every replica from the failures of one replica's storage.
+- `file_check`: checks a file that another build of SQLite has written, before a node uses it.
 - `files`: the file of the database: how it is opened, and how another one replaces it in spite of crashes.
 - `flushing`: writes a large WAL and its copy to the disk in small steps.
 - `functions`: replaces the functions of SQL whose results differ between replicas.
@@ -14,7 +16,7 @@
 - `kept_rows`: keeps the unread rows of a cursor, so that no statement is running while a command changes the database.
 - `layouts`: the columns of a table, the names of its rowid, and the order of its rows.
 - `machine`: the base class of users, which gives a node the methods of `totora.stored`.
-- `migrations`: runs the scripts that create and change the tables.
+- `migrations`: runs and tries the scripts that create and change the tables.
 - `own_tables`: the tables that totora keeps beside those of the user, so that one transaction changes both.
 - `reading`: reads all rows, in an order and an encoding that do not depend on the file.
 - `rowids`: notices a command that stores the largest rowid.
@@ -22,6 +24,7 @@
 - `snapshots`: the parts of a snapshot, and how a new database is built from them.
 - `sql_text`: reads the text of SQL: splits scripts, and finds the statements that an authorizer of SQLite cannot judge.
 - `store`: an open database, with its transactions, its migrations and its connections.
+- `temporary_files`: gives SQLite a place for its temporary files if the host has none.
 - `virtual_tables`: which virtual tables are allowed, and the ordinary tables in which they keep their data.
 - `watchdog`: interrupts the SQL of a query for which nobody waits any more.
 """

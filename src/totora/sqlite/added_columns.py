@@ -10,6 +10,7 @@ import sqlite3
 from contextlib import closing
 from typing import Final, NamedTuple
 
+from ..raft.core.rules import Rule
 from .failures import is_local_to_command
 from .own_tables import OWN
 from .sql_text import quoted, tokens_of
@@ -19,6 +20,9 @@ _LAST_COLUMNS: Final = (
     "FROM sqlite_master AS tables, pragma_table_xinfo(tables.name) AS columns "
     "WHERE tables.type = 'table' AND tables.rootpage GROUP BY tables.name"
 )
+
+_CHECKS_CONSTRAINTS: Final = (3, 37)
+"""From this version on, SQLite itself tests the constraints of a new column on the existing rows."""
 
 
 class Column(NamedTuple):
@@ -37,7 +41,9 @@ def last_columns_of(connection: sqlite3.Connection) -> dict[str, Column]:
     return {column.table: column for column in columns}
 
 
-def refusal_of_added_column(connection: sqlite3.Connection, before: dict[str, Column]) -> str | None:
+def refusal_of_added_column(
+    connection: sqlite3.Connection, before: dict[str, Column], rules: int
+) -> str | None:
     """Why the last statement is refused; None: it is allowed. Raises sqlite3.Error if the storage fails.
 
     before: `last_columns_of` before that statement.
@@ -47,6 +53,8 @@ def refusal_of_added_column(connection: sqlite3.Connection, before: dict[str, Co
             continue
         try:
             _check(connection, column)
+            if rules >= Rule.SQLITE_BUILDS and sqlite3.sqlite_version_info < _CHECKS_CONSTRAINTS:
+                _check_constraints(connection, column)
         except sqlite3.Error as error:
             if is_local_to_command(error):
                 raise
@@ -67,6 +75,15 @@ def _check(connection: sqlite3.Connection, column: Column) -> None:
             raise sqlite3.IntegrityError(
                 f"its default {default!r:.100} is not of the type {column.declared_type}"
             )
+
+
+def _check_constraints(connection: sqlite3.Connection, column: Column) -> None:
+    if (column.is_generated and column.is_required) or "check" in tokens_of(column.table_sql):
+        report = connection.execute(f"{OWN}PRAGMA quick_check({quoted(column.table)})").fetchall()
+        # Other reports are about damaged pages, which other replicas do not have.
+        for (line,) in report:
+            if line.startswith(("NULL value", "CHECK constraint")):
+                raise sqlite3.IntegrityError(line)
 
 
 def _kind_after_insert(column: Column, value: object) -> str:

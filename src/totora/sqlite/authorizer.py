@@ -8,6 +8,7 @@ from __future__ import annotations
 import sqlite3
 from typing import Final
 
+from ..raft.core.rules import Rule
 from .own_tables import OWN_TABLES
 from .virtual_tables import MODULES
 
@@ -66,6 +67,13 @@ def refusal_of_action(action: int, first: str, second: str, database: str) -> st
             return "temporary tables, views and triggers are refused, because a restart loses them"
         case _:
             return _refusal_of_table(_table_of(action, first, second))
+
+
+def refusal_of_function(name: str, rules: int) -> str | None:
+    """For what `functions` cannot replace. A change of the rules sets PRAGMAs, after which SQLite compiles all again."""
+    if name == "fts3_tokenizer" and rules >= Rule.SQLITE_BUILDS:
+        return f"{name}() is refused, because it takes and returns addresses in memory"
+    return None
 
 
 def _table_of(action: int, first: str, second: str) -> str:

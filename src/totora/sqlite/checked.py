@@ -17,8 +17,9 @@ from pathlib import Path
 from typing import Any, Final, NoReturn, TypeVar
 
 from ..errors import LocalFailure
-from .authorizer import refusal_of_action
-from .failures import code_of, error_of_parameter, failure_of, is_damage
+from ..raft.core.rules import RULES
+from .authorizer import refusal_of_action, refusal_of_function
+from .failures import code_of, error_of_parameter, failure_of, is_damage_in_query
 from .kept_rows import KeptRows, Row
 from .own_tables import OWN
 from .sql_text import statement_of
@@ -68,6 +69,7 @@ class CheckedConnection(ABC):
         self._path = path
         self._own_cursor = connection.cursor()
         self.failure: LocalFailure | None = None
+        self._rules = RULES
         self._is_in_call = False
         self._refusal: str | None = None
         """Why a callback has stopped the current statement. SQLite does not pass that on."""
@@ -169,7 +171,10 @@ class CheckedConnection(ABC):
     ) -> int:
         if not self._is_in_call:
             return sqlite3.SQLITE_OK
-        refusal = refusal_of_action(action, (first or "").lower(), (second or "").lower(), database or "")
+        if action == sqlite3.SQLITE_FUNCTION:
+            refusal = refusal_of_function((second or "").lower(), self._rules)
+        else:
+            refusal = refusal_of_action(action, (first or "").lower(), (second or "").lower(), database or "")
         if refusal is None:
             return sqlite3.SQLITE_OK
         self._refusal = refusal
@@ -177,7 +182,7 @@ class CheckedConnection(ABC):
 
 
 class QueryConnection(CheckedConnection):
-    """Executes queries on a connection that cannot write. They change no replica, so they may use all functions.
+    """Executes queries on a connection that cannot write. They change no replica, so they may use the time and random values.
 
     is_abandoned: whether nobody waits for the current query any more. Then its statements are interrupted. Another thread
         calls it. None: queries are not interrupted.
@@ -217,7 +222,7 @@ class QueryConnection(CheckedConnection):
         super()._raise_for(error)
 
     def _is_failure(self, error: Exception) -> bool:
-        return is_damage(error)
+        return is_damage_in_query(error)
 
     def _require_not_interrupted(self) -> None:
         if self._watchdog.has_interrupted:

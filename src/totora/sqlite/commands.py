@@ -9,8 +9,10 @@ from itertools import count
 from pathlib import Path
 from typing import Any, Final, NoReturn, TypeVar
 
+from ..raft.core.rules import RULES
 from .added_columns import last_columns_of, refusal_of_added_column
 from .authorizer import COMMAND_SAVEPOINT
+from .builds import set_pragmas_of
 from .checked import CheckedConnection
 from .definitions import definitions_of, refusal_of_definitions
 from .failures import is_local_to_command
@@ -45,6 +47,12 @@ class CommandConnection(CheckedConnection):
         """Whether the current command has done so."""
         self._late_refusal: str | None = None
         """Why a statement of the current command was refused after it took effect. The command fails even if it catches that."""
+        self.use_rules(RULES)
+
+    def use_rules(self, rules: int) -> None:
+        """Those of the next commands and scripts."""
+        self._rules = rules
+        set_pragmas_of(rules, self._connection)
 
     def call(self, method: Callable[..., T], *arguments: object) -> T:
         self._has_changed_schema = False
@@ -146,7 +154,9 @@ class CommandConnection(CheckedConnection):
             before = last_columns_of(self._connection)
         cursor = self._define(sql, parameters, refusal)
         with self._own_statements():
-            self._late_refusal = self._late_refusal or refusal_of_added_column(self._connection, before)
+            self._late_refusal = self._late_refusal or refusal_of_added_column(
+                self._connection, before, self._rules
+            )
         return cursor
 
     def _inspect_effect(self, statement: Statement) -> None:

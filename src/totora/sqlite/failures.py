@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Final
 
 from ..errors import LocalFailure
+from ..raft.machine.local_failures import is_shortage
 from .virtual_tables import MODULES
 
 _ERRORS_OF_STATEMENTS: Final = frozenset(
@@ -54,12 +55,27 @@ def is_local_to_command(error: BaseException) -> bool:
 
 
 def is_damage(error: BaseException) -> bool:
-    """Whether the file or its disk is damaged. No other error of a query concerns the node."""
+    """Whether the file or its disk is damaged."""
     return code_of(error) in _CORRUPTION or code_of(error) == sqlite3.SQLITE_IOERR
+
+
+def is_damage_in_query(error: BaseException) -> bool:
+    """Whether an error of a connection that only reads shows damage. No other error of a query concerns the node.
+
+    Such a connection writes only temporary files. And a virtual table also reports wrong arguments of a query as damage.
+    """
+    is_of_virtual_table = getattr(error, "sqlite_errorcode", None) == sqlite3.SQLITE_CORRUPT_VTAB
+    return is_damage(error) and not is_shortage(error) and not is_of_virtual_table
 
 
 def describe_failure(error: BaseException) -> str:
     text = str(error) or type(error).__name__
+    if code_of(error) == sqlite3.SQLITE_IOERR:  # All of them have the same text.
+        return f"{text} ({vars(error).get('sqlite_errorname')})"
+    if text.startswith("malformed database schema"):
+        text += (
+            f". If a later SQLite than {sqlite3.sqlite_version} has written the file, use that one. Otherwise"
+        )
     if code_of(error) in _CORRUPTION:
         return f"{text}: remove its directory, and the node builds it again from its snapshot and its log"
     return text

@@ -10,6 +10,7 @@ from typing import Final
 
 from ..raft.system.disk import sync_directory
 from ..raft.system.files import file_calls, remove_if_present
+from .builds import leave_defensive_mode
 
 FILE_NAME: Final = "state.sqlite"
 
@@ -29,6 +30,7 @@ _COMMON_PRAGMAS: Final = (
     "trusted_schema = ON",
     "automatic_index = ON",
     "mmap_size = 0",
+    "locking_mode = NORMAL",
     "temp_store = FILE",
 )
 _NEW_FILE_PRAGMAS: Final = (f"page_size = {PAGE_BYTES}", "auto_vacuum = NONE")
@@ -45,7 +47,12 @@ WRITER_PRAGMAS: Final = (
     f"cache_size = -{WRITER_CACHE_KIB}",
     "foreign_keys = ON",
 )
-_READER_PRAGMAS: Final = (*_COMMON_PRAGMAS, "query_only = ON", f"cache_size = -{READER_CACHE_KIB}")
+_READER_PRAGMAS: Final = (
+    *_COMMON_PRAGMAS,
+    "query_only = ON",
+    "reverse_unordered_selects = OFF",
+    f"cache_size = -{READER_CACHE_KIB}",
+)
 _REPLACEMENT_PRAGMAS: Final = (
     *_COMMON_PRAGMAS,
     *_NEW_FILE_PRAGMAS,
@@ -74,12 +81,17 @@ class DatabaseFile:
         return _connect(self.path, "ro", _READER_PRAGMAS)
 
     @contextmanager
-    def replacement(self) -> Generator[sqlite3.Connection]:
-        """Fill a new database. Once the block has ended, `settle` puts it in place, also after a crash."""
+    def replacement(self, *, is_trial: bool = False) -> Generator[sqlite3.Connection]:
+        """Fill a new database. Once the block has ended, `settle` puts it in place, also after a crash.
+
+        is_trial: remove it instead.
+        """
         try:
             with closing(_connect(self._incomplete, "rwc", _REPLACEMENT_PRAGMAS)) as connection:
+                leave_defensive_mode(connection)
                 yield connection
-            file_calls.replace(self._incomplete, self._complete)
+            if not is_trial:
+                file_calls.replace(self._incomplete, self._complete)
         finally:
             remove_if_present(self._incomplete)
 
@@ -101,6 +113,12 @@ class DatabaseFile:
         sync_directory(str(self._directory))
 
 
+def connect_to_memory() -> sqlite3.Connection:
+    """An empty database for a trial, with the options that a script or a restore has."""
+    connection = sqlite3.connect(":memory:", isolation_level=None)
+    return _with_pragmas(connection, (*_COMMON_PRAGMAS, "foreign_keys = OFF"))
+
+
 def _connect(path: Path, mode: str, pragmas: tuple[str, ...]) -> sqlite3.Connection:
     connection = sqlite3.connect(
         f"{path.as_uri()}?mode={mode}",
@@ -108,6 +126,10 @@ def _connect(path: Path, mode: str, pragmas: tuple[str, ...]) -> sqlite3.Connect
         timeout=LOCK_TIMEOUT_S,
         isolation_level=None,  # The module begins no transactions by itself.
     )
+    return _with_pragmas(connection, pragmas)
+
+
+def _with_pragmas(connection: sqlite3.Connection, pragmas: tuple[str, ...]) -> sqlite3.Connection:
     try:
         for pragma in pragmas:
             connection.execute(f"PRAGMA {pragma}").close()

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from hashlib import sha256
+from itertools import pairwise
 
 from ..errors import ConfigurationError
 from .own_tables import Position
-from .sql_text import normalized
+from .sql_text import normalized, tokens_of
 
 
 class Scripts:
@@ -41,6 +42,10 @@ class Scripts:
     @property
     def latest_version(self) -> int:
         return max(self._scripts)
+
+    @property
+    def create_virtual_tables(self) -> bool:
+        return any(("create", "virtual") in pairwise(tokens_of(script)) for script in self._scripts.values())
 
     def name_of(self, version: int) -> str:
         return f"{self._class_name}.tables" if version == 1 else f"{self._class_name}.migrations[{version}]"

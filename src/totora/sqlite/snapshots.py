@@ -16,6 +16,7 @@ import msgspec
 from msgspec.msgpack import Ext
 
 from ..errors import ConfigurationError
+from .builds import DEFENSIVE_MODE, can_write_schema
 from .flushing import SYNC_BYTES
 from .layouts import SEQUENCES
 from .own_tables import OwnTables, Position
@@ -121,6 +122,8 @@ def _create(connection: sqlite3.Connection, definition: Definition) -> None:
     if not definition.is_virtual:
         connection.execute(definition.sql)
         return
+    if not can_write_schema():
+        raise sqlite3.NotSupportedError(DEFENSIVE_MODE)
     # Its statement would create the tables with its data, which exist already.
     connection.execute("PRAGMA writable_schema = ON")
     connection.execute(

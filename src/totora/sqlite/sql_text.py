@@ -13,6 +13,7 @@ CHECKED_STATEMENTS_MAX: Final = 256
 """The number of statements whose check is remembered."""
 CHECKED_CHARACTERS_MAX: Final = 8 << 10
 """The check of a longer statement is not remembered. It usually contains its values, and comes only once."""
+SHOWN_CHARACTERS_MAX: Final = 60
 
 _TOKEN: Final = re.compile(
     r"""
@@ -104,6 +105,14 @@ def statements_of(script: str) -> Iterator[str]:
             start = token.end()
     if script[start:].strip():
         yield script[start:]
+
+
+def first_line_of(script: str, offset: int) -> tuple[int, str]:
+    """How many lines after this offset the next statement begins, and its beginning for a message."""
+    starts = (token.start() for token in _TOKEN.finditer(script, offset) if token.lastgroup != "comment")
+    start = next(starts, offset)
+    beginning = script[start : start + SHOWN_CHARACTERS_MAX].partition("\n")[0]
+    return script.count("\n", offset, start), beginning.rstrip()
 
 
 class Statement(NamedTuple):

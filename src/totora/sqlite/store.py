@@ -4,21 +4,24 @@ from __future__ import annotations
 
 import sqlite3
 from collections.abc import Callable, Generator
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, closing, contextmanager, suppress
 from threading import get_ident
 from typing import Final, TypeVar
 
 from ..errors import ConfigurationError, LocalFailure
+from .builds import DEFENSIVE_MODE, can_write_schema
 from .checked import QueryConnection
 from .commands import CommandConnection
 from .database import Database
 from .failures import failure_of, stopping_at_errors
+from .file_check import check_file, mark_as_checked
 from .files import DatabaseFile
 from .flushing import Flushing
-from .migrations import run_script, try_without_rows
+from .migrations import ScriptRunner, try_with_rows, try_without_rows
 from .own_tables import OwnTables, Position
 from .reading import Reader, Reading
 from .scripts import Scripts
+from .temporary_files import TEMPORARY_FILES
 
 T = TypeVar("T")
 
@@ -31,6 +34,7 @@ class Store:
     """Opens the file, and creates the first tables in a new one. Only the thread that has opened it may use it.
 
     version: the one that the tables are for.
+    problem: why its snapshots may be unusable; None: no reason is known.
 
     Raises ConfigurationError, LocalFailure, UnusedTables, OSError and sqlite3.Error.
     """
@@ -44,6 +48,7 @@ class Store:
         """The index of the last command in the open transaction."""
         file.settle()
         with ExitStack() as opened:
+            opened.enter_context(TEMPORARY_FILES.offer(file.path.parent))
             self._flushing = Flushing(file.path)
             opened.callback(self._flushing.close)
             self._writer = file.connect_writer()
@@ -54,7 +59,9 @@ class Store:
             self.version = self._load().version
             if max(self.version, 1) < scripts.latest_version:
                 try_without_rows(scripts)
+            self.problem = check_file(file)
             self.migrate(1)
+            self._check_virtual_tables()
             # It is closed first, because only a last connection that can write removes the WAL.
             self._queries = QueryConnection(file.connect_reader(), file.path)
             opened.callback(self._queries.close)
@@ -65,6 +72,7 @@ class Store:
             if not self.own_tables.exist():
                 self._require_empty()
                 self.own_tables.create(Position(), owner=None)
+                mark_as_checked(self._writer)
             position = self.own_tables.position()
             if not position.applied_index and not self._scripts.have_built(position):
                 raise UnusedTables
@@ -78,6 +86,16 @@ class Store:
                 f"{self.file.path} was not written by totora, so other replicas lack its rows: move it away, and insert "
                 "the rows with commands"
             )
+
+    def _check_virtual_tables(self) -> None:
+        found = self.own_tables.execute(
+            "SELECT 1 FROM sqlite_master WHERE type = 'table' AND NOT rootpage"
+        ).fetchall()
+        if not (found or self._scripts.create_virtual_tables) or can_write_schema():
+            return
+        if not self.own_tables.position().applied_index:
+            raise ConfigurationError(DEFENSIVE_MODE)
+        self.problem = self.problem or DEFENSIVE_MODE  # Data that was served before stays available.
 
     def close(self) -> None:
         self._opened.close()
@@ -132,6 +150,24 @@ class Store:
         except OSError as error:  # Some systems report a failed sync only once, so SQLite may not know of it.
             raise failure_of(self.file.path, error) from error
 
+    def use_rules(self, rules: int) -> None:
+        with stopping_at_errors(self.file.path):
+            self._commands.use_rules(rules)
+
+    def try_version(self, version: int, rules: int, is_abandoned: Callable[[], bool]) -> str | None:
+        """See `try_with_rows`."""
+        with stopping_at_errors(self.file.path):
+            failure = try_with_rows(self.file, self._scripts, version, rules, is_abandoned)
+            if failure is not None:
+                self._shorten_wal()
+        return failure
+
+    def _shorten_wal(self) -> None:
+        """Free the space of undone changes, which may have filled the disk. It does not wait for readers."""
+        self._copy_wal()
+        with closing(self.file.connect_writer()) as connection, suppress(sqlite3.Error):
+            connection.executescript("PRAGMA busy_timeout = 0; PRAGMA wal_checkpoint(TRUNCATE)")
+
     def migrate(self, version: int) -> None:
         """Bring the tables to this version, in one transaction. Raises ConfigurationError if a script fails."""
         if version <= self.version:
@@ -140,8 +176,7 @@ class Store:
         self._execute("PRAGMA foreign_keys = OFF")
         try:
             with self.transaction():
-                for number, script in self._scripts.between(self.version, version):
-                    run_script(self._commands, self._scripts.name_of(number), script)
+                ScriptRunner(self._commands, self._scripts).run(self.version, version)
                 with stopping_at_errors(self.file.path):
                     self.own_tables.store_version(version, self._scripts.checksum(version))
         finally:

@@ -201,7 +201,11 @@ def _failed_migration(answered: list[NodeStatus]) -> Iterator[str]:
         for status in answered
         if (upgrade := status.upgrade) is not None and upgrade.version > upgrade.version_in_force
     ]
-    if waiting and (upgrade := max(waiting, key=lambda each: each[0])[1]).failed_migration is not None:
+    # A stored machine forgets the failure at a restart, while the leader still waits for an operator.
+    in_force = max((upgrade.version_in_force for _, upgrade in waiting), default=0)
+    failed = [each for each in waiting if each[1].failed_migration and each[1].version_in_force == in_force]
+    if failed:
+        _, upgrade = max(failed, key=lambda each: each[0])
         yield (
             f"version {upgrade.version_in_force} stays in force, because {upgrade.failed_migration}: correct it, start "
             "that release on all members, and run `totora finalize`"

@@ -6,8 +6,8 @@ would a replay of an old log. So each batch has a number, its rules, and code ch
     if running.rules >= Rule.TIMERS:
 
 Several names have the same number, because a release changes several things. Rules 0 are those of release 0.1.0, 1 to 3 came with
-0.2.0, 4 and 5 with 0.3.0, 6 with 0.4.0, 7 with 0.5.0, 8 with 0.6.0, and 9 with 0.7.0. The meaning of a released number never
-changes.
+0.2.0, 4 and 5 with 0.3.0, 6 with 0.4.0, 7 with 0.5.0, 8 with 0.6.0, 9 with 0.7.0, and 10 with 0.8.0. The meaning of a released
+number never changes.
 """
 
 from __future__ import annotations
@@ -142,6 +142,10 @@ class Rule(IntEnum):
     """An entry can return records to former values, and delete them, for `totora undo`."""
     PAGES_BEFORE = 9
     """A command that every node executes can pass `before` to the method `page` of a table or an index."""
+
+    SQLITE_BUILDS = 10
+    """`SqliteMachine` turns `legacy_alter_table` and `reverse_unordered_selects` off, refuses `fts3_tokenizer()`, and checks
+    the constraints of an added column where SQLite does not."""
 
 
 RULES: Final[int] = max(Rule).value

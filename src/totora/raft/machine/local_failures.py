@@ -13,6 +13,12 @@ CAUSES_MAX: Final = 8
 
 _CODES: Final = (errno.ENOSPC, errno.EDQUOT, errno.EIO, errno.EROFS, errno.EMFILE, errno.ENFILE, errno.ENOMEM)
 _SQLITE: Final = ("SQLITE_FULL", "SQLITE_IOERR", "SQLITE_CORRUPT", "SQLITE_CANTOPEN")
+_SQLITE_SHORTAGES: Final = (
+    "SQLITE_FULL",
+    "SQLITE_IOERR_GETTEMPPATH",
+    "SQLITE_IOERR_WRITE",
+    "SQLITE_IOERR_NOMEM",
+)
 
 
 def is_local(error: BaseException, rules: int, outer: BaseException | None = None) -> bool:
@@ -33,6 +39,13 @@ def is_of_the_disk(error: BaseException) -> bool:
     if isinstance(error, OSError) and error.errno in _CODES:
         return True
     return str(vars(error).get("sqlite_errorname")).startswith(_SQLITE)
+
+
+def is_shortage(error: BaseException) -> bool:
+    """Whether this very error says that there is no place to write, no memory or no descriptor. Stored data may be sound."""
+    if isinstance(error, OSError):
+        return error.errno in _CODES and error.errno != errno.EIO
+    return vars(error).get("sqlite_errorname") in _SQLITE_SHORTAGES
 
 
 def causes_of(error: BaseException, outer: BaseException | None = None) -> Iterator[BaseException]:

@@ -24,6 +24,7 @@ from ..state.stored.failed_commands import FailureRecorder
 from ..state.stored.local import LocalStored
 from ..state.stored.saver import StoredSaver
 from ..state.stored.state import StoredState
+from ..state.stored.trials import Trials
 from .health.faults import Fault
 from .health.metrics import Metric
 from .node_links import NodeLinks
@@ -116,6 +117,13 @@ class MachineRuntime:
 class StoredRuntime(MachineRuntime):
     """A stored machine has a thread for all its work, and an engine that the members compare."""
 
+    def __init__(self, local: LocalStored, around: Surroundings, node: NodeContext, links: NodeLinks) -> None:
+        super().__init__(local, around, node, links)
+        self._data = local.data
+        self.migrations = Trials(self.context, local, lambda: self._applier.is_stopped)
+        if local.data.problem is not None:
+            node.log("error", "data_check_failed", why=local.data.problem)
+
     def _new_context(self, local: LocalMachine, around: Surroundings) -> Context:
         assert isinstance(local, LocalStored), "`runtime_of` has chosen by its type"
         node = self._node
@@ -134,6 +142,11 @@ class StoredRuntime(MachineRuntime):
 
     def warning(self) -> str | None:
         return self._engines.difference
+
+    def faults(self) -> Iterable[Fault]:
+        yield from super().faults()
+        if (problem := self._data.problem) is not None:
+            yield Fault("data_check", f"has data that failed its check: {problem}")
 
 
 def restore_of(local: LocalMachine) -> Restore:

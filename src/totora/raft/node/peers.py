@@ -159,6 +159,8 @@ class Peers:
                 peer.declarations, first, last, same_version=is_same
             ):
                 return Dispute(version, "stored types or migrations")
+        if self._local is None or not self._local.migrates_with_code:
+            return None
         # A migration may call any code of the program. Release 0.4.0 may compute another fingerprint for the same code.
         if peer.rules >= Rule.FULL_COMPARISONS and peer.program != self._program:
             for version in state.migration_versions:

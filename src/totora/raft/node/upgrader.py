@@ -424,7 +424,8 @@ class Upgrader(Observer):
         context = replica.context
         if not self._is_wanted(batch) or context.progress.applied_index != batch.first_index - 1:
             return
-        if context.saver.is_busy and not self._is_forbidden:
+        # Only a state in memory needs the saver, for the checkpoint that undoes the attempt.
+        if context.local.is_in_memory and context.saver.is_busy and not self._is_forbidden:
             # Otherwise the applier and this object would wake each other without a pause.
             self._is_waiting = True
             context.clock.call_at(context.clock.now_ns() + context.settings.heartbeat_ns, self._stop_waiting)

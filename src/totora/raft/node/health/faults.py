@@ -23,6 +23,7 @@ Kind: TypeAlias = Literal[
     "snapshot",
     "checkpoint",
     "disk_space",
+    "data_check",
     "etcd_quota",
     "elections",
     "late_timers",

@@ -50,6 +50,8 @@ class LocalMachine:
 
     is_in_memory = True
     """Whether its state ends with the process. Otherwise it may be large, so it is only read as a whole on request."""
+    migrates_with_code = True
+    """Whether its migrations can call the program. Otherwise they are scripts, which `declarations` covers."""
 
     def __init__(
         self, machine: Any, codec: EntryCodec[Any], signature: Signature, *, is_dry_run: bool = False

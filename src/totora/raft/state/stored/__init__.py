@@ -13,6 +13,7 @@
 - `results`: asks a stored machine for the results of commands from before this start, when a client repeats a request.
 - `saver`: reads the snapshot or the content of a stored machine in its thread, between its transactions.
 - `state`: compares the data of a stored machine with the log and the snapshots, and saves and restores it.
+- `trials`: the leader runs the migrations of a `SqliteMachine` and undoes them, before their version is in the log.
 
 A *job* is a function that is passed to the machine's thread. A *run* has the committed batches that one job executes.
 

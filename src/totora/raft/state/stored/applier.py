@@ -53,6 +53,8 @@ class StoredApplier(Applier):
         self._decoded: deque[Commands] = deque()
         """Those of the first upcoming batches."""
         self._cluster_commit_index: LogIndex = 0
+        self._last_index_at_start = around.reader.log.last_index
+        self.is_stopped = False
 
     def _new_queries(self, host: Host) -> StoredQueries:
         return StoredQueries(self._stored, self.calls, host, self.long_calls, self._jobs)
@@ -94,11 +96,14 @@ class StoredApplier(Applier):
         self._decoded.clear()
 
     def stop(self, cause: BaseException | None) -> None:
+        self.is_stopped = True
         self._gate.stop()
         super().stop(cause)
 
     def _pass_internal(self, batch: Batch) -> Steps[None]:
         yield from super()._pass_internal(batch)
+        if batch.first_index <= self._last_index_at_start:
+            self.local.record_migration(None)  # This start may have corrected the script.
         self._on_passed(batch)
 
     def _upgrade(self, batch: Batch) -> Steps[None]:

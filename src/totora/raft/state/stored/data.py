@@ -17,7 +17,7 @@ from ....errors import CommandFailed, ConfigurationError, LocalFailure, NotYet, 
 from ....ports import VersionedMachine
 from ....types import LogIndex
 from ...deferred import DEFERRED, evaluated, may_be_generator, require_finished
-from ...machine.local_failures import causes_of, is_of_the_disk
+from ...machine.local_failures import causes_of, is_of_the_disk, is_shortage
 from ...storage.audit import FailedCommands
 from ...storage.scripts import ScriptsFile
 from ...wire.results import RecordedFailure, Results, decode_results
@@ -77,6 +77,7 @@ class StoredData:
     failed: the last commands since then, if they have left no index in the data.
     current_index: the command that was begun last, for messages.
     engine: see `stored.DescribesEngine`; empty: the machine does not say.
+    problem: what a `SqliteMachine` has found in the check of its file; None: nothing.
     scripts: the checksums of the scripts with which a `SqliteMachine` builds its tables, by version.
     scripts_file: records those that have run; None: there are no scripts, or there is no data directory.
     """
@@ -89,6 +90,11 @@ class StoredData:
         judges_errors = isinstance(machine, stored.JudgesErrors)
         self._judge = partial(self._call, "is_storage_failure") if judges_errors else None
         self._watch_query = getattr(machine, "__totora_watch_query__", None)
+        self._use_rules = getattr(machine, "__totora_use_rules__", None)
+        self._find_problem: Callable[[], str | None] = getattr(machine, "__totora_problem__", lambda: None)
+        self._reports_damage: bool = getattr(machine, "__totora_reports_damage__", False)
+        """Whether it raises LocalFailure for all damage that a query meets. Other errors are not about its data then."""
+        self._rules = 0
         self._version = 0
         self._forgotten_index: LogIndex = 0
         self._succeeded_index: LogIndex = 0
@@ -99,6 +105,7 @@ class StoredData:
         self.failed: FailedCommands | None = None
         self.current_index: LogIndex = 0
         self.engine = ""
+        self.problem: str | None = None
         self.scripts: Final[dict[int, str]] = getattr(machine, "__totora_scripts__", {})
         self.scripts_file: ScriptsFile | None = None
         self.takes_directory: Final = isinstance(machine, stored.Openable)
@@ -119,6 +126,7 @@ class StoredData:
 
     def open(self, directory: Path) -> None:
         self._call("open", directory)
+        self.problem = self._find_problem()
 
     def claim(self, owner: str) -> str:
         """Read what the node needs to know about the open data. Returns its owner."""
@@ -148,6 +156,16 @@ class StoredData:
     def applied_version(self) -> int:
         """0: the machine stores none."""
         return self._call("applied_version") if isinstance(self._machine, stored.StoresVersion) else 0
+
+    def use_rules(self, rules: int) -> None:
+        if rules != self._rules and self._use_rules is not None:
+            self._use_rules(rules)
+        self._rules = rules
+
+    def try_version(self, version: int, rules: int, is_abandoned: Callable[[], bool]) -> str | None:
+        """Run the `scripts` up to this version, and undo them. Returns their error."""
+        failure: str | None = self._call("__totora_try_version__", version, rules, is_abandoned)
+        return failure
 
     def use_version(self, version: int) -> None:
         if version != self._version and isinstance(self._machine, VersionedMachine):
@@ -235,12 +253,19 @@ class StoredData:
         try:
             return Answer(evaluated("query", self._machine.query(query)))
         except Exception as error:
-            if self.stops_reading(error):
+            if self._stops_query(error):
                 raise
             return Answer(None, error)
 
+    def _stops_query(self, error: Exception) -> bool:
+        """Only damage stops the node. A client would repeat a query that needs too much at one node after another."""
+        if self._reports_damage:
+            return any(isinstance(each, LocalFailure) for each in _causes(error))
+        judge = self._judge or is_of_the_disk
+        return any(_stops_node(each, judge) for each in _causes(error) if not is_shortage(each))
+
     def stops_reading(self, error: Exception) -> bool:
-        """Whether an error of a query, a snapshot or a stored result stops the node.
+        """Whether an error of a snapshot or a stored result stops the node.
 
         In doubt it does not: nothing has changed, and a client could otherwise stop one node after another.
         """
@@ -291,6 +316,8 @@ class StoredData:
         self.end_reading()
         self._version = self._forgotten_index = self._succeeded_index = 0
         self._call("restore", parts)
+        self._rules = 0
+        self.problem = self._find_problem()
         self.opened_index = self.passed_index = self.applied_index()
         self.failed = None
         if self.opened_index != saved_index:

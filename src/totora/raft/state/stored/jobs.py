@@ -29,16 +29,18 @@ class Jobs:
         done: Callable[[T], None],
         failed: Callable[[BaseException], None] = stop_node,
     ) -> None:
-        """Run a job after all earlier ones, with the version that is in force now.
+        """Run a job after all earlier ones, with the version and the rules that are in force now.
 
         failed: gets an error of the job, and must raise one. An error of `use_version` is not the fault of the job.
         """
         local = self._local
         version = program_of(local.time.version)
+        rules = local.rules
         has_begun = False
 
         def work() -> T:
             nonlocal has_begun
+            local.data.use_rules(rules)
             local.data.use_version(version)
             has_begun = True
             return job()

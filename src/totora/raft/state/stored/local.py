@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from ...core.version_numbers import program_of
 from ...schema.declarations import Declarations, Fact
 from ..apply.local_machine import LocalMachine
 from ..apply.machine_state import MachineState
@@ -15,6 +16,8 @@ class LocalStored(LocalMachine):
     """data: calls the machine. stored_state: the same object as `state`. Raises ConfigurationError."""
 
     is_in_memory = False
+    migrates_with_code = False
+    _failed_migration: str | None = None
 
     def _set_up(self) -> tuple[MachineTime, MachineState]:
         require_usable(self.machine)
@@ -28,3 +31,15 @@ class LocalStored(LocalMachine):
             self.machine, self.data, self.codec, self.signature, time, self.program
         )
         return time, self.stored_state
+
+    @property
+    def migration_versions(self) -> tuple[int, ...]:
+        """The script of version 1 creates the first tables."""
+        return tuple(version for version in self.data.scripts if version > 1)
+
+    def failed_migration(self) -> str | None:
+        is_later = program_of(self.signature.version) > program_of(self.time.version)
+        return self._failed_migration if is_later else None
+
+    def record_migration(self, failure: str | None) -> None:
+        self._failed_migration = failure

@@ -1,0 +1,83 @@
+"""`Trials`: the leader runs the migrations of a `SqliteMachine` and undoes them, before their version is in the log.
+
+The entry of the version directly follows the state of the trial, so the migrations then succeed on every replica.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import NoReturn
+
+from ...core.batch import Batch
+from ...core.version_numbers import program_of
+from ...machine.migration_failed import MigrationFailed
+from ..replica.context import Context
+from .jobs import Jobs
+from .local import LocalStored
+
+_Decide = Callable[[MigrationFailed | None, str | None], bool]
+
+
+class Trials:
+    """The `Migrations` of a stored machine. is_stopped: whether the node stops. Any thread may call it."""
+
+    def __init__(self, context: Context, local: LocalStored, is_stopped: Callable[[], bool]) -> None:
+        self._new_trial = partial(Trial, context, local, is_stopped)
+
+    def can_run_alone(self, version: int) -> bool:
+        return False
+
+    def alone(self, batch: Batch, is_wanted: object, failed: object, succeeded: object) -> NoReturn:
+        raise AssertionError("every node runs the scripts")
+
+    def tentative(self, batch: Batch, decide: _Decide, is_wanted: Callable[[], bool]) -> Trial:
+        return self._new_trial(batch, decide, is_wanted)
+
+
+class Trial:
+    """One attempt, which runs in the thread of the machine. batch: the entry that would raise the version."""
+
+    def __init__(
+        self,
+        context: Context,
+        local: LocalStored,
+        is_stopped: Callable[[], bool],
+        batch: Batch,
+        decide: _Decide,
+        is_wanted: Callable[[], bool],
+    ) -> None:
+        self._context = context
+        self._local = local
+        self._is_stopped = is_stopped
+        self._batch = batch
+        self._decide = decide
+        self._is_wanted = is_wanted
+        self._restore_count = context.progress.restore_count
+        self._deadline_ns = context.clock.now_ns() + context.settings.migration_timeout_ns
+        self._is_late = False
+        self._is_void = False
+        self.is_over = False
+
+    def start(self) -> None:
+        version = program_of(self._batch.machine_version)
+        job = partial(self._local.data.try_version, version, self._batch.rules, self._is_abandoned)
+        Jobs(self._local, self._context.guard).submit(job, self._ended)
+
+    def review(self) -> None:
+        is_replaced = self._context.progress.restore_count != self._restore_count
+        self._is_void |= is_replaced or self._is_stopped() or not self._is_wanted()
+        self._is_late = self._context.clock.now_ns() >= self._deadline_ns
+
+    def _is_abandoned(self) -> bool:
+        """Runs in another thread."""
+        return self._is_void or self._is_late or self._is_stopped()
+
+    def _ended(self, failure: str | None) -> None:
+        self.review()
+        if failure is not None and self._is_late:
+            limit_s = self._context.settings.migration_timeout_s
+            failure += f" after {limit_s:g} s, which is the limit of Settings.migration_timeout_s"
+        if not self._is_void:
+            self._decide(None if failure is None else MigrationFailed(failure), None)
+        self.is_over = True

@@ -1,0 +1,208 @@
+"""Other versions and builds of SQLite, which these tests imitate, and hosts without a temporary directory."""
+
+from __future__ import annotations
+
+import errno
+import sqlite3
+from contextlib import closing
+
+import pytest
+
+from tests.sqlite.machines import add, machine_with, run, run_all
+from tests.sqlite.shop import Ledger
+from totora import ConfigurationError, LocalFailure
+from totora.raft.state.stored.data import StoredData
+from totora.sim import Cluster
+
+CONNECT = sqlite3.connect
+FILL = "INSERT INTO items (price) VALUES (1), (2)"
+REFUSED_BY_NEW_BUILD = {
+    "unique index": "CREATE TABLE items (price); CREATE UNIQUE INDEX a ON items (round(price))",
+    "partial index": "CREATE TABLE items (price); CREATE UNIQUE INDEX a ON items (0 * price) WHERE round(price) = 1",
+    "check": "CREATE TABLE items (price CHECK (round(price) = price))",
+    "virtual column": "CREATE TABLE items (price, a AS (nullif(round(price), price - 1)) NOT NULL)",
+    "stored column": "CREATE TABLE items (price, a AS (round(price)) STORED UNIQUE)",
+}
+INDEXED = (
+    "CREATE TABLE prices (price); CREATE INDEX b ON prices (round(price)); INSERT INTO prices VALUES (2)"
+)
+
+
+@pytest.fixture
+def use_build(monkeypatch):
+    """In the build "new", round() always gives 1. Returns the list of the arguments that it gets."""
+
+    def use_build(name, pragma="user_version"):
+        calls = []
+
+        def rounded(value):
+            calls.append(value)
+            return 1 if name == "new" else value
+
+        def connect(*arguments, **options):
+            connection = CONNECT(*arguments, **options)
+            connection.create_function("round", 1, rounded, deterministic=True)
+            connection.execute(f"PRAGMA {pragma}").close()
+            return connection
+
+        monkeypatch.setattr(sqlite3, "connect", connect)
+        monkeypatch.setattr(sqlite3, "sqlite_version_info", (3, 46 if name == "new" else 40, 1))
+        return calls
+
+    return use_build
+
+
+def remove_version(path):
+    """Like a file of release 0.7.0."""
+    with closing(CONNECT(path)) as connection:
+        connection.executescript("PRAGMA user_version = 0; PRAGMA application_id = 0")
+
+
+@pytest.mark.parametrize("names_version", [True, False])
+def test_indexes_are_rebuilt_once_for_another_version(start, use_build, tmp_path, names_version):
+    kind = machine_with(INDEXED)
+    use_build("old")
+    start(kind).close()
+    if not names_version:
+        remove_version(tmp_path / "a/state.sqlite")
+    use_build("new")
+    start(kind).close()
+    calls = use_build("new")
+    machine = start(kind)
+    assert not calls
+    assert machine.query("SELECT price FROM prices INDEXED BY b WHERE round(price) = 1") == [(2,)]
+    run_all(machine, "DELETE FROM prices WHERE price = 2")
+
+
+@pytest.mark.parametrize("tables", REFUSED_BY_NEW_BUILD.values(), ids=REFUSED_BY_NEW_BUILD)
+def test_version_that_refuses_the_rows_leaves_the_file_unchanged(start, use_build, tmp_path, tables):
+    kind = machine_with(f"{INDEXED}; {tables}")
+    use_build("old")
+    with closing(start(kind)) as machine:
+        run_all(machine, FILL)
+    before = {path: path.read_bytes() for path in (tmp_path / "a").iterdir()}
+    use_build("new")
+    with pytest.raises(ConfigurationError, match=r"start the node with SQLite 3\.40\.1"):
+        start(kind)
+    assert {path: path.read_bytes() for path in (tmp_path / "a").iterdir()} == before
+
+
+@pytest.mark.parametrize("tables", REFUSED_BY_NEW_BUILD.values(), ids=REFUSED_BY_NEW_BUILD)
+def test_failure_of_a_file_without_a_version_is_only_reported(start, use_build, tmp_path, tables):
+    kind = machine_with(f"{tables}; {INDEXED}")
+    use_build("old")
+    with closing(start(kind)) as machine:
+        run_all(machine, FILL)
+    remove_version(tmp_path / "a/state.sqlite")
+    use_build("new")
+    for _ in range(2):
+        with closing(start(kind)) as machine:
+            assert "does not accept" in machine.__totora_problem__()
+            run_all(machine, "DELETE FROM prices WHERE price = 2")
+    use_build("old")
+    assert start(kind).__totora_problem__() is None
+
+
+def test_problem_of_the_file_is_in_the_status(monkeypatch):
+    monkeypatch.setattr("totora.sqlite.store.check_file", lambda _: "it is wrong")
+    with Cluster(1, machine=Ledger) as cluster:
+        assert cluster.start().apply("a") == 1
+        assert "it is wrong" in str(cluster.status(1).faults)
+
+
+@pytest.mark.parametrize(
+    ("option", "sql"),
+    [
+        ("legacy_alter_table", "SELECT \"table\" FROM pragma_foreign_key_list('b')"),
+        ("reverse_unordered_selects", "SELECT * FROM c"),
+    ],
+)
+@pytest.mark.parametrize("rules", [9, 10])
+def test_default_of_the_build_counts_only_before_rules_10(start, use_build, option, sql, rules):
+    tables = (
+        "CREATE TABLE a (id PRIMARY KEY); CREATE TABLE b (id REFERENCES a); INSERT INTO a VALUES (1), (2)"
+    )
+    outcomes = []
+    for default in ("ON", "OFF"):
+        use_build("old", f"{option} = {default}")
+        machine = start(machine_with(tables, {2: "ALTER TABLE a RENAME TO c"}), default)
+        StoredData(machine).use_rules(rules)
+        machine.use_version(2)
+        outcomes.append(run_all(machine, sql))
+    assert (outcomes[0] == outcomes[1]) == (rules == 10)
+
+
+@pytest.mark.parametrize("column", ["b AS (nullif(name, 'a')) NOT NULL", "b CHECK (name != 'a')"])
+def test_added_column_is_refused_only_if_a_row_violates_it(start, column):
+    """From 3.37 on, SQLite checks that itself."""
+    machine = start()
+    alter = f"ALTER TABLE items ADD {column}"
+    assert isinstance(run(machine, add("a"), alter)[1], sqlite3.Error)
+    run_all(machine, "UPDATE items SET name = 'b'", alter)
+
+
+def test_virtual_table_that_cannot_be_restored_is_refused_unless_there_is_data(start, monkeypatch):
+    kind = machine_with("CREATE VIRTUAL TABLE words USING fts5(a)")
+    with closing(start(kind)) as machine:
+        run_all(machine, "INSERT INTO words VALUES ('pear')")
+    monkeypatch.setattr("totora.sqlite.store.can_write_schema", lambda: False)
+    assert "defensive mode" in start(kind).__totora_problem__()
+    with pytest.raises(ConfigurationError, match="defensive mode"):
+        start(kind, "b")
+
+
+def test_temporary_files_go_to_an_open_machine_if_the_host_has_no_place(start, tmp_path, monkeypatch):
+    def directory():
+        with closing(CONNECT(":memory:")) as connection:
+            return connection.execute("PRAGMA temp_store_directory").fetchone()
+
+    with closing(start()):
+        assert directory() is None
+    monkeypatch.setattr("totora.sqlite.temporary_files._can_write_file", directory)
+    machines = {name: start(name=name) for name in ("it's", "b")}
+    for name, machine in machines.items():
+        assert directory() == (str(tmp_path / name),)
+        machine.close()
+    assert directory() is None
+
+
+def error_of(name):
+    error = sqlite3.OperationalError(name)
+    error.sqlite_errorname = f"SQLITE_{name}"
+    error.sqlite_errorcode = getattr(sqlite3, error.sqlite_errorname)
+    return error
+
+
+SHORTAGES = "FULL", "IOERR_GETTEMPPATH", "IOERR_WRITE", "IOERR_NOMEM"
+
+
+@pytest.mark.parametrize("name", [*SHORTAGES, "CANTOPEN", "CORRUPT_VTAB", "CORRUPT", "IOERR_READ"])
+def test_sql_of_a_query_stops_the_node_only_for_damage(start, name):
+    data = StoredData(start())
+    error = error_of(name)
+    if name in ("CORRUPT", "IOERR_READ"):
+        with pytest.raises(LocalFailure):
+            data.ask(lambda db: db._connection._raise_for(error))
+    else:
+        assert data.ask(lambda db: db._connection._raise_for(error)).error is error
+        assert data.ask("SELECT 1").value == [(1,)]
+
+
+@pytest.mark.parametrize(
+    "error",
+    [*map(error_of, SHORTAGES), *(OSError(code, "") for code in (errno.EROFS, errno.ENOSPC, errno.EMFILE))],
+    ids=str,
+)
+def test_shortage_in_a_query_stops_no_stored_machine(start, error):
+    class Custom:
+        def query(self, _):
+            raise error
+
+    assert StoredData(Custom()).ask(None).error is error
+    assert StoredData(start()).ask(Custom().query).error is error
+
+
+def test_sql_cannot_pass_an_address_to_sqlite(start):
+    with pytest.raises(sqlite3.Error, match="fts3_tokenizer"):
+        start().query("SELECT fts3_tokenizer('simple')")
+    assert isinstance(run(start(name="b"), "SELECT fts3_tokenizer('simple')")[0], sqlite3.Error)
