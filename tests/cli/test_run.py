@@ -269,7 +269,11 @@ def refusal(monkeypatch):
         ("state:total", 1, "is not a Service: did you mean state:service?"),
         ("state:Total", 1, "is not a Service: did you mean state:service?"),
         ("state:Service", 1, "did you mean state:service?"),
-        ("bare:service", 1, "is not a Service: declare service = totora.Service(...) with your objects"),
+        (
+            "bare:service",
+            1,
+            "is not a Service: declare service = totora.Service(...) with your objects or machine=",
+        ),
         ("webshop:service", 1, "webshop is a package: name a module in it, as in webshop.state:service"),
         ("json:service", 1, "another module hides json.py: rename your file"),
         ("broken:service", 1, "division by zero (broken.py, line 1)"),

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import asdict
+from functools import partial
 from pathlib import Path
 
 import click
@@ -14,7 +15,7 @@ from ..support.exits import Failed
 from ..support.options import json_option
 from ..support.points import source_option
 from ..support.text import count, escape, to_json
-from ..support.user_code import import_named, objects_in, objects_option
+from ..support.user_code import import_named, machine_in, objects_in, objects_option
 
 
 @click.command("check-upgrade")
@@ -27,17 +28,21 @@ from ..support.user_code import import_named, objects_in, objects_option
 )
 @json_option
 def check_upgrade(source: Path, name: str, allow_unchecked: bool, as_json: bool) -> None:
-    """Start your objects on a temporary copy of the data, without a network, and run their migrations. Fails
+    """Start your program on a temporary copy of the data, without a network, and run their migrations. Fails
     unless they start with the acknowledged state. Then it prints all changes that the data does not allow, and the missing
     declarations as code to paste.
 
     --json: an object with index, warnings, and unchecked, why_not_back and back_unless (each a text or null). If the
     data does not allow some changes: with conflicts, version (that of the declarations) and code.
     """
-    found = import_named(name)
-    program = found if isinstance(found, Service) else objects_in(found)
+    program = import_named(name)
+    check = partial(upgrade_check.check_upgrade, source, allow_unchecked=allow_unchecked)
     try:
-        report = upgrade_check.check_upgrade(source, program, allow_unchecked=allow_unchecked)
+        if (machine := machine_in(program)) is not None:
+            machine.require_temporary_files()
+            report = check(machine=machine.instance, entry_type=machine.entry_type)
+        else:
+            report = check(program if isinstance(program, Service) else objects_in(program))
     except Conflicts as found:
         if as_json:
             click.echo(

@@ -16,6 +16,7 @@ from ...raft.machine.listing import Listed
 from ...raft.machine.signature import Described
 from ...raft.node.health.program import ProgramState
 from ...raft.node.node import Node
+from ...raft.service.machine import ServiceMachine
 from ...raft.system.descriptors import raise_limit
 from .. import extensions
 from ..support.children import first_of
@@ -59,13 +60,14 @@ def run_node(
     defaults: Settings,
     companion: Callable[[Node[Any]], Coroutine[Any, Any, int]] | None = None,
     *,
+    machine: ServiceMachine | None = None,
     program: ProgramState | None = None,
     combine: Callable[[Sequence[Listed]], Sequence[Listed] | Described] = list,
     ports: Callable[[], Ports] | None = None,
 ) -> NoReturn:
     """Run a node until SIGTERM or Ctrl-C, and raise SystemExit. Otherwise raises the error that stopped it.
 
-    objects: None: a log of text.
+    objects: None: the node has `machine`, or else a log of text.
     companion: runs while the node does. If it returns an exit code, the node stops.
     program: the state of the companion, which the node publishes.
     combine: makes the argument `objects` of the node.
@@ -83,11 +85,14 @@ def run_node(
     raise_limit()
     monitor, etcd_server = _monitor(security, options.http), _etcd_server(options, objects or ())
 
+    entry_type = str if objects is None else None
+
     async def running() -> int:
         node: Node[Any] = Node(
             id,
             members,
-            entry_type=str if objects is None else None,
+            entry_type=entry_type if machine is None else machine.entry_type,
+            machine=None if machine is None else machine.instance,
             objects=None if objects is None else combine(objects),
             data_dir=options.data,
             join=options.join,

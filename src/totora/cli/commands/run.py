@@ -8,7 +8,7 @@ import socket
 from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial
-from typing import Any, Final
+from typing import Any, Final, NoReturn
 
 import click
 import msgspec
@@ -138,9 +138,14 @@ def run(
     elif command:
         run_command = partial(_run_command, service, command, grace_s, options)
         server = ServerWatch(run_command, settle_s, probe, restarts=options.supervised)
-        run_node(options, service.objects, service.settings, server, program=server.state)
+        _runner(service, options)(service.settings, server, program=server.state)
     else:
-        run_node(options, service.objects, service.settings)
+        _runner(service, options)(service.settings)
+
+
+def _runner(service: Service, options: NodeOptions) -> partial[NoReturn]:
+    """`run_node` with the arguments that are the same in production and with --dev."""
+    return partial(run_node, options, service.objects or None, machine=service._machine)
 
 
 async def _run_command(
@@ -200,7 +205,11 @@ def _run_dev_node(service: Service, options: NodeOptions, directory: DevDirector
     options = replace(options, node_id=1, nodes=checked_nodes(os.environ[DEV_NODES]), data=data)
     with directory.reporting_refusal():
         settings = for_new_cluster(service.settings)
-        side = checking_side(required_plugin(service.objects))
-        combine = partial(side.with_checks, 1, execute_on=settings.execute_on)
+        runner = _runner(service, options)
+        if service._machine is None:
+            side = checking_side(required_plugin(service.objects))
+            runner = partial(runner, combine=partial(side.with_checks, 1, execute_on=settings.execute_on))
+        else:
+            service._machine.require_temporary_files()
         ports = partial(dev_ports, partial(node_ports, data, None))
-        run_node(options, service.objects, settings, report_start, combine=combine, ports=ports)
+        runner(settings, report_start, ports=ports)

@@ -12,6 +12,8 @@ from typing import Any, Final
 
 import click
 
+from ...raft.machine.listing import is_listed, is_state_machine
+from ...raft.service.machine import ServiceMachine
 from ...raft.service.service import Service
 from ...raft.wire.django_advice import django_advice
 from .exits import Failed
@@ -80,8 +82,17 @@ def import_objects(name: str) -> list[Any]:
     return objects_in(import_named(name))
 
 
-def objects_in(found: Any) -> list[Any]:
-    """The objects in a result of `import_named`."""
+def machine_in(found: Any) -> ServiceMachine | None:
+    """The state machine in a result of `import_named`; None: there is none. Raises ConfigurationError."""
+    if isinstance(found, Service):
+        return found._machine
+    return ServiceMachine(found, None) if is_state_machine(found) and not is_listed(found) else None
+
+
+def objects_in(found: Any, what: str = "this command") -> list[Any]:
+    """The objects in a result of `import_named`. Raises Failed for a state machine, to which `what` does not apply."""
+    if (machine := machine_in(found)) is not None:
+        raise Failed(f"{what} is only for replicated objects, and {machine.name} is a state machine")
     if isinstance(found, Service):
         return list(found.objects)
     return list(found) if isinstance(found, Iterable) else [found]
@@ -139,7 +150,7 @@ def _services_in(module: str) -> list[str]:
 def _advice(module: str) -> str:
     if services := _services_in(module):
         return f"did you mean {' or '.join(services)}?"
-    return "declare service = totora.Service(...) with your objects"
+    return "declare service = totora.Service(...) with your objects or machine="
 
 
 def _describe(error: Exception) -> str:

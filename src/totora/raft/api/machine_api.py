@@ -87,6 +87,7 @@ class MachineApi(LogApi[T], Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         super().__init__(entries, settings)
         self._signature = signature
         self._has_objects = signature is not None and signature.has_objects
+        self._unwraps_errors = self._has_objects
         side = None if signature is None or signature.plugin is None else caller_side(signature.plugin)
         self._renewal: Final = None if side is None else side.renewal
         self._objects: Final = None if side is None or objects is None else side.for_caller(objects)
@@ -244,7 +245,8 @@ class MachineApi(LogApi[T], Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
 
     def _settle(self, future: asyncio.Future[Any], outcome: object) -> None:
         settle(
-            future, _unwrapped(outcome) if self._has_objects and isinstance(outcome, RaftError) else outcome
+            future,
+            _unwrapped(outcome) if self._unwraps_errors and isinstance(outcome, RaftError) else outcome,
         )
 
     # -- the same with callbacks
@@ -427,7 +429,7 @@ class MachineApi(LogApi[T], Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         elif not any(issubclass(kind, _NOT_READY) for kind in kinds):
             return outcomes
         decoded = map(self._outcome_of, commands, outcomes, count(index))
-        return list(map(_unwrapped, decoded) if self._has_objects else decoded)
+        return list(map(_unwrapped, decoded) if self._unwraps_errors else decoded)
 
     def _result_of_object(self, command: T, outcome: object, index: int) -> object:
         """Like `_outcomes_of`, for one command of a replicated object."""

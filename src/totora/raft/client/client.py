@@ -117,7 +117,7 @@ class Client(MachineApi[T, ResultT_co, QueryT_contra, AnswerT_co]):
         )
         self._link.start()
         self._running = self._link
-        if self._objects is not None and is_own_thread() and isinstance(ports.network, AsyncioNetwork):
+        if self._lends_socket() and is_own_thread() and isinstance(ports.network, AsyncioNetwork):
             ports.network.shares_sockets = True
             self._own_io = OwnIo(
                 self._link,
@@ -126,6 +126,10 @@ class Client(MachineApi[T, ResultT_co, QueryT_contra, AnswerT_co]):
                 self._settings.request_timeout_ns,
                 is_idle=lambda: not self._delayed.queue,
             )
+
+    def _lends_socket(self) -> bool:
+        """Whether it has callers that use `OwnIo`."""
+        return self._objects is not None
 
     def _started_portal(self) -> Portal:
         assert self._portal is not None, "it was started"

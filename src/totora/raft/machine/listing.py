@@ -76,10 +76,16 @@ def _has_plugin(kind: type) -> bool:
     return hasattr(kind, "__totora_plugin__")
 
 
+def is_state_machine(given: object) -> bool:
+    """Whether this looks like a custom state machine, or its class."""
+    kind = given if isinstance(given, type) else type(given)
+    return hasattr(kind, "apply") and not isinstance(given, Iterable)
+
+
 def _refuse_state_machine(given: object) -> None:
     kind = given if isinstance(given, type) else type(given)
-    if hasattr(kind, "apply") and not isinstance(given, Iterable):
+    if is_state_machine(given):
         raise ConfigurationError(
             f"{kind.__name__} is a custom state machine, but only objects can be given here: pass it as "
-            "`machine=` to Node or check_upgrade"
+            "`machine=` to Service, Node or check_upgrade"
         )

@@ -103,11 +103,16 @@ def check_upgrade(
     source: a backup, or the data directory of a stopped node. It is copied to a temporary directory.
     objects, machine, entry_type: as in `Node`; `objects` may also be a `Service`. Afterwards they have the state that a
         restored cluster has before it runs a timer. A stored machine must have `open`, with which it gets a copy of its files.
+        The machine of a `Service` stays unused, as in `Service.testing`.
     allow_unchecked: pass if the program starts, although the data lacks the checksums or schemas to compare.
 
     Raises ConfigurationError, which lists all missing declarations as code, and StorageError, OSError.
     """
     execute_on = objects.settings.execute_on if isinstance(objects, Service) else None
+    if isinstance(objects, Service) and objects._machine is not None and machine is None:
+        machine = objects._machine.for_trial()
+        entry_type = entry_type or objects._machine.entry_type
+        objects = None
     with temporary_directory("totora-check-") as folder:
         copy = Path(folder, "data")
         id, index = _copy(Path(source), copy)

@@ -1,44 +1,65 @@
-"""`Service`: replicated objects that connect to their cluster at the first call."""
+"""`Service`: a state machine or replicated objects, which connect to their cluster at the first call."""
 
 from __future__ import annotations
 
+import asyncio
 import atexit
 import logging
 import os
 import threading
-from collections.abc import Callable, Generator, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Generator, Iterable, Mapping
 from contextlib import AbstractContextManager, ExitStack, closing, contextmanager, suppress
 from dataclasses import replace
 from datetime import timedelta
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, Literal, NoReturn
+from types import UnionType
+from typing import TYPE_CHECKING, Any, Final, Generic, Literal, NoReturn, ParamSpec
 from weakref import WeakSet
 
 from ...config import Settings, checked_nodes, is_loopback, with_execute_on
 from ...environment import DEV_CLOCK, DEV_NODES, ClusterConfig
 from ...errors import ConfigurationError, NodeStopped
-from ...ports import Ports
+from ...ports import Ports, StateMachine
+from ...stored import StoredMachine
 from ...types import Address, NodeId, format_address
 from ..api.cleanups import finish_cleanups
 from ..api.leadership import no_member
-from ..api.plugin import CallerObjects, caller_side
+from ..api.plugin import caller_side
 from ..api.portal import Portal
-from ..client.client import Client
 from ..core.version_numbers import program_of
 from ..machine.listing import Listed, plugin_of
 from ..machine.signature import Described
+from ..session.requests import Leased, Stale
 from ..system.clock import awake_ns
 from ..system.contexts import background_context
 from ..system.native_threads import uses_gevent
 from ..system.process_identity import this_process
 from ..system.real import real_ports
-from ..system.tls import tls_contexts
 from ..wire.exceptions import keeping_tracebacks
+from .client import ServiceClient
+from .machine import ServiceMachine, require_outside_machine
 from .plugin import service_side, testing_side
 
 if TYPE_CHECKING:
+    from typing_extensions import TypeVar
+
     from ..node.node import Node
 
+    # With these defaults, the annotation `Service` accepts every service.
+    CommandT = TypeVar("CommandT", default=Any)
+    ResultT = TypeVar("ResultT", default=Any)
+    QueryT = TypeVar("QueryT", default=Any)
+    AnswerT = TypeVar("AnswerT", default=Any)
+else:
+    from typing import TypeVar
+
+    CommandT = TypeVar("CommandT")
+    ResultT = TypeVar("ResultT")
+    QueryT = TypeVar("QueryT")
+    AnswerT = TypeVar("AnswerT")
+
+P = ParamSpec("P")
+R = TypeVar("R")
 
 _LOOPBACK: Final = "127.0.0.1"
 
@@ -51,8 +72,12 @@ def _lock() -> threading.RLock:
     return _locks.setdefault((this_process(), uses_gevent()), threading.RLock())
 
 
-class Service:
-    """The replicated objects of an application. Declare it once, in a module::
+class Service(Generic[CommandT, ResultT, QueryT, AnswerT]):
+    """The state machine or the replicated objects of an application. Declare it once, in a module::
+
+        service = Service(machine=Bank())
+
+    Or::
 
         bookings, locks = Bookings(), Locks()
         service = Service(bookings, locks)
@@ -61,6 +86,8 @@ class Service:
     first call, from any thread, event loop, greenlet or forked child. Creating a service does no I/O.
 
     objects: those of the cluster, or some of them.
+    machine: instead of objects, a new state machine, for `apply` and `query`. Or its class, which only nodes then call.
+    entry_type: the type of the machine's commands, if its `apply` has no annotation.
     nodes: the members, as for `Client`. Default: TOTORA_NODES.
     tls_cert, tls_key, tls_ca: PEM files. Default: TOTORA_TLS_CERT, TOTORA_TLS_KEY and TOTORA_TLS_CA.
     insecure_plaintext: allow unencrypted traffic to other hosts. Default: TOTORA_INSECURE_PLAINTEXT.
@@ -75,6 +102,14 @@ class Service:
     def __init__(
         self,
         *objects: Listed,
+        machine: StateMachine[CommandT, ResultT, QueryT, AnswerT]
+        | StoredMachine[CommandT, ResultT, QueryT, AnswerT]
+        | type[
+            StateMachine[CommandT, ResultT, QueryT, AnswerT]
+            | StoredMachine[CommandT, ResultT, QueryT, AnswerT]
+        ]
+        | None = None,
+        entry_type: type[CommandT] | UnionType | None = None,
         nodes: str | Mapping[NodeId, Address] | Iterable[tuple[NodeId, Address]] | None = None,
         tls_cert: str | os.PathLike[str] | None = None,
         tls_key: str | os.PathLike[str] | None = None,
@@ -90,27 +125,73 @@ class Service:
         self.config: Final = ClusterConfig(
             None if nodes is None else checked_nodes(nodes), cert, key, ca, insecure_plaintext
         )
-        self._client: _ServiceClient | None = None
-        self._opened: Final[dict[int, _ServiceClient]] = {}
+        self._client: ServiceClient | None = None
+        self._opened: Final[dict[int, ServiceClient]] = {}
         """By `this_process`. Those of parent processes stay, so that their finalizers do not touch what the parents still use."""
-        self._test: tuple[ClusterConfig, Described, Callable[[], Ports]] | None = None
+        self._test: tuple[ClusterConfig, Described | None, Callable[[], Ports]] | None = None
         self._test_node: Node[Any] | None = None
         self._now_ns = awake_ns
         plugin = plugin_of(objects)
-        if plugin is None:
-            raise ConfigurationError("a service needs objects, as in Service(bookings, locks)")
+        if plugin is None and machine is None:
+            raise ConfigurationError(
+                "a service needs objects, as in Service(bookings, locks), or a state machine, as in Service(machine=Bank())"
+            )
+        if plugin is not None and (machine is not None or entry_type is not None):
+            raise ConfigurationError("a service with objects takes neither machine= nor entry_type=")
+        self._machine: Final = None if machine is None else ServiceMachine(machine, entry_type)
         self._plugin: Final = plugin
         # These sides are imported now, because a signal handler or a forked child may make the first call.
-        side = service_side(plugin)
-        self._combine: Final = caller_side(plugin).combine
-        self._replicas: Final = side.for_service(objects)
+        side = None if plugin is None else service_side(plugin)
+        self._caller_side: Final = None if plugin is None else caller_side(plugin)
+        self._replicas: Final = None if side is None else side.for_service(objects)
         self._attach()
         _services.add(self)
-        if os.environ.get(DEV_NODES):  # `totora run --dev` or a test has started this process.
+        # `totora run --dev` or a test has started this process.
+        if side is not None and os.environ.get(DEV_NODES):
             side.log_mistakes()
 
     def __repr__(self) -> str:
-        return f"<Service of {', '.join(self._replicas.names)}>"
+        names = [self._required_machine().name] if self._replicas is None else self._replicas.names
+        return f"<Service of {', '.join(names)}>"
+
+    @property
+    def machine(self) -> Any:
+        """The state machine, for `Node(..., machine=service.machine)`. None: the service has objects."""
+        return None if self._machine is None else self._machine.instance
+
+    def apply(self, command: CommandT, /, *, timeout_s: float | None = None) -> asyncio.Future[ResultT]:
+        """Like `Client.apply`, on any event loop. An exception of the machine keeps its class, without CommandFailed.
+
+        Example::
+
+            balance = await service.apply(Deposit("ann", 5))
+        """
+        return self._machine_client().send_call(*_command(command, timeout_s=timeout_s))
+
+    def query(
+        self, query: QueryT, /, *, read: Stale | Leased | None = None, timeout_s: float | None = None
+    ) -> asyncio.Future[AnswerT]:
+        """Like `Client.query`, on any event loop. An exception of the machine keeps its class, without QueryFailed.
+
+        Example::
+
+            balance = await service.query(Balance("ann"))
+        """
+        return self._machine_client().send_call(*_query(query, read=read, timeout_s=timeout_s))
+
+    def wait(self, ask: Callable[P, Awaitable[R]], /, *args: P.args, **kwargs: P.kwargs) -> R:
+        """Call `apply` or `query` from a thread, and wait for its result.
+
+        Example::
+
+            balance = service.wait(service.apply, Deposit("ann", 5))
+        """
+        client = self._machine_client()
+        requests: dict[object, Callable[..., _Request]] = {self.apply: _command, self.query: _query}
+        if ask not in requests:
+            return client.wait(ask, *args, **kwargs)
+        result: R = client.wait_for_call(*requests[ask](*args, **kwargs))
+        return result
 
     def testing(self, *, version: int | None = None) -> AbstractContextManager[None]:
         """Run an empty cluster of one node, in memory and on a free port, and use it within the block::
@@ -119,9 +200,12 @@ class Service:
                 bookings.hold.wait("A1")
 
         Meanwhile no service of this process or of a new child process uses its configured cluster.
-        A RuntimeWarning reports a timer whose command raises an exception, and a command that changes an attribute that is
-        not stored. If every node executes commands, it also reports one that reads a real clock, draws random numbers, or
-        changes a plain object and then raises an exception.
+        A state machine starts from a deep copy of the given object, or from a new object of the given class.
+        Its files are temporary.
+
+        With objects, a RuntimeWarning reports a timer whose command raises an exception, and a command that changes an
+        attribute that is not stored. If every node executes commands, it also reports one that reads a real clock, draws
+        random numbers, or changes a plain object and then raises an exception.
 
         version: the version of the program that is in force, as while a later release is held. What later versions add raises
             VersionTooNew, and their migrations do not run. Default: the latest one.
@@ -139,6 +223,8 @@ class Service:
             with service.testing():
                 service.advance(600)
         """
+        if self._plugin is None:
+            raise ConfigurationError("service.advance() is for replicated objects, not for a state machine")
         if self._test_node is None:
             raise ConfigurationError(
                 "service.advance() is for tests: call it within `with service.testing():`"
@@ -170,7 +256,22 @@ class Service:
         raise no_member("Service")
 
     def _attach(self) -> None:
-        self._replicas.attach(self._portal, self.settings.request_timeout_s, self._now_ns)
+        if self._replicas is not None:
+            self._replicas.attach(self._portal, self.settings.request_timeout_s, self._now_ns)
+
+    def _combined(self) -> Described | None:
+        return None if self._caller_side is None else self._caller_side.combine(self.objects)
+
+    def _required_machine(self) -> ServiceMachine:
+        if self._machine is None:
+            raise ConfigurationError("this service has objects, and no machine=: call their methods")
+        return self._machine
+
+    def _machine_client(self) -> ServiceClient:
+        self._required_machine()
+        require_outside_machine()
+        client = self._client
+        return self._connect() if client is None or client.portal.is_forked else client
 
     def _portal(self) -> Portal:
         """The event loop of this process's client, which is started if necessary."""
@@ -179,7 +280,7 @@ class Service:
             client = self._connect()
         return client.portal
 
-    def _connect(self) -> _ServiceClient:
+    def _connect(self) -> ServiceClient:
         """The lock only excludes other threads. A signal handler or a greenlet of this one may call this at any point.
 
         So each call starts a client that no object knows, and one step decides which of them is used.
@@ -198,11 +299,11 @@ class Service:
                 started.__exit__(None, None, None)
             return client
 
-    def _start_client(self) -> _ServiceClient | None:
+    def _start_client(self) -> ServiceClient | None:
         """Start a client, and put it into `_opened` unless another call was faster. None: none was started."""
         process = this_process()
         try:
-            config, objects, ports = self._test or (self._configured(), self._combine(self.objects), None)
+            config, objects, ports = self._test or (self._configured(), self._combined(), None)
         except ConfigurationError:
             if process not in self._opened:  # Otherwise the objects are refused because that client has them.
                 raise
@@ -213,7 +314,7 @@ class Service:
             from ..system.breakpoints import dev_ports
 
             ports = partial(dev_ports, partial(real_ports, None, None, config.nodes))
-        client = _ServiceClient(config, objects, self.settings, ports)
+        client = ServiceClient(config, objects, self._machine, self.settings, ports)
         self._opened.setdefault(process, background_context().run(client.__enter__))
         return client
 
@@ -242,19 +343,24 @@ class Service:
             raise ConfigurationError("service.testing() is active already: use one block at a time")
         self._close_all()
         stack.callback(self._attach)
-        objects = self._combine(self.objects)
-        first, last = objects.signature.baseline, program_of(objects.signature.version)
+        objects = self._combined()
+        machine = self._machine
+        signature = self._required_machine().signature if objects is None else objects.signature
+        first, last = signature.baseline, program_of(signature.version)
         if version is not None and (type(version) is not int or not first <= version <= last):
             known = f"only version {last}" if first == last else f"the versions {first} to {last}"
             raise ConfigurationError(f"service.testing(version={version!r}): this program can run {known}")
-        side = testing_side(self._plugin)
-        stack.enter_context(side.warning_of_mistakes(objects, self.settings.execute_on))
+        side = None if self._plugin is None else testing_side(self._plugin)
+        if side is not None and objects is not None:
+            stack.enter_context(side.warning_of_mistakes(objects, self.settings.execute_on))
         # Nothing connects to the listed port of the only member.
         node: Node[Any] = Node(
             1,
             {1: (_LOOPBACK, 1)},
             bind=(_LOOPBACK, 0),
             objects=objects,
+            machine=None if machine is None else machine.for_trial(),
+            entry_type=None if machine is None else machine.entry_type,
             settings=replace(for_new_cluster(self.settings), transport="tcp"),
         )
         breakpoints = stack.enter_context(closing(Breakpoints()))
@@ -265,7 +371,8 @@ class Service:
         with _without_event("volatile"):
             stack.enter_context(node)
         stack.enter_context(_variable(DEV_NODES, f"1={format_address(node.address)}"))
-        ports = side.client_ports(node, breakpoints)
+        pausing_ports = partial(breakpoints.ports, partial(real_ports, None, None))
+        ports = pausing_ports if side is None else side.client_ports(node, breakpoints)
         self._test = ClusterConfig({1: node.address}), objects, ports
         self._test_node = node
         stack.callback(self._end_test)
@@ -283,6 +390,24 @@ class Service:
                 service.close()
 
 
+_Request = tuple[object, bool, dict[str, object]]
+"""The arguments of `ServiceClient.send_call`."""
+
+
+def _command(command: object, /, *, timeout_s: float | None = None) -> _Request:
+    return command, True, _given(timeout_s=timeout_s)
+
+
+def _query(
+    query: object, /, *, read: Stale | Leased | None = None, timeout_s: float | None = None
+) -> _Request:
+    return query, False, _given(read=read, timeout_s=timeout_s)
+
+
+def _given(**options: object) -> dict[str, object]:
+    return {name: value for name, value in options.items() if value is not None}
+
+
 @atexit.register
 def _finish_cancelled_calls() -> None:
     """Let a call that Ctrl-C has interrupted leave the queue of its lock.
@@ -298,43 +423,6 @@ def _finish_cancelled_calls() -> None:
 def for_new_cluster(settings: Settings) -> Settings:
     """These settings without the log indexes and the hold of the configured cluster."""
     return replace(settings, accept_replay=0, skip_entries=(), hold=False)
-
-
-class _ServiceClient(Client[Any]):
-    """A client that leaves the state of its objects alone, because the node of a test may be using it."""
-
-    def __init__(
-        self,
-        config: ClusterConfig,
-        objects: Described,
-        settings: Settings,
-        ports: Callable[[], Ports] | None,
-    ) -> None:
-        files = config.tls_files()
-        super().__init__(
-            config.nodes or {},
-            objects=objects,
-            tls=None if files is None else tls_contexts(*files)[1],
-            insecure_plaintext=bool(config.insecure_plaintext),
-            settings=settings,
-            ports=ports,
-        )
-
-    def attach(self, portal: Callable[[], Portal]) -> None:
-        """Send the calls of the objects through this client. It may be called again."""
-        assert self._objects is not None, "a service has objects"
-        self._objects.attach(self, self._uses_objects, portal)
-
-    def _bind_objects(self, objects: CallerObjects, *, is_starting: bool) -> None:
-        pass
-
-    def _release_objects(self, objects: CallerObjects) -> None:
-        pass
-
-    @property
-    def portal(self) -> Portal:
-        assert self._portal is not None, "it was entered"
-        return self._portal
 
 
 class _Block(AbstractContextManager[None]):

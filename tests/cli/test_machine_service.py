@@ -1,0 +1,75 @@
+"""The commands of `totora` with a `Service` that has a state machine."""
+
+import sys
+from pathlib import Path
+
+import pytest
+
+from support.ports import free_addresses
+from tests.cli.shell import totora
+
+pytestmark = pytest.mark.ci
+
+STATE = """
+import msgspec
+from totora import LocalFailure, Service, Settings, SqliteMachine
+
+class Add(msgspec.Struct, tag=True):
+    number: int
+
+class Fail(msgspec.Struct, tag=True):
+    pass
+
+class Total(SqliteMachine):
+    tables = "CREATE TABLE numbers (number INTEGER CHECK (number >= 0))"
+
+    def apply(self, command: Add | Fail) -> int:
+        if isinstance(command, Fail):
+            raise LocalFailure("the disk is gone")
+        self.db.execute("INSERT INTO numbers VALUES (?)", (command.number,))
+        return self.query(None)
+
+    def query(self, _: None) -> int:
+        return self.db.execute("SELECT sum(number) FROM numbers").fetchone()[0]
+
+service = Service(machine=Total(), settings=Settings(request_timeout_s=60))
+"""
+
+FORKING = """
+import os, sys
+from state import Add, service
+
+service.wait(service.apply, Add(1))
+if not os.fork():
+    service.wait(service.apply, Add(2))
+    os._exit(0)
+os.wait()
+print(service.wait(service.query, None), "totora.classes" in sys.modules)
+"""
+
+
+@pytest.fixture
+def project(tmp_path):
+    Path(tmp_path, "state.py").write_text(STATE)
+    return {"PYTHONPATH": str(tmp_path), "TOTORA_NODES": "1={}:{}".format(*free_addresses(1)[1])}
+
+
+@pytest.mark.parametrize("options", [["--id", "1"], ["--dev"]], ids=["production", "dev"])
+def test_forked_workers_are_served_and_the_data_is_checked(project, tmp_path, options):
+    data = tmp_path / "data"
+    ended = totora(
+        "run", "state:service", "--data", data, *options, "--", sys.executable, "-c", FORKING, **project
+    )
+    assert (ended.code, ended.out) == (0, "3 False\n"), ended.err
+    source = data / "dev" if "--dev" in options else data
+    checked = totora("check-upgrade", "--data", source, "--objects", "state:service", **project)
+    assert "starts with the same state" in checked.out, checked.err
+
+
+@pytest.mark.parametrize(
+    "words",
+    ["state --data .", "export", "import -", "undo --from 2 --to 3", "timers", "failed-timers", "log"],
+)
+def test_command_for_objects_says_so(project, words):
+    line = totora(*words.split(), "--objects", "state:service", **project).failed()
+    assert "only for replicated objects, and Total is a state machine" in line
