@@ -11,6 +11,7 @@ from totora.raft.core.raft import Raft
 from totora.raft.core.state import State
 from totora.raft.core.summary import LogSummary
 from totora.raft.links.tcp import Links
+from totora.raft.node.founding import Founding
 from totora.raft.wire import handshake
 
 __all__ = ["BUGS"]
@@ -251,6 +252,22 @@ BUGS: Final = (
         [(State._is_member, "member = configuration.member(self.id)", "return True")],
         violates=["Rejoin"],
         tests=["test_lost_node_rejoins", "test_joining_server_ignores_its_predecessor"],
+    ),
+    Bug(
+        "edited_list_founds_a_cluster",
+        "An empty node founds no cluster if a listed node has one with other founders.",
+        "totora 0.7.0",
+        [(Founding.received, "if self._in_other_cluster:", "if False:")],
+        violates=["One Cluster"],
+        tests=["test_edited_list_starts_no_second_cluster"],
+    ),
+    Bug(
+        "founded_before_the_answers",
+        "An empty node waits for the answers of the listed nodes before it founds a cluster.",
+        "design/members.md",
+        [(Founding.start, "+ ANSWER_WAIT_NS", "")],
+        violates=["One Cluster"],
+        tests=["test_edited_list_starts_no_second_cluster"],
     ),
     Bug(
         "learner_gives_no_vote",

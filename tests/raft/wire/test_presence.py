@@ -111,7 +111,7 @@ def test_foreign_peer_gets_refusal() -> None:
     refused = check_discovery_hello(newer, 1, TYPE, None)
     assert refused is not None
     assert refused.code == "version"
-    assert refused == check_hello(newer, local(), None)
+    assert refused.text == check_hello(newer, local(), None).text
 
 
 def test_list_digest_ignores_order() -> None:

@@ -607,6 +607,9 @@ class ClientLink:
         for session in self._sessions:
             session.leader_changed()
         end = self._connection.end
+        if end is not None and end.welcome is not None and end.welcome.join_limit_bytes:
+            for session in self._sessions:
+                session.limit_joining(end.welcome.join_limit_bytes)
         for pending in self._pending:
             pending.send_again(None if end is None else end.process)
         if self._packages is not None and end is not None:

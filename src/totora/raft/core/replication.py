@@ -236,7 +236,7 @@ def _send_entries(state: State, leader: Leader, peer: NodeId, progress: Progress
 
 
 def _append_bytes_max(state: State) -> int:
-    return min(state.settings.threshold(APPEND_BYTES_MAX), state.settings.batch_limit_bytes)
+    return min(state.settings.threshold(APPEND_BYTES_MAX), state.settings.join_limit_bytes)
 
 
 def _send_batches(

@@ -45,6 +45,10 @@ class LinkObserver(Protocol):
 
     def link_lost(self, peer: NodeId) -> None: ...
 
+    def unreachable(self, peer: NodeId) -> None:
+        """An attempt to connect to a peer has failed."""
+        ...
+
     def received(self, peer: NodeId, message: Message, /) -> None:
         """Raises ProtocolError for a message that no correct peer sends."""
         ...

@@ -346,6 +346,8 @@ class Links:
             return
         answer = check_hello(hello, local, end.peer_names)
         if isinstance(answer, Welcome) and hello.role == "client":
+            if self._settings.transport == "udp":
+                answer = replace(answer, join_limit_bytes=self._settings.join_limit_bytes)
             clients = sum(known.role == "client" for known in self._accepted.values())
             if (why := self._observer.client_refusal(end)) is not None:
                 answer = Refusal("certificate", why)
@@ -544,6 +546,8 @@ class Links:
         else:
             return
         self._update(peer)
+        if not end.opened:
+            self._observer.unreachable(peer.id)
         if not end.welcomed:
             peer.attempt_failed(end.address)
         if isinstance(end.error, TlsFailed) and not end.welcomed:

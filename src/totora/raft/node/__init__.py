@@ -2,6 +2,7 @@
 
 - `directory_watch`: checks regularly that the files of a running node still exist.
 - `discovery`: looks for the other nodes by DNS names, before the start.
+- `founding`: keeps an empty node from founding a cluster if a listed node has another one.
 - `health`: measures a running node, and moves the leadership away from one that is slow.
 - `leader_notices`: decides whether a node leads and is up to date, and publishes that for `leading()` and `leaders()`.
 - `log_maintenance`: prepares the next file of the log and removes old ones, between writes.

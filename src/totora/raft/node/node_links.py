@@ -16,6 +16,7 @@ from ..state.earlier_releases import types_taken_from
 from ..state.replica.node_context import NodeContext
 from ..wire.codec import WireMessage
 from ..wire.handshake import Hello, Local, Refusal, Welcome
+from .founding import Founding
 from .optional_parts import PeerReleases
 from .peers import Peers
 from .requests.client_access import ClientAccess
@@ -49,12 +50,18 @@ class NodeLinks:
     ) -> None:
         self._engine, self._opened, self._ports, settings, self._guard, self._fail, self._log, _ = context
         self._node, self._clients, self._salvage = node, clients, salvage
-        self.received: Callable[[NodeId, Message], None] = partial(self._guard, self._engine.message)
+        self.founding: Final = Founding(context)
+        self.received: Callable[[NodeId, Message], None] = self._received_at_start
         kind = UdpLinks if settings.transport == "udp" else Links
         self.links: Final[PeerLinks] = kind(self._ports, settings, self)
         self.peers: Final = new_peers(self.links)
         self.releases: PeerReleases | None = None
         """The `MachineRuntime` may set this before the node listens."""
+
+    def _received_at_start(self, peer: NodeId, message: Message) -> None:
+        self.founding.received(peer, message)
+        if self.founding.is_over:  # All later messages save these calls.
+            self.received = partial(self._guard, self._engine.message)
 
     def rolled_back(self, peer: NodeId, why: str) -> None:
         self._node.rolled_back(peer, why)
@@ -88,6 +95,10 @@ class NodeLinks:
             handshake.wall_ns,
             handshake.held_version is not None,
         )
+        self.founding.answered(peer, has_other_cluster=False)
+
+    def unreachable(self, peer: NodeId) -> None:
+        self.founding.stop_awaiting(peer)
 
     def link_lost(self, peer: NodeId) -> None:
         self.peers.handshakes.pop(peer, None)
@@ -110,6 +121,7 @@ class NodeLinks:
 
     def refused(self, peer: NodeId, refusal: Refusal) -> None:
         self.peers.refusals[peer] = refusal.text
+        self.founding.refused(peer, refusal)
         # The process that works with the leader continues, even if its copy was the first to reach some follower.
         if refusal.code == "duplicate" and self._engine.raft.leader_id in (None, peer):
             self._fail(ConfigurationError(refusal.text))

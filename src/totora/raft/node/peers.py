@@ -226,6 +226,14 @@ class Peers:
             addresses[member.id] = member.address if listed is None or moved else listed
         return addresses
 
+    def warn_of_non_members(self) -> None:
+        """A user who has extended the list of nodes may believe that the new ones hold copies of the data."""
+        configuration = self._raft.configuration
+        if configuration.cluster_id is None or self._raft.state.is_joining:
+            return  # This node does not know the members yet.
+        if others := sorted(id for id in self._nodes if configuration.member(id) is None):
+            self._log("warning", "listed_not_members", nodes=others)
+
     def log_members(self, configuration: Configuration) -> None:
         """Log the members if they have changed."""
         voters = sorted(configuration.voters | configuration.voters_old)

@@ -148,6 +148,7 @@ class Runtime:
         node_links = NodeLinks(self, node, new_peers, lambda: self._clients, lambda: self._salvage)
         self._links: PeerLinks = node_links.links
         self._peers: Peers = node_links.peers
+        self._founding = node_links.founding
         self.send: Callable[[NodeId, Message], object] = self._links.send
         self._checked_version = engine.raft.log.summary.machine_version
         """The version in the log by whose types the connections were judged."""
@@ -300,6 +301,7 @@ class Runtime:
         self._log_start()
         self._directory.start()
         self.delays.start()
+        self._founding.start()
         self._peers.link()
         self._arm(self._deadline())
         if self.machine is not None:
@@ -341,6 +343,7 @@ class Runtime:
         if not raft.configuration.members:
             why = f"it is no member yet: add it with `totora members add {self._id} HOST:PORT`"
             self._log("info", "waiting", why=why)
+        self._peers.warn_of_non_members()
         if opened.volatile:
             self._log("warning", "volatile", remedy="pass data_dir to keep the log")
         for problem in opened.warnings:

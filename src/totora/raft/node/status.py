@@ -10,7 +10,6 @@ from ...types import NodeId, NodeStatus, PeerStatus, UpgradeStatus, format_addre
 from ..api.members import lease_s_of, role_of
 from ..core.roles import Leader
 from ..session.engine import Engine
-from ..session.explain import explain
 from ..state.replica.opening import Opened
 from ..state.replica.replica import Replica
 from ..storage.snapshots import SnapshotFiles
@@ -67,7 +66,7 @@ def describe(
         incarnation=opened.incarnation,
         volatile=opened.volatile,
         peers=tuple(peers),
-        why=explain(raft, engine.linked, now),
+        why=engine.why(now),
         member=role_of(configuration, raft.id),
         snapshot_index=0 if raft.snapshot is None else raft.snapshot.last_included_index,
         lease_s=lease_s_of(configuration),

@@ -127,6 +127,8 @@ class Engine:
         self.timers = new_session()
         """So do timers, because the leader lets them take turns with the calls of this process."""
         self._sessions: Final = self.proposals, self.renewals, self.timers
+        for session in self._sessions:
+            session.limit_joining(settings.join_limit_bytes)
         self._reads = ReadIndexes(self._next_request_id, retransmit_ns=retransmit_ns)
         self._transfers = TransferRequests(retransmit_ns=retransmit_ns)
         self._changes = ChangeRequests(retransmit_ns=retransmit_ns)
@@ -146,6 +148,8 @@ class Engine:
         self._stored_index = recovered.last_index
         self._first_heard: tuple[Term, LogIndex] | None = None
         """The term and the commit index in the first message of a leader."""
+        self.why_not_founding: str | None = None
+        """Why the node keeps the first election of a cluster from this engine."""
         self.has_joined = False
         """Whether its log was empty when it first heard a leader, and that had committed entries."""
         self._target: tuple[Term, NodeId] | None = None
@@ -614,8 +618,14 @@ class Engine:
         leader_id = self._state.role.leader_id
         return leader_id if leader_id == self._id or leader_id in self.linked else None
 
+    def why(self, now: int) -> str | None:
+        """Why requests cannot be answered; None: no reason is known."""
+        if self.why_not_founding is not None and not self.raft.log.last_index:
+            return self.why_not_founding
+        return explain(self.raft, self.linked, now)
+
     def _why_waiting(self) -> str:
-        return explain(self.raft, self.linked, self._clock.now_ns()) or "the leader did not answer in time"
+        return self.why(self._clock.now_ns()) or "the leader did not answer in time"
 
     # -- effects
 

@@ -124,6 +124,7 @@ class Proposals:
         self._random = random
         self._next_request_id = next_request_id
         self._body_limit_bytes = batch_limit_bytes - HEADER_BYTES
+        self._join_limit_bytes = self._body_limit_bytes
         self._retransmit_ns = retransmit_ns
         self.waiting: deque[Request] = deque()
         """Requests that are in no proposal yet."""
@@ -153,6 +154,14 @@ class Proposals:
         """The number of requests without an outcome."""
         return self._pending + (len(self._group.taken) if self._group else 0)
 
+    def limit_joining(self, batch_bytes: int) -> None:
+        """From now on, join requests only into batches of at most this size. A single request may be larger."""
+        limit_bytes = batch_bytes - HEADER_BYTES
+        if limit_bytes < self._join_limit_bytes:
+            self._join_limit_bytes = limit_bytes
+            self.close_group()
+            self.waiting = deque(part for request in self.waiting for part in self._parts(request))
+
     def submit(
         self,
         payloads: Sequence[bytes],
@@ -181,7 +190,9 @@ class Proposals:
         self._check_room(need_bytes)
         # As full of empty entries as it can be, it is no more than may be pending.
         room_bytes = LENGTH_BYTES * (PENDING_PROPOSALS_MAX - self._pending)
-        room_bytes = max(need_bytes, min(limit_bytes, room_bytes, PENDING_BYTES_MAX - self._bytes))
+        room_bytes = max(
+            need_bytes, min(limit_bytes, self._join_limit_bytes, room_bytes, PENDING_BYTES_MAX - self._bytes)
+        )
         group = self._group = RequestGroup(room_bytes, deadline_ns, resolve)
         self._take(group)
         return group
@@ -340,7 +351,7 @@ class Proposals:
         deadlines: list[tuple[int, int]] = []
         while self.waiting and (request := self.waiting[0]).condition is None:
             size_bytes += request.size_bytes
-            if size_bytes > self._body_limit_bytes or self._is_divisible(request) != is_divisible:
+            if size_bytes > self._join_limit_bytes or self._is_divisible(request) != is_divisible:
                 break
             if is_divisible and not 0 <= request.deadline_ns - deadline_ns < SAME_DEADLINE_NS:
                 if len(deadlines) + 1 == DEADLINES_MAX:
@@ -498,6 +509,7 @@ class Proposals:
         self._renew = True
         limit_bytes = response.last_index
         self._body_limit_bytes = min(self._body_limit_bytes, limit_bytes - HEADER_BYTES)
+        self.limit_joining(limit_bytes)
         following = [other for other in self.in_flight if other.sequence > proposal.sequence]
         self.in_flight.remove(proposal)
         for other in following:
@@ -519,7 +531,7 @@ class Proposals:
         self._requeue(without_effect)
 
     def _parts(self, request: Request) -> list[Request]:
-        return [request] if request.size_bytes <= self._body_limit_bytes else request.parts()
+        return [request] if request.size_bytes <= self._join_limit_bytes else request.parts()
 
     def _requeue(self, proposals: Sequence[Proposal]) -> None:
         """These proposals had no effect, and never will. Requests that are still waited for become waiting requests again."""

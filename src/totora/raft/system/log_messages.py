@@ -24,6 +24,11 @@ EVENTS: Final[Mapping[str, str]] = {
     "development_only": "on Windows, a power failure may lose or damage the data in {path}: use Linux for production",
     "volatile": "keeps its log in memory only: set data_dir (--data) to keep it on disk",
     "members": "is in a cluster with voters {voters}",
+    "not_founding": "starts no new cluster, because {why}",
+    "listed_not_members": (
+        "lists nodes that are no members according to its log: {nodes}. Remove them from the list, or start them with "
+        "empty data directories and join=True (--join), and add them with `totora members add`"
+    ),
     "removed": "was removed from the cluster: {remedy}",
     "became_follower": "follows node {leader} in term {term}",
     "became_pre_candidate": "asks whether it could win an election in term {term}",

@@ -126,6 +126,7 @@ class Welcome(msgspec.Struct, frozen=True, array_like=True, tag=65):
     invites: how many more clients it takes that another node serves already. Earlier releases invite none.
     election_min_ns: its shortest election timeout, if it invites clients.
     commands, declarations: as in `Hello`. None: the dialler is a client, or the acceptor runs release 0.4.0 or earlier.
+    join_limit_bytes: its `Settings.join_limit_bytes`, for a client of a cluster that uses UDP. 0: it sends none.
     """
 
     version: int
@@ -149,6 +150,7 @@ class Welcome(msgspec.Struct, frozen=True, array_like=True, tag=65):
     declarations: Declarations | None = None
     interface: Number = 0
     storage: Number = 0
+    join_limit_bytes: Number = 0
 
 
 def version_of(handshake: Hello | Welcome) -> int:
@@ -157,10 +159,15 @@ def version_of(handshake: Hello | Welcome) -> int:
 
 
 class Refusal(msgspec.Struct, frozen=True, array_like=True, tag=66):
-    """The acceptor rejects the connection. text: the reason and the remedy, for users."""
+    """The acceptor rejects the connection.
+
+    text: the reason and the remedy, for users.
+    has_other_cluster: its log has a cluster, which it has not founded with the list of the dialler. None: it does not say.
+    """
 
     code: RefusalCode
     text: str
+    has_other_cluster: bool | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -284,7 +291,10 @@ def check_hello(hello: Hello, local: Local, certified: frozenset[str] | None) ->
     refusal = version_refusal(hello, local.node_id) or _check_cluster(hello, local)
     if refusal is None and hello.role != "client":
         refusal = _check_peer(hello, local, certified)
-    return refusal or local.welcome(min(VERSION_MAX, hello.version_max), is_for_peer=hello.role != "client")
+    if refusal is not None:
+        has_cluster = local.configuration.cluster_id is not None
+        return Refusal(refusal.code, refusal.text, has_cluster and hello.list_hash != local.list_hash)
+    return local.welcome(min(VERSION_MAX, hello.version_max), is_for_peer=hello.role != "client")
 
 
 def _dialler(hello: Hello) -> str:
@@ -315,7 +325,8 @@ def _check_cluster(hello: Hello, local: Local) -> Refusal | None:
         return Refusal(
             "cluster",
             f"{_dialler(hello)} belongs to cluster {hello.cluster_id.hex()}, node {local.node_id} to {cluster_id.hex()}: "
-            "two clusters share an address: correct the addresses in nodes",
+            "two clusters share an address: correct the addresses in nodes; if they are right, an edited list has "
+            "started a second cluster",
         )
     is_founded = cluster_id is not None or hello.cluster_id is not None
     in_force = _in_force(local) if is_founded else None
@@ -329,7 +340,8 @@ def _check_cluster(hello: Hello, local: Local) -> Refusal | None:
     if (hello.cluster_id is None or cluster_id is None) and len(lists) == 2 and b"" not in lists:
         return Refusal(
             "list",
-            f"{_dialler(hello)} was started with other members than node {local.node_id}: give all the same nodes",
+            f"{_dialler(hello)} was started with other members than node {local.node_id}: give all the same nodes at "
+            "their first start; a later member needs an empty data directory and join=True (--join)",
         )
     if hello.commands is not None and _may_differ_by_additions(hello, local):
         return _value_refusal(hello.commands, local.types.program.values_at(_in_force(local)))

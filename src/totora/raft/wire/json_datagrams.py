@@ -69,9 +69,10 @@ class _Envelope(msgspec.Struct, frozen=True):
     fixed_before: Number = 0
 
 
-class _Refusal(msgspec.Struct, frozen=True):
+class _Refusal(msgspec.Struct, frozen=True, omit_defaults=True):
     code: RefusalCode
     text: Annotated[str, msgspec.Meta(max_length=500)]
+    has_other_cluster: bool | None = None
 
 
 _FIELD_FORMS: Final[dict[Any, Any]] = {
@@ -183,7 +184,7 @@ class Datagram:
             raise ProtocolError(self.sender, str(error)) from error
         if not refusal.text.isprintable():
             raise ProtocolError(self.sender, "control characters in a refusal")
-        return Refusal(refusal.code, refusal.text)
+        return Refusal(refusal.code, refusal.text, refusal.has_other_cluster)
 
 
 def encode_datagram(hello: Hello, hears: bool, content: Message | Refusal | None) -> bytes:
@@ -193,7 +194,9 @@ def encode_datagram(hello: Hello, hears: bool, content: Message | Refusal | None
     """
     message, refusal, commands = _NULL, _NULL, hello.commands
     if isinstance(content, Refusal):
-        refusal = msgspec.Raw(_ENCODER.encode(_Refusal(content.code, content.text)))
+        refusal = msgspec.Raw(
+            _ENCODER.encode(_Refusal(content.code, content.text, content.has_other_cluster))
+        )
     elif content is not None:
         values = msgspec.structs.astuple(content)
         if isinstance(content, AppendEntries):

@@ -67,6 +67,7 @@ PROPERTIES: Final = {
     "Equal Replicas": "no node reports that its state machine differs from the others",
     "Restored State": "a restored or recovered cluster has the log and the state of the original",
     "Rejoin": "empty nodes can join a restored or recovered cluster under the IDs of the lost ones",
+    "One Cluster": "empty nodes found no cluster while a listed node has one with other founders, and can join that one",
     "New Address": "a member that restarts at a new address serves requests, even if the old one is silent",
 }
 """The properties that random runs check in addition. A trace does not contain the data for them."""

@@ -32,7 +32,7 @@ Basis: TypeAlias = tuple[Term, int, int]
 
 
 def piece_bytes_for(settings: Settings) -> int:
-    return min(settings.threshold(PIECE_BYTES), settings.batch_limit_bytes - HEADER_BYTES - LENGTH_BYTES)
+    return min(settings.threshold(PIECE_BYTES), settings.join_limit_bytes - HEADER_BYTES - LENGTH_BYTES)
 
 
 class Pieces:

@@ -1,0 +1,81 @@
+"""A follower catches up over UDP, although the queue of its link is shorter than the largest datagram."""
+
+import asyncio
+import random
+
+import pytest
+
+from totora import Client, Settings
+from totora.sim.world import SEGMENT_BYTES, World
+
+BYTE_NS = 800
+"""10 Mbit/s."""
+
+QUEUE_NS = 20_000_000
+
+
+class Blobs:
+    def __init__(self):
+        self.data = b""
+
+    def apply(self, command: bytes) -> None:
+        self.data += command
+
+    def query(self, query: None) -> int:
+        return len(self.data)
+
+    def snapshot(self):
+        return [self.data]
+
+    def restore(self, parts):
+        self.data = b"".join(parts)
+
+
+def slow_down(world, host):
+    """A datagram that does not fit into the queue is lost, but its first fragments still occupy the link."""
+    send, free_ns = world.network.send_datagram, 0
+
+    def send_slowly(sender, to, data):
+        nonlocal free_ns
+        if to != host.address:
+            send(sender, to, data)
+            return
+        now = world.loop.now_ns
+        sent_ns = max(free_ns, now) + len(data) * BYTE_NS
+        free_ns = min(sent_ns, now + QUEUE_NS)
+        if sent_ns == free_ns:
+            world.loop.call_at_ns(sent_ns, lambda: send(sender, to, data))
+
+    world.network.send_datagram = send_slowly
+
+
+@pytest.mark.parametrize("source", ["node", "client", "single entries", "snapshot"])
+def test_follower_catches_up_on_a_slow_link(source):
+    async def write(caller):
+        rng = random.Random(1)  # Snapshots are compressed.
+        await asyncio.gather(*(caller.propose(rng.randbytes(1_000)) for _ in range(200)))
+
+    async def scenario(world):
+        await world.start_all()
+        leader = await world.elected()
+        node, follower = leader.running, world.hosts[leader.id % 3 + 1]
+        await follower.stop()
+        if source == "client":
+            ports = world.client_ports(world.fork())
+            async with Client(world.nodes, entry_type=bytes, ports=lambda: ports) as client:
+                await write(client)
+        elif source == "single entries":
+            for _ in range(50):
+                await node.propose(bytes(4_000))
+        else:
+            await write(node)
+        if source == "snapshot":
+            for _ in range(4):
+                await node.propose(b"")
+                await node.snapshot()
+        slow_down(world, follower)
+        await follower.start()
+        await world.until(lambda: len(follower.machine.data) == 200_000, within_s=10)
+        assert any(event == "snapshot_installed" for _, _, event, _ in world.log) == (source == "snapshot")
+
+    World(1, settings=Settings(transport="udp", segment_bytes=SEGMENT_BYTES), machine=Blobs).run(scenario)
