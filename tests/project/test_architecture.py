@@ -102,3 +102,18 @@ def test_description_names_only_what_its_module_contains():
         if name not in read(file)
     ]
     assert wrong == []
+
+
+def test_pages_that_the_source_names_exist():
+    named = {page for path in SOURCE.rglob("*.py") for page in re.findall(r"\bdocs/[\w/-]+\.md", read(path))}
+    assert named
+    assert [page for page in named if not (OVERVIEW.parent / page).exists()] == []
+
+
+def test_modules_that_the_manual_names_exist():
+    """A shorter name, such as `raft.step`, may be relative to a package."""
+    pages = OVERVIEW.parent.glob("docs/**/*.md")
+    named = {name for page in pages for name in references(read(page))}
+    modules = [name for name in named if re.match(r"(raft|classes)\.[a-z_]+\.", name)]
+    assert modules
+    assert [name for name in modules if not exists(name)] == []

@@ -1,4 +1,4 @@
-"""`View`: tells whether a query in a thread has read one state, while commands continue (docs/design/slow-calls.md)."""
+"""`View`: tells whether a query in a thread has read one state, while commands continue (docs/design/execution.md)."""
 
 from __future__ import annotations
 
