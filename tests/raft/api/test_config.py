@@ -162,7 +162,7 @@ def test_nodes_are_a_mapping_or_pairs(nodes: Any) -> None:
         (3, r"nodes is a mapping or a list of pairs of an id and \(host, port\), not 3"),
         ("a:1", "is not id=host:port"),
         ([1, 2], r"nodes are pairs of an id and \(host, port\), not 1"),
-        ({1: "127.0.0.1:7001"}, r"nodes are pairs of an id and \(host, port\)"),
+        ({1: "127.0.0.1"}, "is not host:port"),
         ({1: ("a", 1, 2)}, r"nodes are pairs of an id and \(host, port\)"),
         ([(1, HERE), (1, THERE)], "node 1 is listed twice: give every node an id of its own"),
         ({1: HERE, 2: HERE}, "nodes 1 and 2 share the address 127.0.0.1:7001: give every node its own"),

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from support.ports import free_addresses
-from totora import ConfigurationError, InvalidRequest, Node
+from totora import Client, ConfigurationError, InvalidRequest, Node
 from totora.objects import Counter, Dict
 
 
@@ -36,3 +36,23 @@ def test_type_error_mentions_value(kind: type) -> None:
     prices: Dict[Any] = Dict(kind)
     with Node(1, free_addresses(1), objects=[prices]), pytest.raises(InvalidRequest, match=r"^a value is "):
         prices.put.wait("pear", value)
+
+
+def test_settings_are_no_dictionary() -> None:
+    nodes = {1: "127.0.0.1:7001"}
+    for kind, arguments in (Node, (1, nodes)), (Client, (nodes,)):
+        kind(*arguments, entry_type=str)
+        with pytest.raises(ConfigurationError, match="write settings=Settings"):
+            kind(*arguments, entry_type=str, settings={"priority": 1})
+
+
+def test_only_an_existing_directory_named_tilde_is_used(tmp_path, monkeypatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("HOME", str(tmp_path / "home"))
+    with pytest.raises(ConfigurationError, match="only a shell expands"):
+        Node(1, free_addresses(1), entry_type=str, data_dir="~/raft")
+    (tmp_path / "~").mkdir()
+    with pytest.warns(RuntimeWarning, match="only a shell expands"):
+        node = Node(1, free_addresses(1), entry_type=str, data_dir="~/raft")
+    with node:
+        assert any((tmp_path / "~" / "raft").iterdir())

@@ -70,6 +70,42 @@ def test_end_of_a_with_block_closes_the_sender() -> None:
     assert ended(thread_of(requests))
 
 
+def test_directory_is_free_after_the_block(tmp_path: Path) -> None:
+    for expected in ["a"], ["a", "a"]:
+        requests, responses = start(tmp_path)
+        with requests:
+            for request in append_request(["a"]), index_range(1), index_range(100):
+                requests.send(request)
+        assert not thread_of(requests).is_alive()
+        assert [values(answer) for answer in responses] == [["a"], expected, []]
+
+
+def test_end_of_the_block_gives_up_waiting_and_cancels_nothing(monkeypatch) -> None:
+    monkeypatch.setattr("totora.raft.channels.node.STOP_AFTER_BLOCK_S", 0.01)
+    with alone() as (requests, responses):
+        with blocked(requests), requests:
+            requests.send(append_request(["a"]))
+        assert [values(answer) for answer in responses] == [["a"]]
+
+
+@pytest.mark.parametrize("dropped", ["before the request", "before the stop", "after the stop"])
+def test_only_an_error_that_is_never_received_is_logged(dropped, caplog) -> None:
+    requests, responses = start()
+    with requests:
+        requests.send(append_request([1]))
+        error_in(responses.recv(HANG_S))
+        if dropped == "before the request":
+            responses = None
+        requests.send(append_request([1j]))
+        if dropped == "before the stop":
+            eventually_in_thread("it is answered", lambda: channel_of(requests).unread)
+            responses = None
+    del responses
+    (text,) = [text for text in caplog.messages if "never received" in text and "is of type" in text]
+    assert "answered 1 of" in text
+    assert "complex" in text
+
+
 def test_close_is_idempotent() -> None:
     requests, responses = start()
     requests.close()

@@ -27,6 +27,13 @@ def start(folder, **others):
     return RaftNode.start(1, free_addresses(1), entry_type=str, data_dir=folder, settings=QUICK, **others)
 """
 
+PRINT_LOG: Final = """
+import logging
+handler = logging.StreamHandler(sys.stdout)
+handler.setFormatter(logging.Formatter("%(event)s"))
+logging.getLogger("totora").addHandler(handler)
+"""
+
 
 def closed_cleanly(folder: Path) -> bool:
     """The log ends in the mark of a clean end."""
@@ -64,10 +71,11 @@ for n in range(200):
 
 
 def test_exit_without_quorum_is_bounded(tmp_path: Path) -> None:
-    """Requests would wait for a minute; they get another outcome, the log is closed, and there is no word on stderr."""
+    """Requests would wait for a minute; they get another outcome, which is logged, and the log is closed."""
     nodes = free_addresses(3)
     output = script(
         PRELUDE
+        + PRINT_LOG
         + """
 import dataclasses, json
 import totora.raft.channels.node as threads
@@ -91,7 +99,7 @@ atexit.register(threads._stop_all)
         str(tmp_path),
         json.dumps(nodes),
     )
-    assert output == "stopped\n"
+    assert output == "error_not_received\nstopped\n"
     assert closed_cleanly(tmp_path)
 
 
@@ -101,6 +109,7 @@ def test_exit_with_host_names_is_silent(use_uvloop: bool, tmp_path: Path) -> Non
     nodes = {id: ("localhost", port) for id, (_, port) in free_addresses(3).items()}
     output = script(
         PRELUDE
+        + PRINT_LOG
         + """
 import dataclasses, json
 import totora.raft.channels.node as threads
@@ -117,7 +126,7 @@ print(requests.status().id)
         json.dumps(nodes),
         str(use_uvloop),
     )
-    assert output == "1\n"
+    assert output == "1\nerror_not_received\n"
 
 
 def test_node_is_unusable_in_forked_child(tmp_path: Path) -> None:

@@ -125,7 +125,8 @@ def test_call_in_synchronous_code_raises(entrance, slip):
                 (error,) = await asyncio.gather(
                     asyncio.to_thread(slip, method, arguments), return_exceptions=True
                 )
-                if not (isinstance(error, ConfigurationError) and ".wait(" in str(error)):
+                expected = ConfigurationError | RuntimeWarning if slip is as_condition else ConfigurationError
+                if not (isinstance(error, expected) and ".wait(" in str(error)):
                     silent.append(name)
         assert not silent
 
@@ -133,15 +134,16 @@ def test_call_in_synchronous_code_raises(entrance, slip):
 
 
 @entrances
-def test_pending_result_is_no_condition(entrance):
+def test_pending_result_warns_as_a_condition(entrance):
     async def scenario():
         silent = []
         async with opened(entrance) as objects:
             async for name, method, arguments in cases(objects):
                 result = method(*arguments)
-                with suppress(ConfigurationError):
+                with suppress(RuntimeWarning):  # Warnings are errors here.
                     bool(result)
-                    silent.append(name)
+                    if not (asyncio.isfuture(result) and result.done()):
+                        silent.append(name)
                 task = asyncio.ensure_future(result)
                 assert repr(task)
                 if name in WAITING:
@@ -327,7 +329,7 @@ def test_once_is_still_a_coroutine_function():
     assert list(inspect.signature(once.run).parameters) == ["job", "timeout_s"]
 
 
-def test_repeated_query_of_a_service_is_no_condition():
+def test_repeated_query_of_a_service_warns_as_a_condition():
     """After a few calls, the caller does its own I/O, which creates the future in another place."""
 
     class Door(Transactional):
@@ -343,9 +345,10 @@ def test_repeated_query_of_a_service_is_no_condition():
     async def scenario():
         with Service(door := Door()).testing():
             for _ in range(30):
-                with pytest.raises(ConfigurationError, match="await"):
-                    bool(result := door.opened())
+                with pytest.warns(RuntimeWarning, match="await"):
+                    assert (result := door.opened())
                 assert await result is False
+                assert result, "a finished result gives no warning"
 
     run(scenario())
 
@@ -436,16 +439,17 @@ def test_call_of_a_node_in_synchronous_code_raises(node_and_client):
     assert silent == ["Node.propose", "Client.propose"], "only these send their request"
 
 
-def test_pending_result_of_a_node_is_no_condition():
+def test_pending_result_of_a_node_warns_as_a_condition():
     async def scenario():
         silent = []
         nodes = free_addresses(1)
         async with Node(1, nodes, entry_type=int) as node, Client(nodes, entry_type=int) as client:
             for name, method, arguments in node_cases(node, client):
                 result = method(*arguments)
-                with suppress(ConfigurationError):
+                with suppress(RuntimeWarning):  # Warnings are errors here.
                     bool(result)
-                    silent.append(name)
+                    if not (asyncio.isfuture(result) and result.done()):
+                        silent.append(name)
                 if inspect.iscoroutine(result):
                     result.close()
                 elif not result.cancel():
@@ -453,6 +457,13 @@ def test_pending_result_of_a_node_is_no_condition():
         assert not silent
 
     run(scenario())
+
+
+def test_finished_coroutine_is_true_without_a_warning(node_and_client):
+    node, _ = node_and_client
+    coroutine = node.read_index(timeout_s=HANG_S)
+    node.wait(lambda: coroutine)
+    assert coroutine
 
 
 def test_coroutine_methods_of_a_node_keep_their_types(node_and_client):
@@ -480,12 +491,12 @@ def test_thread_proposes_through_the_event_loop(node_and_client, position):
         thread.start()
         thread.join()
         futures.append(caller.propose(4))
+        for future in futures:
+            with pytest.warns(RuntimeWarning, match="pending"):
+                assert future
 
     caller.wait(on_loop)
     futures.append(caller.propose(5))
-    for future in futures:
-        with pytest.raises(ConfigurationError, match="pending"):
-            bool(future)
     eventually_in_thread("all are committed", lambda: all(each.done() for each in futures))
     entries = sorted((each.result() for each in futures), key=lambda entry: entry.index)
     assert [entry.value for entry in entries] == [1, 4, 2, 3, 5]

@@ -121,6 +121,19 @@ def test_requests_continue_when_responses_are_discarded() -> None:
     assert pair.offer("a3"), "they fill nothing"
 
 
+def test_each_discarded_response_is_reported_once() -> None:
+    discarded: list[str] = []
+    pair: Channel[str, str] = Channel(is_read, on_discard=discarded.append)
+    pair.offer("a1")
+    pair.offer("a2")
+    pair.answer(take(pair, "a1"), "1")
+    assert pair.unread == ["1"]
+    pair.discard()
+    pair.abandon("stopped")
+    pair.discard()
+    assert (discarded, pair.unread) == (["1", "stopped"], [])
+
+
 def test_abandon_answers_queued_requests_in_order() -> None:
     pair = channel()
     for request in ("a1", "r2", "a3"):

@@ -33,6 +33,8 @@ from totora.raft.session.requests import (
         (lambda: IndexRange(3, 0), "invalid range 3 to 0"),
         (lambda: append_request([]), "at least one entry"),
         (lambda: append_request(()), "at least one entry"),
+        (lambda: append_request({"a": 1}), r"write \[entry\]"),
+        (lambda: index_range(0), "at least 1"),
         (lambda: append_request("text"), r"write \[entry\]"),
         (lambda: append_request(b"bytes"), r"write \[entry\]"),
         (lambda: append_request(bytearray(b"bytes")), r"write \[entry\]"),
@@ -88,3 +90,11 @@ def test_timeout_is_limited_to_what_a_message_can_contain() -> None:
     assert timeout_ns_of(0.25) == 250_000_000
     assert timeout_ns_of(-1) == 0
     assert timeout_ns_of(float("inf")) == round(SECONDS_MAX * 1e9)
+
+
+def test_condition_may_come_first() -> None:
+    assert append_request(7, 2, ["a"]) == append_request(["a"], prev_log_index=7, prev_log_term=2)
+    assert append_request(0, 0, ["a"]).condition == (0, 0)
+    for arguments in (["a"], 7, 2), (7, ["a"]):
+        with pytest.raises(TypeError, match="write append_request"):
+            append_request(*arguments)

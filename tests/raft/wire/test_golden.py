@@ -159,7 +159,7 @@ MESSAGES: Final = {
         "3600000036000000f82a3b7395346309049302c4039207c0919701ad73746f636b3a536f6c644f7574ad536f"
         "6c644f75743a2070656172c40691a470656172c0c0a0"
     ),
-    "AskMachine": "1b0000001b000000654744f7983555cf000000012a05f200c4057175657279ce3b9aca00c300c2",
+    "AskMachine": "1c0000001c0000009c60f29b993555cf000000012a05f200c4057175657279ce3b9aca00c300c2c2",
     "QueryState": "08000000080000008dfcb63c973855c3c3c3c3c3",
     "Receiving": "0300000003000000d408e9db923963",
     "MachineAnswered": "0a0000000a000000b6f184699336559301c402910790",
@@ -435,6 +435,12 @@ def test_query_of_3341ce1_has_no_timeout() -> None:
     (sample,) = (sample for sample in SAMPLES if named(sample) == "AskMachine")
     earlier = "19000000190000004e673beb963555cf000000012a05f200c4057175657279ce3b9aca00c3"
     assert receive(bytes.fromhex(earlier)) == [sample]
+
+
+def test_query_of_0e73440_is_not_marked() -> None:
+    earlier = "1b0000001b000000654744f7983555cf000000012a05f200c4057175657279ce3b9aca00c300c2"
+    (message,) = receive(bytes.fromhex(earlier))
+    assert (message.query, message.has_query) == (b"query", False)
 
 
 def test_awaiting_commits_defaults_to_false() -> None:

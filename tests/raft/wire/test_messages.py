@@ -371,5 +371,7 @@ def test_server_only_error_maps_to_client_error(error: RaftError, becomes: type[
 
 
 def test_largest_query_fits_into_a_frame() -> None:
-    message = AskMachine(NUMBER_MAX, NUMBER_MAX, bytes(QUERY_BYTES_MAX), NUMBER_MAX, True, NUMBER_MAX, True)
+    message = AskMachine(
+        NUMBER_MAX, NUMBER_MAX, bytes(QUERY_BYTES_MAX), NUMBER_MAX, True, NUMBER_MAX, True, True
+    )
     assert list(receive(framed(message))) == [message]

@@ -1,5 +1,6 @@
 """What `Node` and `Client` share: requests and results with their types, over a `Backend`.
 
+- `appends`: encodes the entries of a request within the limits of their size.
 - `backend`: what carries out the requests of `Node` and `Client`: the runtime of a node, or the connection of a client.
 - `body`: the body of an `async with` block that is cancelled when its lock or leadership is lost, or its node stops.
 - `cleanups`: tasks that give back locks and jobs.
@@ -11,6 +12,7 @@
 - `interrupts`: tells the exception of a signal handler from a fault of the data.
 - `leadership`: tells a program about the leadership of its node.
 - `lifecycle`: starts and stops a node or client.
+- `local_queries`: prepares the queries that a node passes to its own custom state machine.
 - `log_api`: requests to the log that `Node` and `Client` share.
 - `machine_api`: commands and queries for the state machine, which `Node` and `Client` share.
 - `members`: `node.members` and `client.members`: list and change the members of the cluster.

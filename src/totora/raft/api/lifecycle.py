@@ -6,15 +6,18 @@ import asyncio
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable
 from types import TracebackType
-from typing import Any, ParamSpec, Self, TypeVar, overload
+from typing import Any, Final, ParamSpec, Self, TypeVar, overload
 
 from ...errors import ConfigurationError
+from ..schema.copies import copied_if_finite
 from .cleanups import finish_cleanups
-from .pending import must_be_awaited
+from .pending import Arguments, must_be_awaited
 from .portal import Portal
 
 P = ParamSpec("P")
 R = TypeVar("R")
+
+_TAKING_VALUES: Final = ("append", "propose", "apply", "query")
 
 
 class Lifecycle(ABC):
@@ -104,7 +107,13 @@ class Lifecycle(ABC):
             raise ConfigurationError("it was never started: use `with` or `async with`")
         return self._portal.call(lambda: ask(*args, **kwargs))
 
-    @must_be_awaited()
+    def _fixed_arguments(self, ask: Callable[..., object], /, *args: Any, **kwargs: Any) -> Arguments:
+        """Only those of requests are copied, because a function of the user may want to change its arguments."""
+        if getattr(ask, "__self__", None) is self and getattr(ask, "__name__", None) in _TAKING_VALUES:
+            args, kwargs = copied_if_finite((args, kwargs))
+        return (ask, *args), kwargs
+
+    @must_be_awaited(at_call=_fixed_arguments)
     async def run(self, ask: Callable[P, Awaitable[R]], /, *args: P.args, **kwargs: P.kwargs) -> R:
         """Call a method as a coroutine. `asyncio.TaskGroup` and anyio accept no futures:
         `tasks.create_task(node.run(node.propose, "hello"))`, or `tasks.start_soon(node.run, node.propose, "hello")`.

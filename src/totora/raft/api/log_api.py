@@ -10,11 +10,10 @@ from itertools import count, repeat
 from threading import get_ident
 from typing import Any, Final, Generic, TypeAlias, TypeVar
 
-from ...config import Settings
-from ...errors import EntryTooLarge, InvalidRequest, RaftError
-from ...types import Entry, LogIndex, NodeId, Term
+from ...config import Settings, checked_settings
+from ...errors import InvalidRequest, OutOfRange, RaftError
+from ...types import NUMBER_MAX, Entry, LogIndex, NodeId, Term
 from ..core.batch import HEADER_BYTES
-from ..schema.copies import with_copies
 from ..session.groups import LENGTH_BYTES, Appended, RequestGroup
 from ..session.requests import (
     LINEARIZABLE,
@@ -28,6 +27,7 @@ from ..session.requests import (
 )
 from ..system.running_loop import current_loop
 from ..wire.entries import EntryCodec
+from .appends import AppendEncoder, EncodedAppend, entries_in
 from .backend import Backend, Deliver
 from .futures import asked, failed, own_copy, submitted
 from .lifecycle import Lifecycle
@@ -44,19 +44,6 @@ Committed: TypeAlias = Callable[[Sequence[T], Appended, int, Deliver], None]
 
 WAKE_MAX: Final = 256
 """Callers that wait for the same batch and continue in one iteration of the event loop."""
-
-
-def values_of(request: AppendRequest[T]) -> tuple[T, ...]:
-    """The entries to append, copied: the caller may change its list later. Raises InvalidRequest."""
-    try:
-        values = tuple(request.entries)
-    except TypeError as error:
-        raise InvalidRequest(
-            f"entries is a sequence of entries, not {type(request.entries).__name__}"
-        ) from error
-    if not values:
-        raise InvalidRequest("a request to append needs at least one entry")
-    return values
 
 
 class Callers(Generic[T]):
@@ -128,12 +115,14 @@ class LogApi(Lifecycle, Generic[T]):
     """
 
     def __init__(self, entries: EntryCodec[T], settings: Settings | None) -> None:
-        self._settings = settings or Settings()
+        self._settings = checked_settings(settings)
         self._group_bytes = min(
             self._settings.entry_max_bytes + LENGTH_BYTES, self._settings.batch_limit_bytes - HEADER_BYTES
         )
         self._codec = entries
         self._encode = self._codec.encode
+        self._appends: Final = AppendEncoder(entries, self._settings)
+        self._check_size: Final = self._appends.check_size
         self._waiters: Callers[T] | None = None
         self._readers: Readers[T] | None = None
         self._running: Backend | None = None
@@ -179,6 +168,7 @@ class LogApi(Lifecycle, Generic[T]):
         """
         try:
             payload = self._encode(entry)
+            value = self._codec.read_back(payload) if self._codec.must_read_back else entry
             need_bytes = len(payload) + LENGTH_BYTES
             waiters = self._waiters
             if (
@@ -188,19 +178,31 @@ class LogApi(Lifecycle, Generic[T]):
                 or timeout_s is not None
             ):
                 if current_loop() is None and self._portal is not None and self._portal.is_running:
-                    # An override in a subclass has run already.
-                    propose = partial(LogApi[Any].propose, self, timeout_s=timeout_s)
-                    return self._portal.send(with_copies(propose, (entry,), {}))
+                    return self._portal.send(partial(self._propose_encoded, value, payload, timeout_s))
                 waiters = self._waiters = self._next_group(waiters, payload, timeout_s, _deliver_entries)
         except RaftError as error:
+            if current_loop() is None and isinstance(error, InvalidRequest):
+                raise  # A thread has no event loop for the future of the error.
             return failed(error)
         group = waiters.group
         group.room_bytes -= need_bytes
         group.taken.append(payload)
         future: asyncio.Future[Entry[T]] = CallFuture(loop=waiters.loop)
-        waiters.entries.append(entry)
+        waiters.entries.append(value)
         waiters.futures.append(future)
         return future
+
+    def _propose_encoded(self, value: T, payload: bytes, timeout_s: float | None) -> asyncio.Future[Entry[T]]:
+        """The second half of `propose`, for the entry of a thread. `propose` repeats it, to save a call for each entry."""
+        need_bytes = len(payload) + LENGTH_BYTES
+        waiters = self._waiters
+        if waiters is None or need_bytes > waiters.group.room_bytes or timeout_s is not None:
+            waiters = self._waiters = self._next_group(waiters, payload, timeout_s, _deliver_entries)
+        waiters.group.room_bytes -= need_bytes
+        waiters.group.taken.append(payload)
+        waiters.entries.append(value)
+        waiters.futures.append(waiters.loop.create_future())
+        return waiters.futures[-1]
 
     def _next_group(
         self, former: Callers[T] | None, payload: bytes, timeout_s: float | None, committed: Committed[T]
@@ -225,13 +227,14 @@ class LogApi(Lifecycle, Generic[T]):
     def index_range(
         self,
         start_index: LogIndex,
-        end_index: LogIndex,
+        end_index: LogIndex | None = None,
         *,
         read: Stale | Leased | None = None,
         timeout_s: float | None = None,
     ) -> asyncio.Future[Sequence[Entry[T]]]:
         """The entries from `start_index` to `end_index`, both included. The read is linearizable.
 
+        end_index: None: the last committed entry. The result is empty if `start_index` is beyond that.
         read: `Stale(max_age_s)`: the result may be this old. `Leased()`: a leader with a lease answers without a round trip.
         Raises OutOfRange, RangeTooLarge (over 8 MiB), Compacted, DecodeFailed, Unavailable, NodeStopped.
         """
@@ -297,21 +300,25 @@ class LogApi(Lifecycle, Generic[T]):
                 submitted(partial(self._read, request, None, timeout_s), respond)
 
     def _append(self, request: AppendRequest[T], timeout_s: float | None, respond: Deliver) -> None:
-        backend = self._backend()
-        values = values_of(request)
-        payloads = self._codec.encode_all(values)
-        self._check_size(payloads)
+        self._backend()  # Its errors come before those of the entries.
+        self._append_encoded(self._appends.encode(entries_in(request), request.condition), timeout_s, respond)
+
+    def _append_encoded(self, request: EncodedAppend[T], timeout_s: float | None, respond: Deliver) -> None:
+        values = request.values
 
         def resolve(outcome: Appended | RaftError) -> None:
             respond(outcome if isinstance(outcome, RaftError) else _entries_at(outcome, values))
 
-        backend.submit(payloads, request.condition, timeout_s, resolve)
+        self._backend().submit(request.payloads, request.condition, timeout_s, resolve)
 
     def _read(
         self, request: IndexRange, read: Stale | Leased | None, timeout_s: float | None, answer: Deliver
     ) -> None:
         level = LINEARIZABLE if read is None else level_of(read)
         start, end = request.start_index, request.end_index
+        if end is None:
+            self._read_to_end(start, read, timeout_s, answer)
+            return
         readers = self._readers
         alone = timeout_s is not None or level.max_age_ns > 0
         if alone or readers is None or not readers.group.room or readers.group.level != level:
@@ -325,11 +332,23 @@ class LogApi(Lifecycle, Generic[T]):
         readers.group.add(start, end, alone=alone)
         readers.answers.append(answer)
 
-    def _check_size(self, payloads: Sequence[bytes]) -> None:
-        settings = self._settings
-        sizes = list(map(len, payloads))
-        if (largest := max(sizes)) > settings.entry_max_bytes:
-            raise EntryTooLarge(largest, settings.entry_max_bytes)
-        total = HEADER_BYTES + LENGTH_BYTES * len(payloads) + sum(sizes)
-        if total > settings.batch_limit_bytes:
-            raise EntryTooLarge(total, settings.batch_limit_bytes, "a request")
+    def _read_to_end(
+        self, start: LogIndex, read: Stale | Leased | None, timeout_s: float | None, answer: Deliver
+    ) -> None:
+        """A node of any release refuses a range beyond its log with its commit index, which is as recent as `read` requires."""
+        backend = self._backend()
+        deadline_ns = backend.deadline_ns(timeout_s)
+
+        def refused(outcome: Sequence[object] | RaftError) -> None:
+            if not isinstance(outcome, OutOfRange):
+                answer(outcome)
+            elif start > outcome.commit_index:
+                answer([])
+            else:
+                left_s = (deadline_ns - backend.clock.now_ns()) / 1e9
+                try:
+                    self._read(IndexRange(start, outcome.commit_index), read, left_s, answer)
+                except RaftError as error:
+                    answer(error)
+
+        self._read(IndexRange(start, NUMBER_MAX), read, timeout_s, refused)

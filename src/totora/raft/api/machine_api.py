@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import replace
-from functools import cache, partial
+from functools import cache, cached_property, partial
 from itertools import count
 from threading import get_ident
 from types import UnionType
@@ -26,6 +26,7 @@ from ...errors import (
 )
 from ...ports import Clock
 from ..core.version_numbers import includes, joined, library_version
+from ..machine.lines import warn_at_users_line
 from ..machine.signature import Described, Signature
 from ..methods.wrapper import require_key
 from ..schema.copies import copied
@@ -42,6 +43,7 @@ from ..wire.results import KeptOutcome, RecordedFailure, TypedResult, decode_res
 from .backend import RENEWAL_RESULT_NS, Deliver, ResultQueue
 from .delayed import Delayed
 from .futures import asked, failed, new_future, running_loop, settle, submitted
+from .local_queries import LocalQueries
 from .log_api import Callers, LogApi
 from .pending import CallFuture
 from .plugin import CallerObjects, caller_side
@@ -85,6 +87,8 @@ class MachineApi(LogApi[T], Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         else:
             entries = codec_of(entry_type, signature, is_client=any_entries)
         super().__init__(entries, settings)
+        if signature is not None and signature.declared is not None:
+            signature.declared.warn_of_unusable()
         self._signature = signature
         self._has_objects = signature is not None and signature.has_objects
         self._unwraps_errors = self._has_objects
@@ -383,11 +387,18 @@ class MachineApi(LogApi[T], Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
             message = encoded = self._queries.encode(query)
             if len(encoded) > CALL_DEPTH_MAX:
                 self._check_query(query, encoded)
-        elif self._has_objects and (check := self._check_of(type(query))) is not None:
+        elif not self._has_objects:
+            message = self._local_queries.fixed(query)
+        elif (check := self._check_of(type(query))) is not None:
             self._check_depth(query, check(query))  # A node does not send it, but refuses the same arguments.
             message = copied(query)  # It may be executed later, and several times.
         level = LINEARIZABLE if read is None else level_of(read)
         backend.ask_machine(message, timeout_s, partial(self._answered, query, respond), level)
+
+    @cached_property
+    def _local_queries(self) -> LocalQueries:
+        assert self._signature is not None, "only a node with a state machine admits a query"
+        return LocalQueries(self._signature.query)
 
     # -- for callers that send their requests themselves, in any thread
 
@@ -506,7 +517,7 @@ def codec_of(entry_type: Any, signature: Signature | None, *, is_client: bool = 
         raise ConfigurationError("the objects determine the entry type: leave entry_type= out")
     kind = _commands_of(signature) if entry_type is None else entry_type
     if signature is None:
-        return EntryCodec(kind)
+        return EntryCodec(kind, warn=warn_at_users_line)
     codec: EntryCodec[Any] = EntryCodec(
         kind,
         signature.since,
@@ -516,6 +527,7 @@ def codec_of(entry_type: Any, signature: Signature | None, *, is_client: bool = 
         are_calls=signature.has_objects,
         is_partial=is_client and signature.has_objects,
         name="the machine's command type" if entry_type is None else "entry_type",
+        warn=None if signature.has_objects else warn_at_users_line,
     )
     removed = {kind.__name__: version for kind, version in signature.removed.items()}
     commands = {
@@ -539,6 +551,11 @@ def codec_of(entry_type: Any, signature: Signature | None, *, is_client: bool = 
 def _commands_of(signature: Signature | None) -> Any:
     if signature is None:
         raise ConfigurationError("the type of the entries is missing: pass entry_type=, machine= or objects=")
+    if signature.declared is not None and (problem := signature.declared.command.problem):
+        raise ConfigurationError(
+            f"the type of the commands is missing: pass entry_type=, or correct the annotation of "
+            f"{signature.declared.name}.apply: {problem}"
+        )
     if signature.command is Any:
         raise ConfigurationError(
             "the type of the commands is missing: annotate the argument of apply() in the state machine, or pass entry_type="

@@ -11,7 +11,7 @@ from contextlib import contextmanager
 from enum import Enum
 from numbers import Number
 from types import CoroutineType, FrameType, FunctionType, MethodType
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, TypeAlias, TypeVar, cast
 
 from ...errors import ConfigurationError
 from ..machine.bytecode import is_comparison
@@ -22,6 +22,8 @@ from ..system.running_loop import current_loop
 
 F = TypeVar("F", bound=Callable[..., Any])
 R = TypeVar("R")
+
+Arguments: TypeAlias = tuple[tuple[Any, ...], dict[str, Any]]
 
 _PLAIN_VALUES: Final = (str, bytes, Number, Enum, list, tuple, dict, set, frozenset)
 
@@ -55,15 +57,19 @@ def warning_of_dropped_calls(warn: Callable[[str, Line], None]) -> Generator[Non
         unused.report(key)
 
 
-def _refuse_condition(_: object) -> bool:
-    """Raises ConfigurationError."""
-    asker = str(sys._getframe(1).f_globals.get("__name__"))
-    if asker.startswith("asyncio."):  # From Python 3.12 on, the `repr` of a task tests its coroutine.
-        return True
-    raise ConfigurationError(
-        "the result of this call is pending, so it is neither true nor false: `await` the call, or use "
-        "`.wait(...)` in synchronous code; to test for a future, write `is not None`"
-    )
+def _warn_of_condition(result: CallFuture[Any] | CallCoroutine) -> bool:
+    """It is no error, because a correct program may test whether a variable has a future."""
+    is_finished = result.done() if isinstance(result, CallFuture) else result.cr_frame is None
+    # From Python 3.12 on, the `repr` of a task tests its coroutine.
+    is_asyncio = str(sys._getframe(1).f_globals.get("__name__")).startswith("asyncio.")
+    if not is_finished and not is_asyncio:
+        warnings.warn(
+            "the result of this call is pending, so it is always true: `await` the call, or use "
+            "`.wait(...)` in synchronous code; to test for a future, write `is not None`",
+            RuntimeWarning,
+            stacklevel=2,
+        )
+    return True
 
 
 def _warn_of_comparison(pending: object, other: object) -> Any:
@@ -99,7 +105,7 @@ class CallFuture(asyncio.Future[R]):
 
     __slots__ = ()
 
-    __bool__ = _refuse_condition
+    __bool__ = _warn_of_condition
     __eq__ = _warn_of_comparison
     __hash__ = object.__hash__
 
@@ -115,7 +121,7 @@ class CallCoroutine:
     # For frameworks that await a result only if `inspect.iscoroutine` accepts it.
     __class__: Any = CoroutineType
 
-    __bool__ = _refuse_condition
+    __bool__ = _warn_of_condition
     __eq__ = _warn_of_comparison
     __hash__ = object.__hash__
 
@@ -188,7 +194,10 @@ class _CheckedMethod:
     # So that `inspect` and `unittest.mock` treat it as the coroutine function.
     __class__: Any = FunctionType
 
-    def __init__(self, function: Callable[..., Any], instead: str) -> None:
+    def __init__(
+        self, function: Callable[..., Any], instead: str, at_call: Callable[..., Arguments] | None
+    ) -> None:
+        self._at_call: Final = at_call
         self._function: Final = function
         self._instead: Final = instead
         self.__annotations__ = function.__annotations__
@@ -200,6 +209,8 @@ class _CheckedMethod:
         return self._function if owner is None else MethodType(self, owner)
 
     def __call__(self, owner: object, /, *args: Any, **kwargs: Any) -> Coroutine[Any, Any, Any]:
+        if self._at_call is not None:
+            args, kwargs = self._at_call(owner, *args, **kwargs)
         function = self._function
         name = f"{type(owner).__name__}.{function.__name__}"
         return checked_coroutine(function(owner, *args, **kwargs), name, self._instead)
@@ -208,11 +219,19 @@ class _CheckedMethod:
         return getattr(self._function, name)
 
 
-def must_be_awaited(instead: str = "`.wait(method, ...)` of the node or client") -> Callable[[F], F]:
-    """Mark a public coroutine method that is no `Wrapper`. instead: how synchronous code does the same."""
+def must_be_awaited(
+    instead: str = "`.wait(method, ...)` of the node or client",
+    *,
+    at_call: Callable[..., Arguments] | None = None,
+) -> Callable[[F], F]:
+    """Mark a public coroutine method that is no `Wrapper`.
+
+    instead: how synchronous code does the same.
+    at_call: has the parameters of the method, and returns the arguments for its body, which runs only later.
+    """
 
     def mark(function: F) -> F:
-        return cast(F, _CheckedMethod(function, instead))
+        return cast(F, _CheckedMethod(function, instead, at_call))
 
     return mark
 

@@ -11,6 +11,7 @@ from __future__ import annotations
 import asyncio
 import atexit
 import contextlib
+import logging
 import os
 import queue
 import ssl
@@ -19,19 +20,22 @@ import time
 import weakref
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping
 from concurrent.futures import Future
-from typing import Any, Final, Generic, TypeVar
-
-import msgspec
+from copy import copy
+from functools import partial
+from typing import Any, Final, Generic, NamedTuple, TypeAlias, TypeVar
 
 from ...config import Settings
-from ...errors import NodeStopped, Overloaded
+from ...errors import NodeStopped, Overloaded, RaftError
 from ...types import Address, NodeId, NodeStatus
+from ..api.appends import EncodedAppend, entries_in
 from ..api.discovery_names import Discovery
+from ..api.futures import submitted
 from ..api.leadership import LeaderFeed, Leaders, Leading
-from ..api.log_api import values_of
+from ..api.pending import Arguments, must_be_awaited
 from ..node.node import Node
 from ..session.channel import REQUESTS_MAX, Channel, Ticket
 from ..session.requests import AppendRequest, ClientRequest, Err, IndexRange, Response
+from ..system.log_messages import log_event
 from ..system.loops import new_event_loop
 
 T = TypeVar("T")
@@ -40,8 +44,21 @@ R = TypeVar("R")
 STOP_AT_EXIT_S: Final = 5.0
 """The maximum time to wait for responses when the process exits, and again for the logs to be closed."""
 
+STOP_AFTER_BLOCK_S: Final = 10.0
+"""The maximum time that the end of `with requests:` waits. It exceeds the default timeout of a request."""
 
-def _is_read(request: ClientRequest[T]) -> bool:
+
+class _Refused(NamedTuple):
+    """A request with an invalid entry. Its error is a response, so it waits for its turn."""
+
+    error: RaftError
+
+
+_Fixed: TypeAlias = IndexRange | EncodedAppend[T] | _Refused
+"""A request that its sender can no longer change."""
+
+
+def _is_read(request: _Fixed[T]) -> bool:
     return isinstance(request, IndexRange)
 
 
@@ -56,7 +73,12 @@ class _Pair(Generic[T]):
     """Is set when the node has started, before there are channels."""
 
     def __init__(self, node: Node[T]) -> None:
-        self.channel: Channel[ClientRequest[T], Response[T]] = Channel(_is_read)
+        self._discarded: Final[list[Response[T]]] = []
+        self.channel: Channel[_Fixed[T], Response[T]] = Channel(_is_read, on_discard=self._discarded.append)
+        self.appends: Final = node._appends
+        self._id: Final = node._id
+        self._has_receiver = True
+        self._is_channel_final = False
         self.lock = threading.Lock()
         self.may_send = threading.Condition(self.lock)
         self.may_receive = threading.Condition(self.lock)
@@ -102,9 +124,32 @@ class _Pair(Generic[T]):
                 self.wake_node()
                 self._notify_all()
 
-    def discard_responses(self) -> None:
+    def receiver_dropped(self) -> None:
+        """A finalizer, which must not take the lock. If the node stops before the callback runs, `over` does its work."""
+        self._has_receiver = False
+        if not self._is_channel_final:
+            self.call_soon(self._discard_responses)
+        elif not self.forked:
+            self.channel.discard()
+            self._log_discarded()
+
+    def _discard_responses(self) -> None:
         with self.lock:
             self.channel.discard()
+        self._log_discarded()
+
+    def _log_discarded(self) -> None:
+        discarded = self._discarded.copy()
+        del self._discarded[: len(discarded)]
+        self.log_errors(discarded)
+
+    def log_errors(self, unread: Iterable[Response[T]]) -> None:
+        """The caller must not hold the lock, because a handler of the log may send a request."""
+        if errors := [each.error for each in unread if isinstance(each, Err)]:
+            cause = f"{type(errors[0]).__name__}: {errors[0]}"
+            log_event(
+                logging.ERROR, "error_not_received", {"node": self._id, "count": len(errors), "cause": cause}
+            )
 
     def call_soon(self, callback: Callable[[], None]) -> None:
         """Run a callback in the thread of the node. For finalizers, which may run in any thread, even while it holds the lock."""
@@ -138,7 +183,7 @@ class _Pair(Generic[T]):
 
     def _pump(self) -> None:
         """Pass the requests that can be executed now to the node."""
-        taken: list[tuple[Ticket[Response[T]], ClientRequest[T]]] = []
+        taken: list[tuple[Ticket[Response[T]], _Fixed[T]]] = []
         with self.lock:
             self._pump_scheduled = False
             while (next_one := self.channel.take()) is not None:
@@ -148,8 +193,20 @@ class _Pair(Generic[T]):
             if self.channel.drained:
                 self._finish()
         for ticket, request in taken:
-            assert self._node is not None, "requests are taken only while the node runs"
-            self._node.submit(request, lambda response, ticket=ticket: self._answer(ticket, response))  # type: ignore[misc]
+            self._submit(request, ticket)
+
+    def _submit(self, request: _Fixed[T], ticket: Ticket[Response[T]]) -> None:
+        def respond(response: Response[T]) -> None:
+            self._answer(ticket, response)
+
+        assert self._node is not None, "requests are taken only while the node runs"
+        match request:
+            case EncodedAppend():
+                submitted(partial(self._node._append_encoded, request, None), respond)
+            case IndexRange():
+                self._node.submit(request, respond)
+            case _Refused(error):
+                respond(Err(error))
 
     def _answer(self, ticket: Ticket[Response[T]], response: Response[T]) -> None:
         with self.lock:
@@ -157,6 +214,8 @@ class _Pair(Generic[T]):
                 self._notify_all()
             if self.channel.wants_node:
                 self.wake_node()
+        if self._discarded:
+            self._log_discarded()
 
     def _report(self) -> None:
         with self.lock:
@@ -217,6 +276,9 @@ class _Pair(Generic[T]):
             self._notify_all()
         for question in questions:
             question.set_exception(self.ended())
+        self._is_channel_final = True
+        if not self._has_receiver:
+            self._discard_responses()
 
 
 class Requests(Generic[T]):
@@ -227,30 +289,46 @@ class Requests(Generic[T]):
         weakref.finalize(self, pair.call_soon, pair.close_sender).atexit = False
 
     def send(self, request: ClientRequest[T], timeout: float | None = None) -> None:
-        """Send a request. Waits while the queue of requests is full.
+        """Send a request with the values that its entries have now. Waits while the queue of requests is full.
 
         timeout: the maximum time to wait, in seconds. Default: no limit.
         Raises Overloaded after the timeout, or at once if the queue of unread responses is full. Also raises InvalidRequest and
         NodeStopped.
         """
-        request = _snapshot(request)
+        fixed = self._fixed(request)
         pair = self._pair
         pair.check_alive()
         with pair.lock:
-            if not pair.may_send.wait_for(lambda: self._offer(request), timeout):
+            if not pair.may_send.wait_for(lambda: self._offer(fixed), timeout):
                 raise Overloaded(REQUESTS_MAX)
 
+    def _fixed(self, request: ClientRequest[T] | _Fixed[T]) -> _Fixed[T]:
+        """Encode the entries, because the caller may change them before the node reads them. Raises InvalidRequest."""
+        if isinstance(request, AppendRequest):
+            entries = entries_in(request)
+            try:
+                return self._pair.appends.encode(entries, request.condition)
+            except RaftError as error:
+                return _Refused(_without_frames(error))
+        if isinstance(request, IndexRange | EncodedAppend | _Refused):
+            return request
+        raise TypeError(f"send takes an IndexRange or an AppendRequest, not {type(request).__name__}")
+
+    def _fixed_arguments(self, request: ClientRequest[T], timeout: float | None = None) -> Arguments:
+        return (self._fixed(request), timeout), {}
+
+    @must_be_awaited(instead="`send`", at_call=_fixed_arguments)
     async def send_async(self, request: ClientRequest[T], timeout: float | None = None) -> None:
         """Like `send`, for coroutines on any event loop."""
-        request = _snapshot(request)
+        fixed = self._fixed(request)
         self._pair.check_alive()
         try:
             async with asyncio.timeout(timeout):
-                await _until(self._pair, lambda: self._offer(request) or None)
+                await _until(self._pair, lambda: self._offer(fixed) or None)
         except TimeoutError:
             raise Overloaded(REQUESTS_MAX) from None
 
-    def _offer(self, request: ClientRequest[T]) -> bool:
+    def _offer(self, request: _Fixed[T]) -> bool:
         pair = self._pair
         if pair.stopped is not None:
             raise pair.ended()
@@ -284,15 +362,21 @@ class Requests(Generic[T]):
         return self
 
     def __exit__(self, *_: object) -> None:
+        """Wait for the stop, so that the next node can use the directory and the port. No request is cancelled."""
         self.close()
+        if not self._pair.forked and self._pair.thread is not threading.current_thread():
+            _join([self._pair], STOP_AFTER_BLOCK_S)
 
 
 class Responses(Generic[T]):
-    """The channel for responses: one for each request, in the order of the requests. If you drop it, responses are discarded."""
+    """The channel for responses: one for each request, in the order of the requests.
+
+    If you drop it, responses are discarded. Errors that are never received are logged.
+    """
 
     def __init__(self, pair: _Pair[T]) -> None:
         self._pair = pair
-        weakref.finalize(self, pair.call_soon, pair.discard_responses).atexit = False
+        weakref.finalize(self, pair.receiver_dropped).atexit = False
 
     def recv(self, timeout: float | None = None) -> Response[T]:
         """Wait for the next response. Raises NodeStopped if the node has stopped and there are no more responses.
@@ -351,15 +435,17 @@ def _stop_all() -> None:
     pairs = [pair for pair in list(_pairs) if not pair.forked]
     for pair in pairs:
         pair.close_sender()
-    _join(pairs)
+    _join(pairs, STOP_AT_EXIT_S)
     # Without a quorum, requests may wait longer than that. Stop the nodes anyway, so that their logs are closed properly.
     for pair in pairs:
         pair.stop_now()
-    _join(pairs)
+    _join(pairs, STOP_AT_EXIT_S)
+    for pair in pairs:
+        pair.log_errors(pair.channel.unread)
 
 
-def _join(pairs: Iterable[_Pair[Any]]) -> None:
-    until = time.monotonic() + STOP_AT_EXIT_S
+def _join(pairs: Iterable[_Pair[Any]], timeout_s: float) -> None:
+    until = time.monotonic() + timeout_s
     for pair in pairs:
         if pair.thread is not None:
             pair.thread.join(max(0.0, until - time.monotonic()))
@@ -371,7 +457,7 @@ class RaftNode:
     @staticmethod
     def start(
         id: NodeId,
-        nodes: Mapping[NodeId, Address] | Iterable[tuple[NodeId, Address]] | Discovery,
+        nodes: Mapping[NodeId, Address | str] | Iterable[tuple[NodeId, Address | str]] | Discovery,
         *,
         entry_type: type[T],
         data_dir: str | os.PathLike[str] | None = None,
@@ -439,15 +525,11 @@ def _run(pair: _Pair[T], started: Callable[[BaseException | None], None], use_uv
         started(error)
 
 
-def _snapshot(request: ClientRequest[T]) -> ClientRequest[T]:
-    """Copy the entries of a request, because the caller may change its list while the node reads it in another thread. Raises
-    InvalidRequest.
-    """
-    if isinstance(request, IndexRange):
-        return request
-    if isinstance(request, AppendRequest):
-        return msgspec.structs.replace(request, entries=values_of(request))
-    raise TypeError(f"send takes an IndexRange or an AppendRequest, not {type(request).__name__}")
+def _without_frames(error: RaftError) -> RaftError:
+    """The frames of a sender refer to its channels, so a waiting error would keep those from being dropped."""
+    detached = copy(error)
+    detached.__cause__ = detached.__context__ = None
+    return detached.with_traceback(None)
 
 
 async def _until(pair: _Pair[T], attempt: Callable[[], R | None]) -> R:

@@ -20,6 +20,7 @@ from ..api.machine_api import MachineApi
 from ..api.pending import must_be_awaited
 from ..api.plugin import CallerObjects, together
 from ..api.portal import Portal
+from ..machine.lines import warn_at_users_line
 from ..machine.listing import Listed
 from ..machine.signature import Described, signature_of
 from ..system.native_threads import is_own_thread
@@ -69,7 +70,7 @@ class Client(MachineApi[T, ResultT_co, QueryT_contra, AnswerT_co]):
 
     def __init__(
         self,
-        nodes: str | Mapping[NodeId, Address] | Iterable[tuple[NodeId, Address]],
+        nodes: str | Mapping[NodeId, Address | str] | Iterable[tuple[NodeId, Address | str]],
         *,
         entry_type: type[T] | UnionType | None = None,
         machine: type[
@@ -89,7 +90,10 @@ class Client(MachineApi[T, ResultT_co, QueryT_contra, AnswerT_co]):
         super().__init__(entry_type, signature, settings, whole, any_entries=True)
         if signature is not None:
             self._queries = EntryCodec(
-                signature.query, are_calls=signature.has_objects, name="the machine's query type"
+                signature.query,
+                are_calls=signature.has_objects,
+                name="the machine's query type",
+                warn=None if signature.has_objects else warn_at_users_line,
             )
         self._nodes = checked_nodes(nodes)
         if ports is None:

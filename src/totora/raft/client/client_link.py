@@ -284,19 +284,31 @@ class ClientLink:
             deliver(OutcomeUnknown(f"committed at {index}; what the machine returned is not known any more"))
 
     def ask_machine(
-        self, query: bytes, timeout_s: float | None, respond: Callable[[object], None], level: Level
+        self, query: bytes | None, timeout_s: float | None, respond: Callable[[object], None], level: Level
     ) -> None:
-        """Query the state machine of the cluster. Raises the errors of `submit`."""
+        """Query the state machine of the cluster; None: ask for its version. Raises the errors of `submit`."""
         self._begin(at_any_node=not level.max_age_ns)
         self._ask_machine(query, level, self.deadline_ns(timeout_s), respond)
 
     def _ask_machine(
-        self, query: bytes, level: Level, deadline_ns: int, respond: Callable[[object], None]
+        self, query: bytes | None, level: Level, deadline_ns: int, respond: Callable[[object], None]
     ) -> None:
         def message(id: int, wait_ns: int) -> AskMachine:
-            return AskMachine(id, wait_ns, query, *level, max(1, deadline_ns - self.clock.now_ns()))
+            timeout_ns = max(1, deadline_ns - self.clock.now_ns())
+            return AskMachine(id, wait_ns, query or b"", *level, timeout_ns, has_query=query is not None)
 
+        if query == b"":
+            respond = partial(self._empty_query_answered, respond)
         self._ask(message, deadline_ns, respond, query=query)
+
+    def _empty_query_answered(self, respond: Callable[[object], None], answer: object) -> None:
+        """A node of an earlier release has answered with its version, which must not pass for the machine's answer."""
+        if isinstance(answer, RaftError) or self._connection.knows(Rule.EMPTY_QUERIES):
+            respond(answer)
+        else:
+            respond(
+                Unavailable("a node before release 0.8.0 cannot answer an empty query: upgrade the nodes")
+            )
 
     def _ask(
         self,
@@ -305,7 +317,7 @@ class ClientLink:
         respond: Callable[[Any], None],
         *,
         changes: bool = False,
-        query: bytes = b"",
+        query: bytes | None = None,
     ) -> None:
         """Send a request with a single response. changes: one node gets all of the time; see `PendingRequest`."""
         if len(self._queries.requests) >= PENDING_QUERIES_MAX:
@@ -322,7 +334,7 @@ class ClientLink:
         self._queries.add(request, deadline_ns)
 
     def ask_version(self, timeout_s: float | None, respond: Callable[[object], None]) -> None:
-        self.ask_machine(b"", timeout_s, respond, LINEARIZABLE)
+        self.ask_machine(None, timeout_s, respond, LINEARIZABLE)
 
     async def read_index(self, timeout_s: float | None) -> LogIndex:
         self._begin()

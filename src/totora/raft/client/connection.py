@@ -452,7 +452,11 @@ class ClusterConnection:
     @property
     def reports_progress(self) -> bool:
         """Whether the node sends `Receiving` and `QueryState`."""
-        return isinstance(self.stage, Accepted) and self.stage.welcome.rules >= Rule.PROGRESS_REPORTS
+        return self.knows(Rule.PROGRESS_REPORTS)
+
+    def knows(self, rule: Rule) -> bool:
+        """Whether the release of the connected node has this rule."""
+        return isinstance(self.stage, Accepted) and self.stage.welcome.rules >= rule
 
     def give_up(self, why: str, *, is_late: bool = False) -> None:
         """This node cannot answer a request. Another one may. is_late: it has used up its time."""

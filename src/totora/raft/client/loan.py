@@ -151,7 +151,7 @@ class Loan:
         if request.level is not None:
             time_ns = min(time_for_node(request.timeout_ns), self._attempt_ns)
             message = AskMachine(
-                turn.request_id, time_ns, request.payload, *request.level, request.timeout_ns
+                turn.request_id, time_ns, request.payload, *request.level, request.timeout_ns, has_query=True
             )
         else:
             assert turn.position is not None, "a command claims only a turn in an open session"

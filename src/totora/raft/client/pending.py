@@ -62,7 +62,7 @@ class PendingRequest(Struct):
     changes: bool = False
     was_sent: bool = False
     refusal: NotYet | None = None
-    query: bytes = b""
+    query: bytes | None = None
     losses: int = 0
     was_lost_running: bool = False
     only_at: tuple[Hashable, str] | None = None
@@ -128,7 +128,7 @@ class RequestQueue:
         if (request := self.requests.get(state.request_id)) is None:
             return
         if state.is_safe:
-            request.query = b""
+            request.query = None
         begun_ns = self.running.get(state.request_id, now)
         self._forget_state(state.request_id)
         if state.is_running:
@@ -139,7 +139,7 @@ class RequestQueue:
     def remember(self, request_id: int, now: int) -> None:
         """A query has its answer. Only reported ones are remembered, because the others are repeated anyway."""
         begun_ns = self.running.get(request_id)
-        if begun_ns is None or not (query := self.requests[request_id].query):
+        if begun_ns is None or (query := self.requests[request_id].query) is None:
             return
         if now - begun_ns <= QUICK_NS:
             self.routine.add(query)
@@ -150,7 +150,7 @@ class RequestQueue:
         """Whether a running query continues at another node if this one is lost."""
         request = self.requests[request_id]
         is_first_loss = not (request.losses or request.was_lost_running)
-        return not request.query or (is_first_loss and request.query in self.routine)
+        return request.query is None or (is_first_loss and request.query in self.routine)
 
     def _forget_state(self, request_id: int) -> None:
         self.running.pop(request_id, None)
@@ -173,7 +173,7 @@ class RequestQueue:
         """
         waits = False
         for request_id, request in list(self.requests.items()):
-            if not request.query or request_id in self._unsent:
+            if request.query is None or request_id in self._unsent:
                 continue
             is_running = request_id in self.running
             self._count_loss(request_id, loss)

@@ -146,6 +146,8 @@ class Rule(IntEnum):
     SQLITE_BUILDS = 10
     """`SqliteMachine` turns `legacy_alter_table` and `reverse_unordered_selects` off, refuses `fts3_tokenizer()`, and checks
     the constraints of an added column where SQLite does not."""
+    EMPTY_QUERIES = 10
+    """A node tells the empty query of a client from a request for the version."""
 
 
 RULES: Final[int] = max(Rule).value

@@ -12,6 +12,7 @@
 - `listing`: checks the items of `objects=[...]`, and finds their plug-in.
 - `local_failures`: errors of a state machine that are caused by its host.
 - `members`: the members of a class as its author wrote them.
+- `method_types`: reads the annotations of `apply` and `query`, and reports those that cannot be used.
 - `migration_failed`: why a version has not come into force.
 - `moment`: the batch whose commands are being executed.
 - `plugin`: the private interface by which replicated objects extend the library.

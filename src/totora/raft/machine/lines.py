@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+import warnings
 from typing import NamedTuple
 
 
@@ -24,3 +25,13 @@ def users_line() -> Line | None:
             return Line(frame.f_code.co_filename, frame.f_lineno, module)
         frame = frame.f_back
     return None
+
+
+def warn_at_users_line(text: str) -> None:
+    """Give a RuntimeWarning, which Python shows once for each line and text. The thread of a node has no such line."""
+    line = users_line()
+    if line is None or line.module not in sys.modules:
+        warnings.warn(text, RuntimeWarning, stacklevel=2)
+    else:
+        shown = vars(sys.modules[line.module]).setdefault("__warningregistry__", {})
+        warnings.warn_explicit(text, RuntimeWarning, line.file, line.number, line.module, shown)

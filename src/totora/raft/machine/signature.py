@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from inspect import Parameter, getattr_static, isfunction, signature
-from typing import Any, Protocol, get_args, get_type_hints, runtime_checkable
+from typing import Any, Protocol, get_args, runtime_checkable
 
 import msgspec
 
@@ -16,6 +16,7 @@ from ..schema.schema_reader import schema_of
 from ..schema.type_info import classes_in
 from ..schema.value_forms import Form
 from .checksums import fingerprint
+from .method_types import Annotation, MachineAnnotations, annotations_of
 from .plugin import Plugin
 
 
@@ -43,6 +44,7 @@ class Signature(msgspec.Struct, frozen=True):
     with_key: makes the command for a call with an idempotency key, from the key, the call, and its encoding.
     interface: the calls of the replicated objects.
     is_stored: it keeps its own data on disk (`stored.StoredMachine`).
+    declared: the annotations from which the types were read; None: the machine provides its own signature.
     """
 
     command: Any
@@ -67,6 +69,7 @@ class Signature(msgspec.Struct, frozen=True):
     needs_marks: bool = True
     interface: Interface | None = None
     is_stored: bool = False
+    declared: MachineAnnotations | None = None
 
     @property
     def has_objects(self) -> bool:
@@ -88,8 +91,11 @@ def signature_of(machine: object) -> Signature:
         return machine.signature
     kind = machine if isinstance(machine, type) else type(machine)
     index = index_parameter(machine) if callable(getattr(kind, "applied_index", None)) else None
-    command, result = _annotated(kind, "apply", without=index)
-    query, answer = _annotated(kind, "query")
+    declared = MachineAnnotations(
+        kind.__name__, *_annotated(kind, "apply", without=index), *_annotated(kind, "query")
+    )
+    command, result = declared.command.hint, declared.result.hint
+    query, answer = declared.query.hint, declared.answer.hint
     since, changed = versions_of(command, "since"), versions_of(command, "changed")
     # The migrations of a `SqliteMachine` can add a version without a command.
     own_version: int = getattr(kind, "__totora_version__", 1)
@@ -104,6 +110,7 @@ def signature_of(machine: object) -> Signature:
         classes=(kind, *classes_in(command)),
         result_types={"apply": fingerprint(result)},
         is_stored=index is not None,
+        declared=declared,
     )
 
 
@@ -143,18 +150,15 @@ def versions_of(command: Any, name: str) -> dict[type, int]:
     return {kind: version for kind, version in declared.items() if isinstance(version, int) and version > 1}
 
 
-def _annotated(kind: type, name: str, without: Parameter | None = None) -> tuple[Any, Any]:
+def _annotated(kind: type, name: str, without: Parameter | None = None) -> tuple[Annotation, Annotation]:
     """The types of the argument and the result of a method. without: a parameter that is not that argument."""
     method = getattr(kind, name, None)
     if method is None:
         raise ConfigurationError(f"{kind.__name__} is not a state machine: it has no {name}()")
     require_synchronous(f"{kind.__name__}.{name}", method)
-    try:
-        hints = get_type_hints(method, include_extras=True)
-    except (NameError, TypeError):
-        # An annotation contains a name that exists only for type checkers or within a function.
-        return Any, Any
-    returned = hints.pop("return", Any)
+    hints = annotations_of(method)
+    returned = hints.pop("return", Annotation())
+    hints.pop("self", None)
     if without is not None:
         hints.pop(without.name, None)
-    return next(iter(hints.values()), Any), returned
+    return next(iter(hints.values()), Annotation()), returned

@@ -6,7 +6,8 @@ import asyncio
 import ssl
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
-from os import PathLike
+from os import PathLike, fsdecode, sep
+from os.path import abspath, expanduser, isdir
 from types import TracebackType, UnionType
 from typing import TYPE_CHECKING, Final, Literal, Self, TypeVar
 
@@ -26,6 +27,7 @@ from ..api.portal import Portal
 from ..client.client_stream import STATUS_TIMEOUT_S, status_of
 from ..core.version_numbers import program_of
 from ..machine.hooks import require_runnable_hooks
+from ..machine.lines import warn_at_users_line
 from ..machine.listing import Listed
 from ..machine.signature import Described, signature_of
 from ..state.apply.applier import Applier
@@ -91,7 +93,7 @@ class Node(MachineApi[T, ResultT_co, QueryT_contra, AnswerT_co]):
     def __init__(
         self,
         id: NodeId,
-        nodes: str | Mapping[NodeId, Address] | Iterable[tuple[NodeId, Address]] | Discovery,
+        nodes: str | Mapping[NodeId, Address | str] | Iterable[tuple[NodeId, Address | str]] | Discovery,
         *,
         entry_type: type[T] | UnionType | None = None,
         machine: StateMachine[T, ResultT_co, QueryT_contra, AnswerT_co]
@@ -144,6 +146,7 @@ class Node(MachineApi[T, ResultT_co, QueryT_contra, AnswerT_co]):
         # Discovery writes the list of members to the directory before the node starts, or joins a cluster.
         self._join = join or self._discovery is not None
         if ports is None:
+            _check_tilde(data_dir)
             addresses += self._bind, *self._nodes.values()
             require_safety(addresses, self._settings, encrypted=tls is not None, allowed=insecure_plaintext)
         self._has_real_network = ports is None
@@ -442,6 +445,17 @@ class Node(MachineApi[T, ResultT_co, QueryT_contra, AnswerT_co]):
 
 def _never_started() -> NodeStopped:
     return NodeStopped(ConfigurationError("it was never started: use `async with`, or await start()"))
+
+
+def _check_tilde(data_dir: str | PathLike[str] | None) -> None:
+    """Raises ConfigurationError. Expanding `~` would abandon the data that an earlier release has stored under that name."""
+    path = fsdecode(data_dir or "")
+    if expanduser(path) == path:
+        return
+    text = f"the data directory {path!r} means {abspath(path)!r}, because only a shell expands `~`"
+    if not isdir(path.replace(sep, "/").partition("/")[0]):
+        raise ConfigurationError(f"{text}: pass the full path, for example from os.path.expanduser")
+    warn_at_users_line(f"{text}: pass that full path to keep using it")
 
 
 def _check_discovery(settings: Settings, *, join: bool, volatile: bool) -> None:

@@ -6,6 +6,7 @@
 - `catalog`: the schemas of everything that a program stores.
 - `compatibility`: decides whether stored values keep their meaning with a new schema.
 - `conflicts`: a change of a program that its stored data does not allow, and the declarations that would allow it.
+- `conversions`: finds records that are decoded as another class.
 - `copies`: copies of arguments, for calls that are encoded or executed after they were made.
 - `declarations`: digests of what a release declares about its stored data.
 - `decoding`: decoders for the types of the user.

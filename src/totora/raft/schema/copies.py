@@ -21,8 +21,8 @@ from .type_info import SetField, fields_of, set_field
 R = TypeVar("R")
 T = TypeVar("T")
 
-_CONSTANT: Final = frozenset((str, int, float, bool, bytes, type(None)))
-_are_constant: Final = _CONSTANT.issuperset
+CONSTANT: Final[frozenset[type]] = frozenset((str, int, float, bool, bytes, type(None)))
+_are_constant: Final = CONSTANT.issuperset
 _BASES: Final = (OrderedDict, defaultdict, dict, list, tuple, set, frozenset)
 
 
@@ -51,15 +51,23 @@ def copied(value: T) -> T:
     return result
 
 
+def copied_if_finite(value: T) -> T:
+    """Like `copied`, but a value that does not end is returned as it is."""
+    try:
+        return copied(value)
+    except InvalidRequest:
+        return value
+
+
 def _copy(value: Any) -> Any:
     kind: Any = type(value)
-    if kind in _CONSTANT:
+    if kind in CONSTANT:
         return value
     if kind is dict:
         duplicate = {}
         for key, inner in value.items():
-            duplicate[key if type(key) in _CONSTANT else _copy(key)] = (
-                inner if type(inner) in _CONSTANT else _copy(inner)
+            duplicate[key if type(key) in CONSTANT else _copy(key)] = (
+                inner if type(inner) in CONSTANT else _copy(inner)
             )
         return duplicate
     if kind in (list, tuple, set, frozenset):

@@ -16,8 +16,10 @@ DEPTH_MAX: Final = 200
 CALL_DEPTH_MAX: Final = DEPTH_MAX + 1
 """A call is an array of its arguments."""
 
-TOO_DEEP: Final = f"is nested more than {DEPTH_MAX} levels deep, or contains itself: "
-"keep the items in a dictionary, and refer to them by keys"
+TOO_DEEP: Final = (
+    f"is nested more than {DEPTH_MAX} levels deep, or contains itself: "
+    "keep the items in a dictionary, and refer to them by keys"
+)
 """The end of the error message."""
 
 _SPLIT_LEVELS: Final = 4

@@ -110,7 +110,7 @@ class Service(Generic[CommandT, ResultT, QueryT, AnswerT]):
         ]
         | None = None,
         entry_type: type[CommandT] | UnionType | None = None,
-        nodes: str | Mapping[NodeId, Address] | Iterable[tuple[NodeId, Address]] | None = None,
+        nodes: str | Mapping[NodeId, Address | str] | Iterable[tuple[NodeId, Address | str]] | None = None,
         tls_cert: str | os.PathLike[str] | None = None,
         tls_key: str | os.PathLike[str] | None = None,
         tls_ca: str | os.PathLike[str] | None = None,

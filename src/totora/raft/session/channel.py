@@ -35,7 +35,10 @@ class Ticket(Generic[Resp]):
 
 
 class Channel(Generic[Req, Resp]):
-    """The queues of one pair of channels. Not thread-safe: callers with threads use a lock."""
+    """The queues of one pair of channels. Not thread-safe: callers with threads use a lock.
+
+    on_discard: gets each response that nobody will receive.
+    """
 
     def __init__(
         self,
@@ -43,8 +46,10 @@ class Channel(Generic[Req, Resp]):
         *,
         requests_max: int = REQUESTS_MAX,
         responses_max: int = RESPONSES_MAX,
+        on_discard: Callable[[Resp], None] = lambda _: None,
     ) -> None:
         self._is_read = is_read
+        self._on_discard = on_discard
         self._requests_max = requests_max
         self._responses_max = responses_max
         self._queued: deque[Req] = deque()
@@ -110,7 +115,9 @@ class Channel(Generic[Req, Resp]):
         became_ready = False
         while self._tickets and (head := self._tickets[0].response) is not None:
             self._tickets.popleft()
-            if not self._discard:
+            if self._discard:
+                self._on_discard(head)
+            else:
                 self._ready.append(head)
                 became_ready = True
         return became_ready
@@ -140,7 +147,13 @@ class Channel(Generic[Req, Resp]):
         """The next response, in the order of the requests; None: it is not there yet."""
         return self._ready.popleft() if self._ready else None
 
+    @property
+    def unread(self) -> list[Resp]:
+        return list(self._ready)
+
     def discard(self) -> None:
         """Drop all responses from now on, because the receiver is closed."""
         self._discard = True
-        self._ready.clear()
+        dropped, self._ready = self._ready, deque()
+        for response in dropped:
+            self._on_discard(response)

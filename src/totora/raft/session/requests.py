@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Final, Generic, NamedTuple, NoReturn, TypeAlias, TypeVar
+from typing import Any, Final, Generic, NamedTuple, NoReturn, TypeAlias, TypeVar, overload
 
 import msgspec
 
@@ -14,6 +14,9 @@ from ...types import NUMBER_MAX, Entry, LogIndex, Term
 
 T = TypeVar("T")
 V = TypeVar("V")
+
+_SINGLE_VALUES: Final = (str, bytes, bytearray, memoryview, dict)
+"""These are iterable, but their characters or keys are not meant as entries."""
 
 
 def check_numbers(**fields: object) -> None:
@@ -29,19 +32,18 @@ class IndexRange(msgspec.Struct, frozen=True):
 
     The result is `Ok` with the entries in their order, or `Err` with OutOfRange, RangeTooLarge, Compacted or Unavailable. Indexes
     may skip, because the cluster adds entries of its own; so the list may be empty.
+
+    end_index: None: the last committed entry. The list is empty if `start_index` is beyond that.
     """
 
     start_index: LogIndex
-    end_index: LogIndex
+    end_index: LogIndex | None = None
 
     def __post_init__(self) -> None:
-        if (
-            type(self.start_index) is not int
-            or type(self.end_index) is not int
-            or self.end_index > NUMBER_MAX
-        ):
-            check_numbers(start_index=self.start_index, end_index=self.end_index)
-        if not 1 <= self.start_index <= self.end_index:
+        end_index = self.start_index if self.end_index is None else self.end_index
+        if type(self.start_index) is not int or type(end_index) is not int or end_index > NUMBER_MAX:
+            check_numbers(start_index=self.start_index, end_index=end_index)
+        if not 1 <= self.start_index <= end_index:
             raise InvalidRequest(
                 f"invalid range {self.start_index} to {self.end_index}: the first index is at least 1, and not above the last"
             )
@@ -125,7 +127,7 @@ class AppendRequest(msgspec.Struct, Generic[T], frozen=True):
     def __post_init__(self) -> None:
         if not self.entries:
             raise InvalidRequest("a request to append needs at least one entry")
-        if isinstance(self.entries, str | bytes | bytearray | memoryview):
+        if isinstance(self.entries, _SINGLE_VALUES):
             raise InvalidRequest("entries is a sequence of entries: write [entry] to append a single one")
         if (self.prev_log_index is None) != (self.prev_log_term is None):
             raise InvalidRequest("give both prev_log_index and prev_log_term, or neither")
@@ -142,16 +144,45 @@ class AppendRequest(msgspec.Struct, Generic[T], frozen=True):
 ClientRequest: TypeAlias = IndexRange | AppendRequest[T]
 
 
-def index_range(start_index: LogIndex, end_index: LogIndex) -> IndexRange:
-    """A request to read the entries from `start_index` to `end_index`, both included. Raises InvalidRequest."""
+def index_range(start_index: LogIndex, end_index: LogIndex | None = None) -> IndexRange:
+    """A request to read the entries from `start_index` to `end_index`, both included. Raises InvalidRequest.
+
+    end_index: None: the last committed entry.
+    """
     return IndexRange(start_index, end_index)
 
 
+@overload
 def append_request(
     entries: Sequence[T], *, prev_log_index: LogIndex | None = None, prev_log_term: Term | None = None
-) -> AppendRequest[T]:
-    """A request to append `entries`, all or none. See `AppendRequest` for the parameters. Raises InvalidRequest."""
-    return AppendRequest(entries, prev_log_index, prev_log_term)
+) -> AppendRequest[T]: ...
+
+
+@overload
+def append_request(
+    prev_log_index: LogIndex, prev_log_term: Term, entries: Sequence[T], /
+) -> AppendRequest[T]: ...
+
+
+def append_request(
+    entries: Any,
+    _second: Any = None,
+    _third: Any = None,
+    *,
+    prev_log_index: LogIndex | None = None,
+    prev_log_term: Term | None = None,
+) -> AppendRequest[Any]:
+    """A request to append `entries`, all or none. See `AppendRequest` for the parameters. Raises InvalidRequest.
+
+    The condition may also come first, as in the Raft paper: `append_request(prev_log_index, prev_log_term, entries)`.
+    """
+    if _second is None and _third is None:
+        return AppendRequest(entries, prev_log_index, prev_log_term)
+    if isinstance(_third, int | None) or (prev_log_index, prev_log_term) != (None, None):
+        raise TypeError(
+            "write append_request(entries), or append_request(prev_log_index, prev_log_term, entries)"
+        )
+    return AppendRequest(_third, entries, _second)
 
 
 @encoded_as("totora.session.requests:Ok")

@@ -84,6 +84,7 @@ EVENTS: Final[Mapping[str, str]] = {
     "unmarked_conversion": "may diverge during this upgrade: {cause}",
     "change_lost": "has lost a change at {file}:{line}: {cause}",
     "call_dropped": "{call} was neither awaited nor waited for, so it may have had no effect",
+    "error_not_received": "answered {count:,} of its requests with errors that were never received; the first one: {cause}",
     "unsafe_command": "found a mistake at {file}:{line}: {cause}",
     "replaying": "executes entries {first_index:,} to {last_index:,} again, because its checkpoint may not contain all data",
     "not_restorable": "may lose state at a restart: {cause}",

@@ -290,9 +290,10 @@ class AskMachine(msgspec.Struct, frozen=True, array_like=True, tag=53):
     """Send a query to the state machine. It is linearizable by default; `max_age_ns` and `leased` are those of `ReadRanges`.
 
     If the state machine has no answer yet, the node waits for one, at most `remaining_ns`.
-    query: the encoded query; b"": a request for the current version of the state machine, which gets a `VersionAnswer`.
+    query: the encoded query. Without one, this is a request for the current version, which gets a `VersionAnswer`.
     timeout_ns: how long the query may run once it has begun. 0: the client runs an earlier release, and gets no `QueryState`.
     is_repeated: a connection was lost while another node had this query, so it may have ended or blocked that node.
+    has_query: it has one even if `query` is empty, as for an empty text. See `Rule.EMPTY_QUERIES`.
     """
 
     request_id: int
@@ -302,6 +303,7 @@ class AskMachine(msgspec.Struct, frozen=True, array_like=True, tag=53):
     leased: bool = False
     timeout_ns: Number = 0
     is_repeated: bool = False
+    has_query: bool = False
 
 
 class QueryState(msgspec.Struct, frozen=True, array_like=True, tag=56):

@@ -4,7 +4,7 @@ MessagePack.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
 from functools import reduce
 from operator import or_
@@ -17,7 +17,9 @@ from ...errors import ConfigurationError, InvalidRequest, VersionTooNew
 from ..core.version_numbers import includes, joined, library_of, program_of
 from ..schema import models
 from ..schema.catalog import Catalog
+from ..schema.conversions import first_conversion, flat_classes, is_plain_data
 from ..schema.decoding import decoder_of, instance_check
+from ..schema.depth import DEPTH_MAX, TOO_DEEP, is_too_deep
 from ..schema.entry_types import EntryTypes, commands_of, json_schema_digest, plain_types
 from ..schema.exact import exact_test, never
 from ..schema.lossless import LossCheck, Losses, losses_of
@@ -69,6 +71,9 @@ class EntryCodec(EntryReader[T]):
     are_members: entries are compared by their bytes, as members of a set.
     is_partial: these may be only some of the commands of the cluster, and none of version 1.
     name: the name of the type in error messages.
+    warn: is given for the new values of a log or a custom state machine. It gets a sentence about a record that would change
+        its class. Such values also have a limited depth.
+    must_read_back: a caller may change its entry, so the response must have the result of `read_back`.
     schema: the schema of the whole type.
     stored: the catalog of the data directory, once a node has opened one that has a catalog.
     types: the entry types that members, clients and data directories compare.
@@ -86,7 +91,10 @@ class EntryCodec(EntryReader[T]):
         is_partial: bool = False,
         are_members: bool = False,
         name: str = "entry_type",
+        warn: Callable[[str], None] | None = None,
     ) -> None:
+        self._warn = warn
+        self.must_read_back = warn is not None and entry_type not in (str, bytes, int)
         self.entry_type = entry_type
         self.stored: Catalog | None = None
         self._since, self._is_partial = since, is_partial
@@ -170,24 +178,27 @@ class EntryCodec(EntryReader[T]):
         encode = models.encode_member if are_members else models.encode
         check = decoder_of(losses.exact)
         check_models = instance_check(losses.exact) if has_models(self.entry_type) else None
-        is_exact = exact_test(self.entry_type) if must_check or check_models else never
+        is_exact = exact_test(self.entry_type) if must_check or check_models or self._warn else never
+        check_new = None if self._warn is None else self._make_check_of_new(self._warn)
+        flat = flat_classes(self.entry_type) if check_new else frozenset[type]()
 
         def encode_entry(entry: T) -> bytes:
             if unavailable and type(entry) in unavailable:
                 raise self._refusal(type(entry))
             try:
                 loss_check = checks.get(type(entry), rest) if must_check else None
-                if (loss_check or check_models) and is_exact(entry):  # Otherwise a trial decoding is faster.
+                new_check = None if type(entry) in flat else check_new
+                # Without any of these checks, a trial decoding is faster.
+                if (loss_check or check_models or new_check) and is_exact(entry):
                     return encode(entry)
                 if loss_check is not None:
                     loss_check(entry)
                 encoded = encode(entry)
-                if check_models is None:
-                    check(encoded)
-                else:
-                    check_models(entry)
+                decoded = check(encoded) if check_models is None else check_models(entry)
             except Exception as error:  # The `__post_init__` of a user's type may raise anything.
                 raise InvalidRequest(self._explain(entry, error, losses.whole)) from error
+            if new_check is not None:
+                new_check(entry, encoded, decoded)
             return encoded
 
         def encode_stored(entry: T) -> bytes:
@@ -196,8 +207,43 @@ class EntryCodec(EntryReader[T]):
 
         return encode_stored if self._to_stored.is_needed else encode_entry
 
+    def _make_check_of_new(self, warn: Callable[[str], None]) -> Callable[[T, bytes, object], None]:
+        """The check of a value, its encoding and its trial decoding. It raises InvalidRequest."""
+        is_plain = is_plain_data(self.entry_type)
+        decode = decoder_of(self.entry_type)
+
+        def check_new(entry: T, encoded: bytes, trial: object) -> None:
+            if len(encoded) > DEPTH_MAX and is_too_deep(encoded):
+                raise InvalidRequest(f"a value {TOO_DEEP}")
+            try:
+                if is_plain and trial == entry:
+                    return
+                found = first_conversion(entry, decode(encoded))  # The trial has other classes for structs.
+            except Exception as error:  # The `__post_init__` or `__eq__` of a user's type may raise anything.
+                raise self._unreadable(error) from error
+            if found is not None:
+                sent, arriving = (kind.__name__ for kind in found)
+                warn(
+                    f"a record of class {sent} arrives as {arriving}, because the annotation does not name {sent} in "
+                    "that place: name it there, for example in a union of structs with tag=True"
+                )
+
+        return check_new
+
+    def read_back(self, payload: bytes) -> T:
+        """A new entry as the readers of the log will get it. Raises InvalidRequest."""
+        try:
+            return self.read(payload)
+        except Exception as error:
+            raise self._unreadable(error) from error
+
+    def _unreadable(self, error: Exception) -> InvalidRequest:
+        return InvalidRequest(f"{self._what} cannot be read back as {self._name}: {error}")
+
     def _explain(self, entry: T, error: Exception, loss_check: LossCheck) -> str:
         """Describe why an entry was rejected. loss_check: checks the entry for data that would be lost."""
+        if self._warn is not None and isinstance(error, RecursionError):
+            return f"a value {TOO_DEEP}"
         tag = entry.__struct_config__.tag if isinstance(entry, msgspec.Struct) else None
         try:
             loss_check(entry)
@@ -226,11 +272,11 @@ class EntryCodec(EntryReader[T]):
             or f"it is not of type {self._name}: {error}"
         )
 
-    def encode_all(self, entries: Sequence[T]) -> Sequence[bytes]:
-        """Encode a sequence of entries. If all of them are bytes, it is returned unchanged."""
-        if self.entry_type is bytes and set(map(type, entries)) == {bytes}:
-            return cast(Sequence[bytes], entries)
-        return tuple(map(self.encode, entries))
+    def are_encoded(self, entries: Iterable[T]) -> bool:
+        """Whether these entries are their own encodings. It consumes no iterator."""
+        return (
+            self.entry_type is bytes and type(entries) in (list, tuple) and set(map(type, entries)) == {bytes}
+        )
 
     def _name_in(self, payload: bytes | memoryview) -> str | None:
         """The name of the command in an encoded entry; None: it has no name."""
@@ -258,8 +304,8 @@ class AnyEntries(EntryCodec[bytes]):
             "this client does not know what the entries are: pass entry_type=, machine= or objects="
         )
 
-    def encode_all(self, entries: Sequence[bytes]) -> Sequence[bytes]:
-        return tuple(map(self.encode, entries))
+    def are_encoded(self, entries: Iterable[bytes]) -> bool:
+        return False
 
 
 def _schema_of_entries(entry_type: Any, name: str) -> Schema:

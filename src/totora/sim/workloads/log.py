@@ -332,6 +332,7 @@ class _Check:
         )
 
     def _read(self, request: IndexRange, entries: Sequence[Entry[str]]) -> None:
+        assert request.end_index is not None, "this workload gives each range an end"
         expected = [e for e in self._log if request.start_index <= e.index <= request.end_index]
         assert list(entries) == expected, f"a read of {request} returned something else than the log holds"
 

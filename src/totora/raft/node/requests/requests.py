@@ -529,7 +529,7 @@ class Requests:
         timeout_s = message.remaining_ns / 1e9
         gate = self._gate or self._machine()
         gate.admit()
-        if not query:  # That is how a client asks for the version in force.
+        if not query and not message.has_query:  # That is how a client asks for the version in force.
             self.ask_version(timeout_s, respond)
             return
         size_bytes = len(query) if len(query) > SMALL_QUERY_BYTES else 0

@@ -1,0 +1,93 @@
+"""`AppendEncoder`: encodes the entries of a request within the limits of their size. It works in any thread."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from typing import Any, Final, Generic, TypeVar
+
+import msgspec
+
+from ...config import BATCH_BYTES_MAX, ENTRY_BYTES_MAX, Settings
+from ...errors import EntryTooLarge, InvalidRequest
+from ...types import LogIndex, Term
+from ..core.batch import HEADER_BYTES
+from ..session.groups import LENGTH_BYTES
+from ..session.requests import AppendRequest
+from ..wire.entries import EntryCodec
+
+T = TypeVar("T")
+
+ENCODED_BYTES_MAX: Final = BATCH_BYTES_MAX + 2 * ENTRY_BYTES_MAX
+"""The encoding of a request ends here. It is above all limits, so that the error for a small excess has the exact size."""
+
+
+class EncodedAppend(msgspec.Struct, Generic[T], frozen=True):
+    """A request that its caller can no longer change. values: those of the entries in the response."""
+
+    values: Sequence[T]
+    payloads: Sequence[bytes]
+    condition: tuple[LogIndex, Term] | None
+
+
+def entries_in(request: AppendRequest[T]) -> Iterable[T]:
+    """Raises InvalidRequest if the request has no list of entries, or its caller has emptied that."""
+    if not request.entries:
+        raise _no_entries()
+    if type(request.entries) in (list, tuple):
+        return request.entries
+    try:
+        return iter(request.entries)
+    except TypeError as error:
+        raise InvalidRequest(
+            f"entries is a sequence of entries, not {type(request.entries).__name__}"
+        ) from error
+
+
+def _no_entries() -> InvalidRequest:
+    return InvalidRequest("a request to append needs at least one entry")
+
+
+class AppendEncoder(Generic[T]):
+    def __init__(self, codec: EntryCodec[T], settings: Settings) -> None:
+        self._codec: Final = codec
+        self._entry_max_bytes: Final = settings.entry_max_bytes
+        self._batch_max_bytes: Final = settings.batch_limit_bytes
+
+    def encode(self, entries: Iterable[T], condition: tuple[LogIndex, Term] | None) -> EncodedAppend[T]:
+        """Raises InvalidRequest, EntryTooLarge, and the other errors of the codec."""
+        values: Sequence[Any]
+        payloads: Sequence[Any]
+        if self._codec.are_encoded(entries):
+            values = payloads = tuple(entries)
+        else:
+            values, payloads = self._encode_each(entries)
+        self.check_size(payloads)
+        if self._codec.must_read_back:
+            values = [self._codec.read_back(payload) for payload in payloads]
+        return EncodedAppend(values, payloads, condition)
+
+    def _encode_each(self, entries: Iterable[T]) -> tuple[Sequence[T], Sequence[bytes]]:
+        """It stops early, because the entries may be endless, or many references to one large value."""
+        values: list[T] = []
+        payloads: list[bytes] = []
+        encode = self._codec.encode
+        size_bytes = HEADER_BYTES
+        for entry in entries:
+            payload = encode(entry)
+            values.append(entry)
+            payloads.append(payload)
+            size_bytes += LENGTH_BYTES + len(payload)
+            if size_bytes > ENCODED_BYTES_MAX:
+                self.check_size(payloads, "a request with a beginning")
+        if not values:
+            raise _no_entries()
+        return values, tuple(payloads)
+
+    def check_size(self, payloads: Sequence[bytes], what: str = "a request") -> None:
+        """Raises EntryTooLarge. what: the name of all these entries in the error."""
+        sizes = list(map(len, payloads))
+        if (largest := max(sizes)) > self._entry_max_bytes:
+            raise EntryTooLarge(largest, self._entry_max_bytes)
+        total = HEADER_BYTES + LENGTH_BYTES * len(payloads) + sum(sizes)
+        if total > self._batch_max_bytes:
+            raise EntryTooLarge(total, self._batch_max_bytes, what)

@@ -1,0 +1,67 @@
+"""Finds records that are decoded as another class.
+
+The encoding of a record has no class. So any record whose fields fit becomes the class that the annotation names there.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Any, Final
+
+from msgspec import inspect as mi
+
+from .copies import CONSTANT
+from .type_info import RecordInfo, class_of, fields_of, type_info, types_in, walk
+
+_MAY_TAKE_RECORD: Final = RecordInfo | mi.AnyType | mi.DictType | mi.CollectionType | mi.TupleType
+_COLLECTIONS: Final = (list, tuple, set, frozenset)
+
+
+def flat_classes(hint: Any) -> frozenset[type]:
+    """The classes whose values need no search: scalars, and the structs of this type that have only scalar fields."""
+    info = type_info(hint)
+    members = info.types if isinstance(info, mi.UnionType) else (info,)
+    return CONSTANT.union(
+        class_of(each) for each in members if isinstance(each, mi.StructType) and _is_flat(each)
+    )
+
+
+def _is_flat(info: mi.StructType) -> bool:
+    return not any(isinstance(inner, _MAY_TAKE_RECORD) for field in info.fields for inner in walk(field.type))
+
+
+def is_plain_data(hint: Any) -> bool:
+    """Whether a value that equals its decoded copy has no records. A tuple does not prove that, because it equals a named one."""
+    return not any(isinstance(info, RecordInfo | mi.TupleType | mi.VarTupleType) for info in types_in(hint))
+
+
+def first_conversion(sent: Any, decoded: Any) -> tuple[type, type] | None:
+    """The class of a record in a value, and the other class that it has in the decoded copy. None: there is no such record."""
+    waiting: list[tuple[Any, Any]] = [(sent, decoded)]
+    while waiting:
+        one, other = waiting.pop()
+        if type(one) is not type(other) and fields_of(type(one)):
+            return type(one), type(other)
+        waiting += [pair for pair in _pairs(one, other) if type(pair[0]) not in CONSTANT]
+    return None
+
+
+def _pairs(one: Any, other: Any) -> Iterable[tuple[Any, Any]]:
+    """The parts of a value, each with its decoded copy."""
+    if isinstance(one, _COLLECTIONS) and isinstance(other, list | tuple):
+        return zip(one, other, strict=False)
+    if isinstance(one, _COLLECTIONS) and isinstance(other, set | frozenset):
+        # The order is lost, so only a class that has disappeared can be found.
+        kinds = set(map(type, other))
+        return zip((item for item in one if type(item) not in kinds), other, strict=False)
+    if isinstance(one, dict) and isinstance(other, dict) and len(one) == len(other):
+        return zip((*one, *one.values()), (*other, *other.values()), strict=True)
+    copies = _by_name(other)
+    return [(part, copies[name]) for name, part in _by_name(one).items() if name in copies]
+
+
+def _by_name(value: Any) -> dict[Any, Any]:
+    if isinstance(value, dict):
+        return value
+    own = getattr(value, "__dict__", {})  # The attribute of a deprecated field warns when it is read.
+    return {name: own[name] if name in own else getattr(value, name, None) for name in fields_of(type(value))}

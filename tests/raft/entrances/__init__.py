@@ -1,0 +1,1 @@
+"""The same values through every entrance, to every kind of state."""

@@ -1,0 +1,122 @@
+"""The entrances. To add one, yield it from a function in CLUSTERS, or add such a function.
+
+An entrance calls a method of `Node` by its name, calls `after` as soon as its caller could, and returns the outcome.
+"""
+
+from collections.abc import Callable
+from contextlib import ExitStack
+from dataclasses import replace
+from functools import partial
+from typing import NamedTuple
+
+from support.ports import free_addresses
+from support.settling import agreed_leader
+from support.waiting import HANG_S, eventually_in_thread, run
+from tests.machinery.nodes import QUICK
+from tests.raft.channels.pairs import blocked
+from totora import Client, Node, RaftNode, Settings, append_request, index_range
+from totora.sim import Cluster
+
+
+class Entrance(NamedTuple):
+    """is_local: its queries reach the machine without an encoding. methods: None: all."""
+
+    name: str
+    call: Callable
+    is_local: bool = True
+    methods: tuple[str, ...] | None = None
+
+
+async def awaited(api, method, argument, after):
+    future = getattr(api, method)(argument)
+    after()
+    return await future
+
+
+async def as_coroutine(api, method, argument, after):
+    coroutine = api.run(getattr(api, method), argument)
+    after()
+    return await coroutine
+
+
+def from_thread(api, method, argument, after):
+    if method != "propose":
+        outcome = api.wait(getattr(api, method), argument)
+        after()
+        return outcome
+    future = api.propose(argument)
+    after()
+    return api.wait(lambda: future)
+
+
+def through_channels(requests, responses, is_async, method, argument, after):
+    request = (append_request if method == "append" else index_range)(argument)
+    with blocked(requests):
+        sending = requests.send_async(request) if is_async else requests.send(request)
+        after()
+    if is_async:
+        run(sending)
+    return responses.recv(HANG_S).unwrap()
+
+
+def roles(leader):
+    return ("leader", leader), ("follower", leader % 3 + 1)
+
+
+def elected(statuses):
+    return eventually_in_thread("there is a leader", lambda: agreed_leader(statuses(), (1, 2, 3))).id
+
+
+def real_settings(transport):
+    return replace(QUICK, transport=transport, request_timeout_s=HANG_S)
+
+
+def simulated(stack: ExitStack, hint, machine, transport, folder):
+    settings = Settings(transport=transport, segment_bytes=1 << 16)
+    cluster = stack.enter_context(Cluster(3, entry_type=hint, machine=machine, settings=settings))
+    world = cluster.world
+
+    def call(way, id, client, *arguments):
+        return cluster.call(lambda node: way(client or node, *arguments), at=id)
+
+    for role, id in roles(cluster.start().leader()):
+        yield Entrance(f"node at the {role}", partial(call, awaited, id, None))
+        yield Entrance(f"run at the {role}", partial(call, as_coroutine, id, None))
+        if transport == "tcp":  # Clients have no other transport.
+            ports = partial(world.client_ports, world.fork())
+            client = Client({id: world.addresses[id]}, entry_type=hint, machine=machine, ports=ports)
+            cluster.call(lambda _, client=client: client.start(), at=id)
+            yield Entrance(f"client at the {role}", partial(call, awaited, id, client), is_local=False)
+            cluster.call(lambda _, client=client: client.stop(), at=id)
+
+
+def real(stack: ExitStack, hint, machine, transport, folder):
+    addresses = free_addresses(3)
+    options = {"entry_type": hint, "settings": real_settings(transport)}
+    nodes = {
+        id: stack.enter_context(
+            Node(id, addresses, machine=machine and machine(), data_dir=folder / str(id), **options)
+        )
+        for id in addresses
+    }
+    for role, id in roles(elected(lambda: {each: node.wait(node.status) for each, node in nodes.items()})):
+        apis = {"node": nodes[id]}
+        if transport == "tcp":
+            apis["client"] = stack.enter_context(Client({id: addresses[id]}, machine=machine, **options))
+        for name, api in apis.items():
+            yield Entrance(f"{name} at the {role}", partial(api.wait, awaited, api), name == "node")
+            yield Entrance(f"thread of a {name} at the {role}", partial(from_thread, api), name == "node")
+
+
+def channels(stack: ExitStack, hint, machine, transport, folder):
+    addresses, pairs = free_addresses(3), {}
+    for id in addresses:
+        pairs[id] = RaftNode.start(id, addresses, entry_type=hint, settings=real_settings(transport))
+        stack.enter_context(pairs[id][0])
+    for role, id in roles(elected(lambda: {each: pair[0].status() for each, pair in pairs.items()})):
+        for name in "send", "send_async":
+            call = partial(through_channels, *pairs[id], name == "send_async")
+            yield Entrance(f"{name} at the {role}", call, methods=("append",))
+
+
+CLUSTERS = {"simulated": simulated, "real": real, "channels": channels}

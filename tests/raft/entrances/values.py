@@ -1,0 +1,147 @@
+"""The values that every entrance gets, by their annotation."""
+
+import dataclasses
+import enum
+from datetime import UTC, date, datetime
+from decimal import Decimal
+from typing import Any, NamedTuple
+
+import msgspec
+import pydantic
+
+
+class Case(NamedTuple):
+    """A value. By default it arrives as it is, without a warning.
+
+    becomes: it arrives as this, with a warning that contains `warning`. refusal: a part of the error.
+    """
+
+    value: Any
+    becomes: Any = None
+    warning: str = ""
+    refusal: str = ""
+
+
+class Add(msgspec.Struct):
+    items: list[int]
+
+
+class Remove(msgspec.Struct):
+    items: list[int]
+
+
+class AddTwice(Add):
+    pass
+
+
+class AddAt(Add):
+    position: int
+
+
+class Start(msgspec.Struct, tag=True, frozen=True):
+    pass
+
+
+class Move(msgspec.Struct, tag=True, frozen=True):
+    steps: list[Add]
+
+
+@dataclasses.dataclass
+class Order:
+    items: list[int]
+
+
+@dataclasses.dataclass
+class Refund:
+    items: list[int]
+    reason: str
+
+
+class Point(NamedTuple):
+    x: int
+
+
+class Size(NamedTuple):
+    x: int
+
+
+class User(pydantic.BaseModel):
+    roles: list[str] = []
+
+
+class Admin(User):
+    pass
+
+
+class Level(enum.IntEnum):
+    OFF = 0
+
+
+def nested(depth):
+    value = {}
+    for _ in range(depth - 1):
+        value = {"a": value}
+    return value
+
+
+def kept(*values):
+    return [Case(value) for value in values]
+
+
+def converted(value, becomes, sent=None, arrives=None):
+    """sent, arrives: the classes of the record, if that is only a part of the value."""
+    sent, arrives = sent or type(value), arrives or type(becomes)
+    return Case(value, becomes, f"{sent.__name__} arrives as {arrives.__name__}")
+
+
+VALUES = {
+    "str": (str, [*kept("", "\0", "ä\n"), Case(1, refusal="not str")]),
+    "bytes": (bytes, kept(b"", b"\0", b"\xc0", b"\xc1", b"\x90")),
+    "false": (bool | int | float | str | list[int] | None, kept(None, False, 0, 0.0, "", [], [0])),
+    "dict": (
+        dict,
+        [
+            *kept({}, {"": None, 0: b"", "__unset__": ["a"]}, nested(200)),
+            Case(nested(201), refusal="200 levels"),
+            converted({"a": [Order([1])]}, {"a": [{"items": [1]}]}, Order, dict),
+        ],
+    ),
+    "struct": (
+        Add,
+        [
+            *kept(Add([])),
+            converted(Remove([1]), Add([1])),
+            converted(AddTwice([1]), Add([1])),
+            Case(AddAt([1], 0), refusal="without 'position'"),
+        ],
+    ),
+    "union": (
+        Start | Move | None,
+        [*kept(Start(), Move([Add([1])]), None), converted(Move([Remove([])]), Move([Add([])]), Remove, Add)],
+    ),
+    "dataclass": (Order, [*kept(Order([1])), converted(Refund([1], "late"), Order([1]))]),
+    "named tuple": (set[Point], [*kept(set(), {Point(0)}), converted({Size(1)}, {Point(1)}, Size, Point)]),
+    "model": (User, [*kept(User(), User(roles=["a"])), converted(Admin(), User())]),
+    "scalars": (
+        tuple[date, datetime, Decimal, Level, bytearray],
+        kept((date.min, datetime(1970, 1, 1, tzinfo=UTC), Decimal("0.00"), Level.OFF, bytearray(b"a"))),
+    ),
+}
+
+
+def change(value):
+    """Change the outermost mutable parts of a value, as a caller does that uses it again."""
+    match value:
+        case dict():
+            value["changed"] = 1
+        case list() | bytearray():
+            value.append(7)
+        case set():
+            value.clear()
+        case tuple():
+            for item in value:
+                change(item)
+        case msgspec.Struct():
+            change(msgspec.structs.astuple(value))
+        case Order() | Refund() | User():
+            change(tuple(vars(value).values()))
