@@ -37,6 +37,7 @@ NODES: Final = 3
 RATIO_MIN: Final = 0.8
 PEAK_MIB_MAX: Final = 200
 RESTART_PERCENT_MAX: Final = 5
+MISSED_PUTS: Final = 1_024
 POLL_S: Final = 0.01
 
 
@@ -209,14 +210,19 @@ class LargeState:
             for worker in (self._client, *self._cluster.workers.values()):
                 worker.answer(TIMEOUT_S)
 
-    def restart(self) -> None:
-        """Of a follower, because the restart of a leader is meant to cause an election."""
+    def restart(self, *, is_edited: bool = False) -> None:
+        """Of a follower, because the restart of a leader is meant to cause an election.
+
+        is_edited: it misses some puts, and then executes them with other code, as in a rolling deploy.
+        """
         leader = self._cluster.leader()
         stopping = next(node for node in self._cluster.workers.values() if node is not leader)
-        with self._step("a clean restart") as figures:
+        with self._step("a restart with edited code" if is_edited else "a clean restart") as figures:
             stop = stopping.ask("stop", seconds=TIMEOUT_S)
             stopping.stop()
-            node = self._cluster.start(stopping.id)
+            if is_edited:
+                self._client.ask("fill", **self._rows | {"keys": min(MISSED_PUTS, self._rows["keys"])})
+            node = self._cluster.start(stopping.id, is_edited=is_edited)
             node.answer(TIMEOUT_S)
             answer = node.ask("get", seconds=TIMEOUT_S, key=self._rows["keys"] - 1)
             read_bytes, written_bytes = io_bytes(node.process.pid)
@@ -226,6 +232,12 @@ class LargeState:
             figures["read_percent"] = 100 * read_bytes / state_bytes
             figures["written_percent"] = 100 * (stop["written_bytes"] + written_bytes) / state_bytes
             figures["peak_mib"] = stop["peak_mib"]
+
+    def compare(self) -> None:
+        """After a restart with edited code, the nodes also do this by themselves."""
+        with self._step("a comparison of all nodes"):
+            if difference := self._client.ask("compare", seconds=TIMEOUT_S)["difference"]:
+                raise RuntimeError(difference)
 
     def join(self) -> None:
         leader = self._cluster.leader()
@@ -245,6 +257,8 @@ def measure_large_state(parent: Path | None, state_mib: int, row_bytes: int, sec
         steps.restart()
         steps.snapshot(seconds)
         steps.join()
+        steps.restart(is_edited=True)
+        steps.compare()
         return steps.is_within_targets
 
 

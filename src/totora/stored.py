@@ -222,7 +222,10 @@ class HasSnapshots(Protocol):
 
 @runtime_checkable
 class Comparable(Protocol):
-    """A stored machine whose replicas can be compared by their content, with `totora compare` and before a version rises."""
+    """A stored machine whose replicas can be compared by their content, with `totora compare` and before a version rises.
+
+    They are also compared regularly, unless `content` is a generator function, for which commands would wait.
+    """
 
     def content(self) -> Iterator[tuple[str, bytes]]:
         """Return the data at this call, as pairs of a name and bytes. It is read in the same way as `HasSnapshots.snapshot`.

@@ -17,7 +17,7 @@ def test_small_run_fills_the_tables_and_misses_a_target(tmp_path, capsys):
     assert case.distinct("error") == []
     assert case.distinct("system")[:3] == ["SQLite alone", "SQLite alone, without savepoints", "totora"]
     assert min(case.samples("per_s")) > 0
-    assert len(case.samples("peak_mib")) == 4
+    assert len(case.samples("peak_mib")) == 6
     assert case.samples("read_percent")[0] > 5
     page = sqlite(Results(False, "commit", "date", "hardware", [], {"sqlite": case}))
     assert "not measured" not in page.lower()

@@ -43,11 +43,24 @@ class Rows(SqliteMachine):
         return None if row is None else bytes(row[0])
 
 
+class EditedRows(Rows):
+    """The next release. It has other code with the same effect."""
+
+    def apply(self, put: Put) -> None:
+        self.db.execute(PUT, [put.key, put.value])
+
+
 class RowsCluster(Cluster):
     """Nodes with `Rows`. Its clients are connected to all nodes."""
 
-    def start(self, id: int, *, join: bool = False) -> Worker:
-        setup = {"id": id, "join": join, "nodes": self.nodes, "settings": self.settings}
+    def start(self, id: int, *, join: bool = False, is_edited: bool = False) -> Worker:
+        setup = {
+            "id": id,
+            "join": join,
+            "is_edited": is_edited,
+            "nodes": self.nodes,
+            "settings": self.settings,
+        }
         command = python({**setup, "data_dir": f"{self.folder}/node{id}"}, __name__)
         self.workers[id] = Worker(self.processes, id, command)
         return self.workers[id]
@@ -96,6 +109,10 @@ async def _fill(client: Any, command: Command) -> Answer:
     return await _send(client, batches)
 
 
+async def _compare(client: Any, _: Command) -> Answer:
+    return {"difference": await client.compare(timeout_s=TIMEOUT_S)}
+
+
 # -- commands of a node
 
 
@@ -134,6 +151,7 @@ async def _stop(node: Any, _: Command) -> Answer:
 COMMANDS: Final[dict[str, Callable[[Any, Command], Awaitable[Answer]]]] = {
     "load": _load,
     "fill": _fill,
+    "compare": _compare,
     "get": _get,
     "status": _status,
     "explain_elections": _explain_elections,
@@ -149,7 +167,8 @@ def _api_of(setup: Command) -> Any:
     if not setup["id"]:
         return Client(nodes, machine=Rows, settings=settings)
     data_dir = Path(setup["data_dir"])
-    return Node(setup["id"], nodes, machine=Rows(), data_dir=data_dir, join=setup["join"], settings=settings)
+    machine = EditedRows() if setup["is_edited"] else Rows()
+    return Node(setup["id"], nodes, machine=machine, data_dir=data_dir, join=setup["join"], settings=settings)
 
 
 async def _serve(setup: Command) -> None:

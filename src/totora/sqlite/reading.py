@@ -13,6 +13,7 @@ from typing import Final, Generic, NamedTuple, TypeVar
 
 import msgspec
 
+from ..raft.machine.checksums import DERIVED
 from ..raft.wire.results import listed
 from .layouts import SEQUENCES, Layout, layout_of
 from .own_tables import OWN_TABLES, OwnTables
@@ -26,6 +27,9 @@ PART_BYTES: Final = 256 << 10
 
 _INVALID_TEXT: Final = 1
 """The extension type of MessagePack for a text that is not UTF-8. `CAST(blob AS TEXT)` can store one."""
+
+_STORED: Final = 3
+"""How `PRAGMA table_xinfo` marks a generated column whose values are in the file."""
 
 _ENCODE: Final = msgspec.msgpack.Encoder().encode
 
@@ -74,6 +78,12 @@ class Reader:
         """The counters come last, because inserts into the other tables change them."""
         tables = [each.name for each in self.definitions() if each.has_rows]
         return [layout_of(self._connection, table) for table in (*tables, SEQUENCES)]
+
+    def stored_generated_columns(self, table: str) -> tuple[str, ...]:
+        found = self._connection.execute(
+            "SELECT name FROM pragma_table_xinfo(?) WHERE hidden = ?", (table, _STORED)
+        )
+        return tuple(name for (name,) in found)
 
     def rows(self, layout: Layout) -> Iterator[bytes]:
         """Encoded lists of rows."""
@@ -138,6 +148,9 @@ def content_of(reader: Reader) -> Generator[tuple[str, bytes]]:
             yield layout.table, b""  # An empty table has a checksum too.
             for rows in reader.rows(layout):
                 yield layout.table, rows
+            if generated := reader.stored_generated_columns(layout.table):
+                for rows in reader.rows(layout._replace(columns=generated)):
+                    yield f"{DERIVED}the generated columns of {layout.table}", rows
 
 
 def _text_of(data: bytes) -> str | msgspec.msgpack.Ext:

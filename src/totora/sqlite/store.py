@@ -22,6 +22,7 @@ from .own_tables import OwnTables, Position
 from .reading import Reader, Reading
 from .scripts import Scripts
 from .temporary_files import TEMPORARY_FILES
+from .watchdog import Watchdog
 
 T = TypeVar("T")
 
@@ -35,6 +36,7 @@ class Store:
 
     version: the one that the tables are for.
     problem: why its snapshots may be unusable; None: no reason is known.
+    is_stopping: whether the open transaction must be given up. Another thread calls it. None: it never is.
 
     Raises ConfigurationError, LocalFailure, UnusedTables, OSError and sqlite3.Error.
     """
@@ -44,6 +46,7 @@ class Store:
         self.thread: Final = get_ident()
         self._scripts = scripts
         self._database = database
+        self.is_stopping: Callable[[], bool] | None = None
         self._last_index: int | None = None
         """The index of the last command in the open transaction."""
         file.settle()
@@ -55,6 +58,8 @@ class Store:
             opened.callback(self._writer.close)
             self._commands = CommandConnection(self._writer, file.path)
             opened.callback(self._commands.close)
+            self._watchdog = Watchdog(self._writer)
+            opened.callback(self._watchdog.close)
             self.own_tables: Final = OwnTables(self._writer)
             self.version = self._load().version
             if max(self.version, 1) < scripts.latest_version:
@@ -105,7 +110,8 @@ class Store:
         """Commits the changes of the commands together with the last index, or none of them."""
         self._execute("BEGIN IMMEDIATE")
         try:
-            yield
+            with self._until_stop():
+                yield
             if self._commands.failure is not None:
                 raise self._commands.failure
             if self._last_index is not None:
@@ -122,6 +128,18 @@ class Store:
             self._flushing.after_commit()
         except OSError as error:
             raise failure_of(self.file.path, error) from error
+
+    @contextmanager
+    def _until_stop(self) -> Generator[None]:
+        if self.is_stopping is not None:
+            self._watchdog.begin_query(self.is_stopping)
+        try:
+            yield
+            # A virtual table may report an interruption as an ordinary error, which must not become an outcome.
+            if self._watchdog.has_interrupted:
+                raise LocalFailure("the node has stopped")
+        finally:
+            self._watchdog.end_query()
 
     def apply(self, index: int, method: Callable[..., T], *arguments: object) -> T:
         """Run a command. Its index is stored even if it fails, because that is its result on every replica."""

@@ -1,4 +1,4 @@
-"""`Watchdog`: interrupts the SQL of a query for which nobody waits any more.
+"""`Watchdog`: interrupts the SQL of a query or a transaction for which nobody waits any more.
 
 A progress handler would not do. It is called after a number of steps, and a step with a large value takes a million times
 longer than a simple one. Frequent calls would slow every query down, because each waits for the GIL.

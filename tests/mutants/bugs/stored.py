@@ -6,11 +6,17 @@ from collections.abc import Sequence
 from typing import Final
 
 from tests.mutants.bug import Bug, Mistake
+from totora.raft.state.replica.divergence import Auditor
 from totora.raft.state.replica.opening import _FilesBesideData
+from totora.raft.state.replica.replica import Replica
 from totora.raft.state.stored.applier import StoredApplier
+from totora.raft.state.stored.auditor import StoredAuditor
+from totora.raft.state.stored.comparing import StoredComparer
+from totora.raft.state.stored.history import History
 from totora.raft.state.stored.results import StoredGate
 from totora.raft.state.stored.state import StoredState
 from totora.sim.workloads.stored import NEEDED, ONCE, RECALLED
+from totora.sim.workloads.stored_edits import DRAINED, KEPT, REFUSED, REPORTED, SPARED, SPREADS
 
 __all__ = ["BUGS"]
 
@@ -62,5 +68,69 @@ BUGS: Final = (
         (StoredApplier._decode, "max(batch.first_index, self._data.passed_index + 1)", "batch.first_index"),
         [ONCE],
         "test_crash_within_a_batch_repeats_no_command",
+    ),
+    _bug(
+        "stored_replay_served_unchecked",
+        "Calls wait until the results of a replay are compared.",
+        (
+            StoredAuditor._begin_replay,
+            "history.add_unchecked(commands)",
+            "history.mark_unconfirmed(commands.start)",
+        ),
+        [KEPT],
+        "test_contradicted_data_is_replaced_before_it_is_read",
+    ),
+    _bug(
+        "stored_replay_forgotten",
+        "A restart does not take a replay for original data.",
+        (History.__init__, "0 < record.replayed_index <= passed_index", "False"),
+        [KEPT, SPREADS, REFUSED],
+        "test_replay_without_logged_results_is_replaced_even_after_a_crash",
+    ),
+    _bug(
+        "stored_replay_votes",
+        "A replay has no vote, even if its results are the logged ones.",
+        (StoredComparer._replayed_foreign, "if self.can_compare:", "if False:"),
+        [KEPT, SPREADS],
+        "test_two_replays_do_not_outvote_the_original_data",
+    ),
+    _bug(
+        "contradicted_data_kept",
+        "A node whose replay is contradicted takes the state of a member.",
+        (
+            Auditor.contradicted,
+            "self._await_state(index, Mismatch(difference, is_fatal, deadline_ns))",
+            "self._history.confirm()",
+        ),
+        [KEPT, SPREADS, REFUSED],
+        "test_contradicted_data_is_replaced_before_it_is_read",
+    ),
+    _bug(
+        "empty_node_replays",
+        "An empty node takes the state of a member, instead of executing the commands of another program.",
+        (StoredAuditor.admit, "history.is_empty and", "False and"),
+        [SPARED],
+        "test_empty_node_takes_the_state_of_a_member",
+    ),
+    _bug(
+        "unverified_replay_not_reported",
+        "A node reports a replay that nothing can be compared with.",
+        (StoredAuditor._review_unknown, "self._report_unverified()", "pass"),
+        [REPORTED],
+        "test_rebuild_that_nothing_confirms_is_reported",
+    ),
+    _bug(
+        "stored_replay_not_accepted",
+        "The setting accept_replay overrides a refusal.",
+        (Auditor.contradicted, "index <= self._accepted_index", "False"),
+        ["ReplayMismatch: this program changes what was acknowledged"],
+        "test_refusal_of_a_replay_lasts_until_it_is_accepted",
+    ),
+    _bug(
+        "stored_machine_not_drained",
+        "A clean stop applies what is committed.",
+        (Replica.drain, "checkpoints.is_state_kept", "checkpoints.is_enabled"),
+        [DRAINED],
+        "test_clean_stop_applies_committed_commands",
     ),
 )

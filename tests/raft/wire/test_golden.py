@@ -125,8 +125,8 @@ MESSAGES: Final = {
         "250000002500000016423578952f57940703ce000493e0c41064646464646464646464646464646464ce00040000cd03e8"
     ),
     "StateReport": (
-        "3200000032000000e7a68134dc00110f91930703c2ba656e74727920352068617320616e6f74686572207265"
-        "73756c74c2c2c2c30000c0a0a000000000c2"
+        "330000003300000034aca53ddc00120f91930703c2ba656e74727920352068617320616e6f74686572207265"
+        "73756c74c2c2c2c30000c0a0a000000000c2c0"
     ),
     "ClockReport": ("0b0000000b00000039469057920dcf18fae27693b40000"),
     "InterfaceReport": ("0d0000000d00000053d105e09255c409696e74657266616365"),
@@ -486,3 +486,13 @@ def test_messages_of_23565f5_are_understood(name):
     else:
         ((header, _),) = FrameReader(HANDSHAKE_BYTES_MAX).feed(data)
         assert (decode_hello if name == "Hello" else decode_answer)(header) == sample
+
+
+def test_state_report_of_release_0_7_0_is_read():
+    frame = (
+        "3200000032000000e7a68134dc00110f91930703c2ba656e74727920352068617320616e6f74686572207265"
+        "73756c74c2c2c2c30000c0a0a000000000c2"
+    )
+    (report,) = receive(bytes.fromhex(frame))
+    assert report.wants_answer
+    assert report.data is None

@@ -355,6 +355,23 @@ class StateView(msgspec.Struct, frozen=True, array_like=True):
     is_replayed: bool
 
 
+class DataReport(msgspec.Struct, frozen=True, array_like=True):
+    """What a node knows about the data of its stored machine.
+
+    original_index: the data is known to have the acknowledged effect of the entries up to this one.
+    own_index: its program gives the commands after this entry that effect. None: no such entry is known.
+    awaited_index: asks the leader to log its results up to this entry; 0: for none.
+    unlogged_index: the first entry whose result it could still log.
+    derived_difference: the derived values that differed at its last comparison. Empty: none did.
+    """
+
+    original_index: LogIndex
+    own_index: LogIndex | None
+    awaited_index: LogIndex
+    unlogged_index: LogIndex
+    derived_difference: str
+
+
 class StateReport(msgspec.Struct, frozen=True, array_like=True, tag=15):
     """What a node knows about its state machine. It is no part of Raft, and is only sent to peers with rules 4.
 
@@ -374,6 +391,7 @@ class StateReport(msgspec.Struct, frozen=True, array_like=True, tag=15):
     changed_index: the end of its log when it started with a changed program. 0: the program is unchanged.
         The greatest number: the node has joined with it.
     was_repaired: an operator has just repaired it, and so has seen that the members differed.
+    data: None: its state is in memory.
     """
 
     views: tuple[StateView, ...] = ()
@@ -392,6 +410,7 @@ class StateReport(msgspec.Struct, frozen=True, array_like=True, tag=15):
     program: int = 0
     changed_index: LogIndex = 0
     was_repaired: bool = False
+    data: DataReport | None = None
 
 
 class HealthReport(msgspec.Struct, frozen=True, array_like=True, tag=14):

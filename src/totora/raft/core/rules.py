@@ -148,6 +148,8 @@ class Rule(IntEnum):
     the constraints of an added column where SQLite does not."""
     EMPTY_QUERIES = 10
     """A node tells the empty query of a client from a request for the version."""
+    STORED_COMPARISONS = 10
+    """The replicas of a stored machine are compared regularly. Earlier releases would let a replay vote there."""
 
 
 RULES: Final[int] = max(Rule).value

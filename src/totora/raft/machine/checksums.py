@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
 from itertools import chain
-from typing import Any, Final
+from typing import Any, Final, get_args
 from zlib import crc32
 
 import msgspec
 from msgspec import inspect as mi
 
 from ..schema.field_types import as_text
-from ..schema.type_info import RecordInfo, children, types_in
+from ..schema.type_info import RecordInfo, children, class_of, types_in
 
 OF_ROW: Final = "@row"
 
@@ -22,6 +22,9 @@ _MASK: Final = 0xFFFF_FFFF
 
 STRICT: Final = "~"
 """The names of strict checksums begin with this. So they come last, and are cut off first."""
+
+DERIVED: Final = f"{STRICT}\0"
+"""The names of values that a database computes from others begin with this. A restore computes them again."""
 
 _ENCODE: Final = msgspec.msgpack.Encoder(enc_hook=as_text).encode
 
@@ -66,12 +69,28 @@ def fingerprint(result: Any, others: Iterable[Any] = ()) -> int:
     others: the types whose records an untyped result may contain.
     """
     try:
-        infos = types_in(result)
+        infos = _types_in_result(result)
     except NameError:  # The annotation contains a name that exists only for type checkers.
         return 0
     if any(isinstance(info, mi.AnyType | mi.CustomType) for info in infos):
         infos += [info for other in others for info in types_in(other) if isinstance(info, RecordInfo)]
     return crc32(_ENCODE(sorted(set(map(_described, infos)))))
+
+
+def hides_fields(result: Any) -> bool:
+    """Whether results of this type can get a field without a change of its `fingerprint`."""
+    try:
+        infos = _types_in_result(result)
+    except NameError:
+        return True
+    is_open = any(isinstance(info, mi.AnyType | mi.CustomType | mi.DictType | mi.RawType) for info in infos)
+    has_subclass = any(type.__subclasses__(class_of(info)) for info in infos if isinstance(info, RecordInfo))
+    return is_open or has_subclass or not types_in(result)
+
+
+def _types_in_result(hint: Any) -> list[mi.Type]:
+    """A node only encodes results. So their type may be one that cannot be decoded, such as a union of two models."""
+    return types_in(hint) or [info for inner in get_args(hint) for info in _types_in_result(inner)]
 
 
 def _described(info: mi.Type) -> str:

@@ -7,18 +7,21 @@ from dataclasses import replace
 
 from ...types import NodeStatus
 from ..api.backend import Backend, ResultQueue
+from ..core.batch import Batch
 from ..state.apply.applier import Applier
 from ..state.apply.local_machine import LocalMachine
 from ..state.apply.progress import Surroundings
 from ..state.apply.timekeeping import Timekeeper
 from ..state.observers import Observer
 from ..state.replica.context import Context
+from ..state.replica.divergence import Auditor
 from ..state.replica.node_context import NodeContext
 from ..state.replica.replay import replay
 from ..state.replica.replica import Replica
 from ..state.replica.restoring import Restore
 from ..state.replica.saver import StateSaver
 from ..state.stored.applier import StoredApplier
+from ..state.stored.auditor import StoredAuditor
 from ..state.stored.engines import EngineCheck
 from ..state.stored.failed_commands import FailureRecorder
 from ..state.stored.local import LocalStored
@@ -41,6 +44,7 @@ class MachineRuntime:
     """
 
     applier_kind: type[Applier] = Applier
+    auditor_kind: type[Auditor] = Auditor
     """Applies the log to a state in memory, also in a replay before the start."""
 
     def __init__(
@@ -51,7 +55,7 @@ class MachineRuntime:
             around = replace(around, supervisor=node.supervisor)
         self.context = self._new_context(local, around)
         self.applier = self.context.applier
-        self.replica = Replica(self.context, node.opened, links.links.send)
+        self.replica = Replica(self.context, node.opened, links.links.send, self.auditor_kind)
         self.executor: Executing | None = None
         self.admission: Admitting | None = None
         self.migrations: Migrations | None = None
@@ -117,10 +121,12 @@ class MachineRuntime:
 class StoredRuntime(MachineRuntime):
     """A stored machine has a thread for all its work, and an engine that the members compare."""
 
+    auditor_kind = StoredAuditor
+
     def __init__(self, local: LocalStored, around: Surroundings, node: NodeContext, links: NodeLinks) -> None:
         super().__init__(local, around, node, links)
         self._data = local.data
-        self.migrations = Trials(self.context, local, lambda: self._applier.is_stopped)
+        self.migrations = Trials(self.context, local, lambda: local.data.is_stopping)
         if local.data.problem is not None:
             node.log("error", "data_check_failed", why=local.data.problem)
 
@@ -129,8 +135,24 @@ class StoredRuntime(MachineRuntime):
         node = self._node
         self._engines = EngineCheck(node, local.data.engine, local.data.scripts)
         self._failures = FailureRecorder(node, local.stored_state)
-        self._applier = StoredApplier(local, around, node.settings, self._engines.passed)
+        self._applier = StoredApplier(local, around, node.settings, self._passed, self._admit)
         return Context(node, self._applier, StoredSaver(node, self._applier, local))
+
+    @property
+    def _auditor(self) -> StoredAuditor:
+        assert isinstance(self.replica.auditor, StoredAuditor), "that is `auditor_kind`"
+        return self.replica.auditor
+
+    def _passed(self, batch: Batch) -> None:
+        self._auditor.reached(batch)
+        self._engines.passed(batch)
+
+    def _admit(self, batch: Batch) -> bool:
+        if self._auditor.is_new(batch):
+            return True
+        is_admitted = self._auditor.admit(batch)
+        self.replica.expedite()
+        return is_admitted
 
     def tick(self) -> None:
         self._engines.tick()
@@ -141,7 +163,7 @@ class StoredRuntime(MachineRuntime):
         self._applier.written()
 
     def warning(self) -> str | None:
-        return self._engines.difference
+        return self._auditor.warning or self._engines.difference
 
     def faults(self) -> Iterable[Fault]:
         yield from super().faults()

@@ -1,6 +1,6 @@
 """What a node has found out about its own state, in the file `AUDIT`. It has the format of `IDENTITY`.
 
-The file exists only after a difference, a repair or `FailedCommands`. Earlier releases ignore it. A checkpoint's label has
+The file exists only after a difference or a repair, or for a stored machine. Earlier releases ignore it. A checkpoint's label has
 some of the same facts, but a checkpoint may take minutes or find no space, and a crash may leave it ahead of the log.
 """
 
@@ -51,6 +51,30 @@ class FailedCommands(msgspec.Struct, frozen=True):
     last_index: LogIndex
 
 
+class Contradiction(msgspec.Struct, frozen=True):
+    """How a replay differs from the checksum entry at `index`."""
+
+    index: LogIndex
+    difference: str
+
+
+class HistoryRecord(msgspec.Struct, frozen=True):
+    """Where the data of a stored machine comes from.
+
+    program: the fingerprint of the last program that has used it.
+    own_index: that program gives the commands after this entry their original effect. None: no such entry is known.
+    replayed_index: the first replayed command that may have had another effect. 0: there is none.
+    may_serve: false until that replay is checked.
+    contradiction: why it is refused.
+    """
+
+    program: int
+    own_index: LogIndex | None = None
+    replayed_index: LogIndex = 0
+    may_serve: bool = True
+    contradiction: Contradiction | None = None
+
+
 class Audit(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The content of the file.
 
@@ -67,6 +91,7 @@ class Audit(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     download: Download | None = None
     found: tuple[Found, ...] = ()
     failed: FailedCommands | None = None
+    history: HistoryRecord | None = None
 
 
 class AuditFile:

@@ -103,6 +103,7 @@ EVENTS: Final[Mapping[str, str]] = {
     "diverged": "found a difference at entry {index:,}: {why}",
     "fields_dropped": "drops what a later program has stored in {names} up to entry {index:,}, because this program lacks them",
     "replay_accepted": "accepted a difference at entry {index:,} because of accept_replay: {why}",
+    "replay_unverified": "serves a replay that is not verified: {why}",
     "repaired": "took the state of node {peer} after entry {index:,}; its former state is in {copy}",
     "repair_failed": "keeps its state: {cause}",
     "checkpoint_failed": "could not save its state at entry {index:,}, so a restart executes earlier commands again: {cause}",

@@ -13,6 +13,7 @@
 - `receipts`: a simulated workload for commands that only the leader executes.
 - `reports`: a simulated workload for slow queries.
 - `stored`: clients of a journal that keeps its lines in a file, and the checks of stored machines.
+- `stored_edits`: edits the code of a stored machine between restarts, joins, rebuilds and restores.
 - `tally`: clients of a counter whose replicas can diverge, and the checks of quarantines and repairs.
 - `timers`: a simulated workload for the time, IDs, timers, events and idempotency keys of commands.
 """

@@ -266,6 +266,8 @@ class StoredWorkload:
         applier, journal, log = host.running._applier, _journal(host), host.raft.log
         if applier is None or not journal.data.lines:
             return
+        if applier.gate.is_held:  # It checks a replay, which faults can delay beyond the timeout.
+            return
         position = max(1, len(journal.data.lines) - int(30 * rng.random()))
         index, progress = journal.data.lines[position - 1].at, applier.progress
         batches = (

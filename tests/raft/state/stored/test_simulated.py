@@ -679,14 +679,14 @@ async def damage_follower(world):
     return host
 
 
-def test_content_is_read_only_on_request():
+def test_content_of_an_idle_cluster_is_read_once():
     @play(SavedLedger, size=3)
     async def _(world, client):
         await add(client, "ab")
         await world.sleep(30)
-        assert all(host.machine.calls == ["a", "b"] for host in world.hosts.values())
+        assert all(host.machine.calls == ["a", "b", "content"] for host in world.hosts.values())
         assert await client.compare() is None
-        assert all("content" in host.machine.calls for host in world.hosts.values())
+        assert all(host.machine.calls.count("content") > 1 for host in world.hosts.values())
         await restart(world.hosts[1])
         await world.sleep(5)
         assert world.hosts[1].machine.calls == []

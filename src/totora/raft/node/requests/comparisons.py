@@ -71,7 +71,9 @@ class Comparisons:
             self._step_later(request)
         else:
             self._is_busy = False
-            request.resolve(obstacle or comparison.difference or self._failure(request))
+            request.resolve(
+                obstacle or comparison.difference or self._failure(request) or comparison.derived_difference
+            )
 
     def _is_decided(self, request: _Request) -> bool:
         """Two members may differ before the third has reported. A moment later it is known which of them is wrong."""

@@ -53,6 +53,10 @@ class CallGate:
         """Whether calls are neither refused nor held."""
         return self.refusal is None and not self._is_held
 
+    @property
+    def is_held(self) -> bool:
+        return self._is_held
+
     def review(self) -> bool:
         """The state has changed. Call this before any query reads it. Returns whether it has become unusable."""
         before = self.unusable

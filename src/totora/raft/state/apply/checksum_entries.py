@@ -139,13 +139,13 @@ class Digests:
         if len(self._digests) >= self._full_count:
             self._on_full()
         if len(self._digests) > KEPT_MAX:
-            self._forget(self.first_index + len(self._digests) - UNWRITTEN_MAX)
+            self.forget(self.first_index + len(self._digests) - UNWRITTEN_MAX)
 
     def restart(self) -> None:
         """The state was replaced. Digests of earlier entries are not known."""
         self._digests = bytearray()
 
-    def _forget(self, until: LogIndex) -> None:
+    def forget(self, until: LogIndex) -> None:
         if until > self.first_index:
             del self._digests[: until - self.first_index]
             self.first_index = until
@@ -155,7 +155,7 @@ class Digests:
         first = max(self.first_index, entry.first_index)
         theirs = entry.digests[first - entry.first_index :]
         mine = bytes(self._digests[first - self.first_index :][: len(theirs)])
-        self._forget(entry.first_index + len(entry.digests))
+        self.forget(entry.first_index + len(entry.digests))
         if theirs.startswith(mine):
             return Comparison(0, mine)
         return Comparison(first + next(at for at, digest in enumerate(mine) if digest != theirs[at]), mine)

@@ -49,7 +49,7 @@ class LocalMachine:
     """
 
     is_in_memory = True
-    """Whether its state ends with the process. Otherwise it may be large, so it is only read as a whole on request."""
+    """Whether its state ends with the process. Otherwise it may be large, so it is seldom read as a whole."""
     migrates_with_code = True
     """Whether its migrations can call the program. Otherwise they are scripts, which `declarations` covers."""
 

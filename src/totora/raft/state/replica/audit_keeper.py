@@ -27,6 +27,7 @@ class AuditKeeper:
     on_written: called after each write, also after one that has failed.
     rejected: the snapshots that must reach no member and no backup.
     found: the differences that no operator has seen. Neither a restart nor an automatic repair removes one.
+    history: what the file is to say about the data of a stored machine.
     """
 
     def __init__(
@@ -36,6 +37,7 @@ class AuditKeeper:
         self._file, self._snapshots = opened.audit, opened.snapshots
         self.rejected = opened.origin.rejected
         self.found = opened.audit.stored.found
+        self.history = opened.audit.stored.history
         self._durable = checkpoints.quarantine, checkpoints.mismatch
         self._is_writing = False
         self._warning_limit = RateLimiter(WARN_EVERY_NS)
@@ -57,6 +59,11 @@ class AuditKeeper:
             checkpoints.quarantine in (None, quarantine) and has_mismatch
         )
 
+    @property
+    def has_history(self) -> bool:
+        """Whether a restart would find the present `history`."""
+        return self.history == self._file.stored.history and not (self._is_writing or self._file.has_failed)
+
     def write(self) -> None:
         """Update the file if it is outdated. Call this regularly, because a write may fail."""
         context, checkpoints, stored = self._context, self._checkpoints, self._file.stored
@@ -68,7 +75,7 @@ class AuditKeeper:
         current = stored.quarantine, stored.mismatch, stored.is_disputed, stored.rejected
         if not checkpoints.is_state_kept:  # A restart executes the whole log, and judges the state again.
             wanted = current
-        if wanted == current and self.found == stored.found and self.is_durable and not self._file.has_failed:
+        if wanted == current and self.found == stored.found and self.is_durable and self.has_history:
             return
 
         def written(error: BaseException | None) -> None:
@@ -79,7 +86,9 @@ class AuditKeeper:
                 context.log(
                     "warning", "checkpoint_failed", index=context.progress.applied_index, cause=str(error)
                 )
-            if error is None and not self.is_durable:  # More was found during the write.
+            if error is None and not (
+                self.is_durable and self.has_history
+            ):  # More was found during the write.
                 self.write()
             else:
                 self._on_written()
@@ -93,6 +102,7 @@ class AuditKeeper:
             is_disputed=wanted[2],
             rejected=wanted[3],
             found=self.found,
+            history=self.history,
         )
         context.keeper.submit(update, lambda _, error: context.guard(written, error))
 
@@ -136,7 +146,9 @@ class AuditKeeper:
         """Call this on the keeper when the checkpoint is restored, and `repaired` afterwards. Raises StorageError."""
         found, earlier = self._snapshots.found(), self._file.stored.rejected
         rejected = tuple(each for each in found if each in earlier or download.rejects([each]))
-        self._file.update(quarantine=None, mismatch=None, is_disputed=False, rejected=rejected, download=None)
+        self._file.update(
+            quarantine=None, mismatch=None, is_disputed=False, rejected=rejected, download=None, history=None
+        )
 
     def repaired(self) -> None:
         self.rejected, self._durable = self._file.stored.rejected, (None, None)

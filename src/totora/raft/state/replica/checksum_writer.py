@@ -11,7 +11,6 @@ from ...core.batch import HEADER_BYTES, join_payloads
 from ...core.rules import Rule
 from ..apply.checksum_entries import UNWRITTEN_MAX, ChecksumEntry, pack
 from ..fingerprint.program import LIBRARY_ONLY
-from .checkpoints import Checkpoints
 from .comparing import Comparer
 from .context import Context
 
@@ -29,7 +28,6 @@ class ChecksumWriter:
     def __init__(
         self,
         context: Context,
-        checkpoints: Checkpoints,
         comparer: Comparer,
         on_due: Callable[[], None],
         on_work: Callable[[], None],
@@ -39,7 +37,6 @@ class ChecksumWriter:
         comparer.on_changed = on_work
         context.progress.digests.watch(UNWRITTEN_MAX, on_work)
         self._context, self._local, self._progress = context, context.local, context.progress
-        self._checkpoints = checkpoints
         self._comparer = comparer
         self._max_bytes = context.settings.batch_limit_bytes - HEADER_BYTES - len(join_payloads([b""]))
         self._results_ns = self._point_ns = FAR_NS
@@ -53,12 +50,13 @@ class ChecksumWriter:
         progress, now = self._progress, self._context.clock.now_ns()
         if now >= self._results_ns:
             self.request_results()
-        if now >= self._point_ns and self._local.is_in_memory:
+        if now >= self._point_ns and self._comparer.compares_regularly:
             self.request_point(self._command_index)
         has_results = len(progress.digests) > 0 and progress.command_index > self._results_index
         self._results_ns = min(self._results_ns, now + QUIET_NS) if has_results else FAR_NS
         has_commands = self._command_index > max(self._point_index, self._comparer.point_index)
-        self._point_ns = min(self._point_ns, now + self._checkpoints.interval_ns) if has_commands else FAR_NS
+        is_counting = has_commands and self._comparer.is_interval_known
+        self._point_ns = min(self._point_ns, now + self._comparer.interval_ns) if is_counting else FAR_NS
 
     @property
     def _command_index(self) -> LogIndex:

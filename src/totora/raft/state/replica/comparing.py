@@ -46,6 +46,7 @@ class Comparer:
     has_loss: that state allows no checkpoints.
     failed_point_index: the last comparison point at which the state could not be encoded.
     confirmed_index: the last entry at which the state was equal to the leader's.
+    duration_ns: the time that the last checksums of the state have taken.
     """
 
     def __init__(
@@ -68,6 +69,8 @@ class Comparer:
         self.confirmed_index: LogIndex = 0
         self.checksums: dict[str, int] = {}
         self.has_loss = False
+        self.duration_ns = 0
+        self._is_computing = False
         self.failed_point_index: LogIndex = 0
         self._has_failed = False
         """Whether the last comparison point got no checksums because of an error. The next one needs no checkpoint then."""
@@ -77,6 +80,24 @@ class Comparer:
     def is_replayed(self) -> bool:
         """Whether the state depends on commands that were executed again, and was not confirmed since."""
         return self._progress.replayed_index > self.confirmed_index
+
+    @property
+    def _waits_at_points(self) -> bool:
+        """Whether commands wait while the checksums of the state are computed."""
+        return self.is_replayed
+
+    @property
+    def compares_regularly(self) -> bool:
+        return True
+
+    @property
+    def is_interval_known(self) -> bool:
+        return True
+
+    @property
+    def interval_ns(self) -> int:
+        """The time from a command to the next regular comparison."""
+        return self._checkpoints.interval_ns
 
     def is_foreign(self, entry: ChecksumEntry) -> bool:
         """Whether another program has written this checksum entry."""
@@ -99,10 +120,11 @@ class Comparer:
             self._compare_states()
 
     def _compare_results(self, index: LogIndex, entry: ChecksumEntry) -> None:
-        local, progress = self._local, self._progress
-        wrong, mine = progress.digests.compare(entry)
-        if differing_names(local.signature.result_types, entry.result_types):
-            return
+        wrong, mine = self._progress.digests.compare(entry)
+        if not differing_names(self._local.signature.result_types, entry.result_types):
+            self._judge_results(index, entry, wrong, mine)
+
+    def _judge_results(self, index: LogIndex, entry: ChecksumEntry, wrong: LogIndex, mine: bytes) -> None:
         is_complete = len(mine) == len(entry.digests)
         # The checksum of only some results equals that of no other node, so a majority would outvote this one even if it is
         # right. The view of a replay has no vote.
@@ -111,12 +133,12 @@ class Comparer:
                 index, entry, mine, f"entry {wrong:,}{self._commands(wrong, wrong)} has another result"
             )
         elif is_complete:
-            if not local.takes_snapshots:
+            if not self._local.takes_snapshots:
                 self.confirmed_index = entry.first_index + len(mine) - 1
             self._found(Finding(entry, self._agreeing(index, entry), None))
 
     def _reach_point(self, index: LogIndex) -> None:
-        applier, local, must_wait = self._applier, self._local, self.is_replayed
+        applier, local, must_wait = self._applier, self._local, self._waits_at_points
         self.point_index, self.checksums, self._recorded = index, {}, None
         is_outdated = any(
             entry.point_index > index
@@ -129,8 +151,12 @@ class Comparer:
             return
 
         may_save = not (must_wait or self._has_failed or self._checkpoints.awaits_removal)
+        began_ns = self._context.clock.now_ns()
+        self._is_computing = True
 
         def taken(job: SaveJob) -> None:
+            self.duration_ns = self._context.clock.now_ns() - began_ns
+            self._is_computing = False
             if must_wait:
                 applier.resume()
             self._has_failed = job.failure is not None and not job.checksums

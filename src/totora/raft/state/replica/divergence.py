@@ -12,7 +12,7 @@ each difference is remembered until an operator repairs the node or acknowledges
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Container
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -70,7 +70,7 @@ class _Check:
 
 
 @dataclass(slots=True)
-class _Mismatch:
+class Mismatch:
     """A replay had another outcome. Calls wait for the state of a member until `deadline_ns`; None: that time is over.
 
     error: the state can never be used, so the node stops with this if it gets no other.
@@ -138,16 +138,14 @@ class Auditor:
         """The last comparison point at which the states were compared, and the entry with the leader's checksums."""
         self.awaits_skipped = self._has_gone_back
         """Whether the replay is still to be compared with the checkpoint of that program."""
-        self.comparer = Comparer(
-            context, checkpoints, self._found, lambda: self.repair.source is not None, is_changed=is_changed
-        )
+        self.comparer = self._new_comparer(is_changed=is_changed)
         self.repair = Repair(context, checkpoints, self.audit, self._repaired)
         self._reports = Reports(context, checkpoints, self.repair, send)
         self._check: _Check | None = None
         self._mismatch = (
             None
             if checkpoints.mismatch is None
-            else _Mismatch(checkpoints.mismatch, False, None, is_remembered=True)
+            else Mismatch(checkpoints.mismatch, False, None, is_remembered=True)
         )
         self._request: _Request | None = None
         self._difference = self._undecided = self._unranked = ""
@@ -173,7 +171,38 @@ class Auditor:
         """Whether the last checksum entry in the log at the start is of this program."""
         self._gate_calls()
 
+    def _new_comparer(self, *, is_changed: bool) -> Comparer:
+        return Comparer(
+            self._context,
+            self._checkpoints,
+            self._found,
+            lambda: self.repair.source is not None,
+            is_changed=is_changed,
+        )
+
+    # -- for data that outlasts a start (`stored.auditor`)
+
+    def resume_refusal(self) -> bool:
+        """Returns whether the state still has a replay for which the last start was refused."""
+        return False
+
+    def restored(self) -> None:
+        """The node has started, or its state was replaced."""
+
+    @property
+    def awaits_members(self) -> bool:
+        """Whether the replay does not begin before other members run."""
+        return False
+
+    def _best_source(self, without: Container[NodeId] = ()) -> NodeId | None:
+        """The member whose state should replace a replay."""
+        return self._reports.best_source(without)
+
     # -- what the node may do
+
+    @property
+    def may_write_checksums(self) -> bool:
+        return not self.is_wrong
 
     @property
     def _is_outvoted(self) -> bool:
@@ -374,7 +403,7 @@ class Auditor:
         else:
             timeouts = 2 if is_fatal else 1
             deadline_ns = self._after(timeouts if self._has_members else 0)
-            self._await_state(index, _Mismatch(difference, is_fatal, deadline_ns))
+            self._await_state(index, Mismatch(difference, is_fatal, deadline_ns))
 
     def compared_skipped(self, index: LogIndex, difference: str | None) -> None:
         """The replay was compared with the checkpoint of a later program. difference: None: they agree."""
@@ -390,9 +419,9 @@ class Auditor:
         if not self._has_members:
             raise error
         if self._mismatch is None or self._mismatch.error is None:
-            self._await_state(index, _Mismatch(str(error), True, self._after(2), error))
+            self._await_state(index, Mismatch(str(error), True, self._after(2), error))
 
-    def _await_state(self, index: LogIndex, mismatch: _Mismatch) -> None:
+    def _await_state(self, index: LogIndex, mismatch: Mismatch) -> None:
         self._check, self._mismatch = None, mismatch
         self._reports.disputed_index = index
         self._reports.forget()
@@ -400,7 +429,7 @@ class Auditor:
         self._review_mismatch(mismatch)
         self._gate_calls()
 
-    def _review_mismatch(self, mismatch: _Mismatch) -> None:
+    def _review_mismatch(self, mismatch: Mismatch) -> None:
         now = self._context.clock.now_ns()
         if self.repair.source is not None:
             return
@@ -408,7 +437,7 @@ class Auditor:
             mismatch.deadline_ns = None if mismatch.deadline_ns is None else self._after(1)
             return
         may_repair = (now >= self._retry_ns or mismatch.error is not None) and not self.repair.was_undone
-        if may_repair and (source := self._reports.best_source(without=mismatch.asked)) is not None:
+        if may_repair and (source := self._best_source(without=mismatch.asked)) is not None:
             if mismatch.error is not None:
                 mismatch.asked.append(source)
             was_served = mismatch.deadline_ns is None
@@ -428,7 +457,7 @@ class Auditor:
                 self.audit.write()
                 self._gate_calls()
 
-    def _remember_mismatch(self, mismatch: _Mismatch) -> None:
+    def _remember_mismatch(self, mismatch: Mismatch) -> None:
         """Called when the node goes on. A refusal needs no record, because the operator sees it, and a restart repeats it."""
         if (
             mismatch.error is None and not mismatch.is_remembered
@@ -439,7 +468,7 @@ class Auditor:
             is_blamed = has_peers and program != LIBRARY_ONLY
             self.audit.remember(Found(mismatch.difference, program if is_blamed else None))
 
-    def _refusal(self, mismatch: _Mismatch) -> ReplayMismatch:
+    def _refusal(self, mismatch: Mismatch) -> ReplayMismatch:
         return ReplayMismatch(mismatch.difference, self._context.raft.log.last_index)
 
     # -- comparisons

@@ -22,6 +22,17 @@ PAUSE_NS: Final = 2_000_000_000
 STEP_NS: Final = BUSY_TICK_NS
 """The time between two questions to the members."""
 
+
+def _derived_difference(reports: Mapping[NodeId, StateReport | None]) -> str | None:
+    for id, report in reports.items():
+        if report is not None and report.data is not None and report.data.derived_difference:
+            return (
+                f"node {id} and the leader differ only in {report.data.derived_difference}: use one version of the "
+                "database on all members, and run `totora repair --id N --from OTHER` for each, which computes them again"
+            )
+    return None
+
+
 ATTEMPT_INTERVALS: Final = 2
 """A member that saves its state skips a comparison point. So another is requested after this many intervals of checkpoints."""
 
@@ -30,6 +41,7 @@ class FullComparison:
     """One comparison, during one term. Only what follows the present end of the log counts.
 
     difference: a sentence about a difference that a member has reported. The comparison then begins again.
+    derived_difference: a sentence about derived values that differ. They hold no version back.
     missing: the members that have not confirmed yet.
     due_ns: the time for the next `step`.
     """
@@ -38,6 +50,7 @@ class FullComparison:
         self._context, self._auditor, self._writer = replica.context, replica.auditor, replica.writer
         self._checkpoints = replica.checkpoints
         self.difference: str | None = None
+        self.derived_difference: str | None = None
         self.missing = self._members
         self.due_ns = 0
         self._begin()
@@ -83,6 +96,7 @@ class FullComparison:
         if self.difference is None:
             self._write_checksums(now)
         self.missing = [id for id, report in reports.items() if not self._confirms(id, report)]
+        self.derived_difference = _derived_difference(reports)
         if is_complete:  # Earlier answers may be outdated, so the last ones must all confirm.
             self._auditor.forget_answers()
         if self.missing:

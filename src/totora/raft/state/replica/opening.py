@@ -25,7 +25,7 @@ from ...core.version_numbers import program_of
 from ...core.versions import known_here, require_known
 from ...schema.catalog import Catalog
 from ...schema.entry_types import NodeTypes
-from ...storage.audit import AuditFile
+from ...storage.audit import AuditFile, FailedCommands
 from ...storage.checkpoints import CheckpointFiles, Labelled, state_of
 from ...storage.identity import DataDirectory, open_directory, require_same_list
 from ...storage.memory import MemoryDisk, MemoryStore
@@ -348,7 +348,7 @@ class _FilesBesideData(_Files):
             has_data=not self._data.is_empty,
         )
         if self._is_of_repair(checkpoint):  # Otherwise each start would restore it again.
-            self.audit.update(rejected=origin.rejected, download=None)
+            self.audit.update(rejected=origin.rejected, download=None, history=None)
         return origin
 
     def _start_from(self, machine: Restore, checkpoint: Snapshot | None, snapshot: Snapshot | None) -> None:
@@ -376,7 +376,11 @@ class _FilesBesideData(_Files):
             self.audit.update(quarantine=None, mismatch=None, is_disputed=False, failed=None)
 
     def _pass_over_failed(self) -> None:
-        failed = self.audit.stored.failed
+        failed, history = self.audit.stored.failed, self.audit.stored.history
+        # A failure in a replay that was never accepted is not the outcome of its command.
+        if failed and history and not history.may_serve and failed.last_index >= history.replayed_index:
+            failed = FailedCommands(failed.stored_index, max(failed.stored_index, history.replayed_index - 1))
+            self.audit.update(failed=failed)
         # A damaged log may have lost these entries.
         if failed is not None and failed.last_index <= self.recovered.last_index:
             self._data.pass_over(failed)

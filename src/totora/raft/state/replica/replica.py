@@ -36,15 +36,19 @@ DRAIN_NS: Final = 3_000_000_000
 class Replica(Observer):
     """The protection of the state of one node. It is the `ApplyObserver` of the applier."""
 
-    def __init__(self, context: Context, opened: Opened, send: Callable[[NodeId, Message], object]) -> None:
+    def __init__(
+        self,
+        context: Context,
+        opened: Opened,
+        send: Callable[[NodeId, Message], object],
+        auditor_kind: type[Auditor],
+    ) -> None:
         self.context, self._applier = context, context.applier
         self._local, self._progress = context.local, context.progress
         self._opened = opened
         self.checkpoints = Checkpoints(context, opened, self._may_save)
-        self.auditor = Auditor(context, self.checkpoints, opened, send)
-        self.writer = ChecksumWriter(
-            context, self.checkpoints, self.auditor.comparer, self._write_checksums, self.register
-        )
+        self.auditor = auditor_kind(context, self.checkpoints, opened, send)
+        self.writer = ChecksumWriter(context, self.auditor.comparer, self._write_checksums, self.register)
         self._check_program = partial(context.local.check_program, context.settings, context.fail)
         self._timer: Timer | None = None
         self._is_expedited = self._is_stopped = False
@@ -65,6 +69,7 @@ class Replica(Observer):
         applied_index = self._progress.applied_index
         later = [batch for batch in self._opened.recovered.tail if batch.first_index > applied_index]
         self._check_program(has_effects=any(batch.kind == Kind.EFFECTS for batch in later))
+        was_refused = auditor.resume_refusal()
         context.guard(auditor.audit.discard_rejected)
         auditor.audit.write()
         self._arm()
@@ -77,7 +82,7 @@ class Replica(Observer):
         if skipped is not None:
             SkippedCheckpoint(context, self.checkpoints.files, skipped, self._compared_skipped)
         # If only this program has run on the log, a replay has the same outcome, so the start need not wait for it.
-        if skipped is not None or any(map(auditor.comparer.is_foreign, entries.values())):
+        if was_refused or skipped is not None or any(map(auditor.comparer.is_foreign, entries.values())):
             await self._await_replay(entries)
 
     async def _await_replay(self, entries: dict[LogIndex, ChecksumEntry]) -> None:
@@ -96,6 +101,8 @@ class Replica(Observer):
 
         self._applier.at(self._opened.recovered.commit_index, compare_rest)
         while not self._is_stopped and (entries or auditor.awaits_skipped or auditor.is_contradicted):
+            if auditor.awaits_members:  # The caller may start them only after this node.
+                return
             await self.context.wait(lambda _: None, BUSY_TICK_NS)
 
     def _compared_skipped(self, index: LogIndex, difference: str | None) -> None:
@@ -118,6 +125,7 @@ class Replica(Observer):
         self.expedite()
 
     def restored(self) -> None:
+        self.auditor.restored()
         self._check_program()
         for warning in self._local.state.restore_warnings():
             self.context.log("warning", "not_restorable", cause=warning)
@@ -151,11 +159,13 @@ class Replica(Observer):
         self.auditor.received(peer, report)
         if self.context.raft.role_name == "leader":
             self.writer.request_point(report.unconfirmed_index)
+            if report.data is not None and report.data.awaited_index >= self._progress.digests.first_index:
+                self.writer.request_results()
             self._write_checksums()
         self.expedite()
 
     def _write_checksums(self) -> None:
-        if not self.auditor.is_wrong and not self._is_stopped:
+        if self.auditor.may_write_checksums and not self._is_stopped:
             self.writer.write()
 
     def expedite(self) -> None:
@@ -235,7 +245,7 @@ class Replica(Observer):
     async def drain(self, read_index: Callable[[float, Callable[..., None]], None]) -> None:
         """Execute what is committed, then pause the applier for the last checkpoint."""
         context, raft = self.context, self.context.raft
-        if not self.checkpoints.is_enabled:
+        if not self.checkpoints.is_state_kept:
             return
 
         async def exchange_commit_index() -> None:
@@ -253,8 +263,11 @@ class Replica(Observer):
                 lambda done: self._applier.at(raft.commit_index, partial(pause, done)), DRAIN_NS
             )
         has_followers = raft.role_name == "leader" and bool(context.engine.linked)
-        if has_followers and self._has_user_classes and self.checkpoints.has_changes:
-            # Their last checkpoints must include what this node has acknowledged.
+        has_changes = (
+            self.checkpoints.has_changes if self._local.is_in_memory else self._progress.command_index > 0
+        )
+        if has_followers and self._has_user_classes and has_changes:
+            # The states that they keep must include what this node has acknowledged.
             await exchange_commit_index()
 
     def stop(self) -> None:

@@ -1,10 +1,13 @@
 """The parts of a node that differ for a stored machine (docs/design/stored-machines.md).
 
 - `applier`: passes committed commands to the thread of a stored machine, as many at a time as have arrived.
+- `auditor`: applies the rules for replays to data on disk.
+- `comparing`: compares a stored machine with the checksum entries, and notes in its history what they show.
 - `data`: the only code that calls a stored machine.
 - `engines`: warns if the engine of a stored machine differs from that of the leader.
 - `failed_commands`: remembers failed commands that a stored machine would get again after a crash.
 - `failures`: tells the failures of a machine's storage from the errors of its commands, if the machine does not.
+- `history`: how far the data of a stored machine is known to be what was acknowledged.
 - `hooks`: checks that the node can call the methods of a stored machine, before anything is opened.
 - `jobs`: passes commands and queries from the event loop to the thread of a stored machine.
 - `local`: the `LocalMachine` for a machine that keeps its data on disk.

@@ -38,14 +38,21 @@ class StoredApplier(Applier):
     """Begins batches in its own way, and leaves the rest to `Applier`. A run is a sequence of batches in one transaction.
 
     on_passed: gets each entry of a leader.
+    admit: gets each batch of commands before the machine does, and returns whether that may happen now.
     """
 
     def __init__(
-        self, local: LocalStored, around: Surroundings, settings: Settings, on_passed: Callable[[Batch], None]
+        self,
+        local: LocalStored,
+        around: Surroundings,
+        settings: Settings,
+        on_passed: Callable[[Batch], None],
+        admit: Callable[[Batch], bool],
     ) -> None:
         self._stored = local
         self._data = local.data
         self._on_passed = on_passed
+        self._admit = admit
         self._jobs = Jobs(local, around.guard)
         self._node = around
         super().__init__(local, around, settings, RUN_BYTES)
@@ -54,7 +61,6 @@ class StoredApplier(Applier):
         """Those of the first upcoming batches."""
         self._cluster_commit_index: LogIndex = 0
         self._last_index_at_start = around.reader.log.last_index
-        self.is_stopped = False
 
     def _new_queries(self, host: Host) -> StoredQueries:
         return StoredQueries(self._stored, self.calls, host, self.long_calls, self._jobs)
@@ -96,7 +102,7 @@ class StoredApplier(Applier):
         self._decoded.clear()
 
     def stop(self, cause: BaseException | None) -> None:
-        self.is_stopped = True
+        self._data.is_stopping = True
         self._gate.stop()
         super().stop(cause)
 
@@ -123,8 +129,10 @@ class StoredApplier(Applier):
             finish(self._enter(batch))
         if batch.last_index <= self._data.passed_index:
             self._end_old_batch()
-        else:
+        elif self._admit(batch):
             self._begin_run()
+        else:
+            return 0
         return 1
 
     def _begin_upgrade(self, batch: Batch) -> None:
@@ -141,7 +149,7 @@ class StoredApplier(Applier):
         self.wake()
 
     def _begin_run(self) -> None:
-        batches = list(takewhile(self._may_join, self.source.upcoming))
+        batches = list(takewhile(self._admit, takewhile(self._may_join, self.source.upcoming)))
         self._decoded.extend(map(self._decode, batches[len(self._decoded) :]))
         commands = list(islice(self._decoded, len(batches)))
         run = Run(commands, self.local.rules, self.local.state.kept.limit_index, self._node.clock.awake_ns)

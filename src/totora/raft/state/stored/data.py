@@ -76,6 +76,8 @@ class StoredData:
     passed_index: the machine needs no command up to this one: the data had it then, or it is known to have failed.
     failed: the last commands since then, if they have left no index in the data.
     current_index: the command that was begun last, for messages.
+    was_restored: a saved state has replaced the data since this start.
+    is_stopping: the node has stopped, so an open transaction is given up. The event loop sets this.
     engine: see `stored.DescribesEngine`; empty: the machine does not say.
     problem: what a `SqliteMachine` has found in the check of its file; None: nothing.
     scripts: the checksums of the scripts with which a `SqliteMachine` builds its tables, by version.
@@ -104,6 +106,7 @@ class StoredData:
         self.passed_index: LogIndex = 0
         self.failed: FailedCommands | None = None
         self.current_index: LogIndex = 0
+        self.was_restored = self.is_stopping = False
         self.engine = ""
         self.problem: str | None = None
         self.scripts: Final[dict[int, str]] = getattr(machine, "__totora_scripts__", {})
@@ -125,6 +128,8 @@ class StoredData:
     # -- the start and the end
 
     def open(self, directory: Path) -> None:
+        if (watch_stop := getattr(self._machine, "__totora_watch_stop__", None)) is not None:
+            watch_stop(lambda: self.is_stopping)
         self._call("open", directory)
         self.problem = self._find_problem()
 
@@ -221,6 +226,8 @@ class StoredData:
         apply = self._machine.apply
         outcomes = BatchOutcomes(batch.first_index, rules)
         for index, command in enumerate(batch.commands, batch.first_index):
+            if self.is_stopping:
+                raise LocalFailure("the node has stopped")
             self.current_index = index
             try:
                 if isinstance(command, RaftError):
@@ -318,6 +325,7 @@ class StoredData:
         self._call("restore", parts)
         self._rules = 0
         self.problem = self._find_problem()
+        self.was_restored = True
         self.opened_index = self.passed_index = self.applied_index()
         self.failed = None
         if self.opened_index != saved_index:

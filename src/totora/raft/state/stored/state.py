@@ -20,6 +20,7 @@ from ....types import LogIndex
 from ...core.batch import Batch, Kind
 from ...core.log import Recovered
 from ...core.version_numbers import program_of
+from ...machine.checksums import DERIVED
 from ...machine.signature import Signature
 from ...storage.audit import AuditFile, FailedCommands
 from ...storage.scripts import ScriptsFile
@@ -162,7 +163,10 @@ class StoredState(MachineState):
             for name, part in data.content() if data.is_comparable else ():
                 checksums[name] = crc32(part, checksums.get(name, 0))
                 yield part
-            checksums[NAMES] = crc32("\0".join(sorted(checksums)).encode())
+            names = sorted(
+                name for name in checksums if not name.startswith(DERIVED)
+            )  # Release 0.7.0 has none.
+            checksums[NAMES] = crc32("\0".join(names).encode())
 
         return StateParts((), PlainCapture(parts(), checksums), self._program)
 

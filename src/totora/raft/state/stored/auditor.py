@@ -1,0 +1,431 @@
+"""`StoredAuditor`: applies the rules for replays to data on disk (docs/design/stored-machines.md#replays).
+
+Such data may be too large to read at a start, and it keeps the effect of a replay. So these invariants hold:
+
+1. `AUDIT` names the replay of a changed program before the machine gets it, so that no restart takes it for original data.
+2. Calls wait while a replayed command is unchecked or unknown (`history`).
+3. Data that is not known to be original has no vote.
+4. A node takes only the state of a member whose original data reaches further. So no two nodes wait for each other.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Container
+from functools import partial
+from typing import Final
+
+from msgspec.structs import replace
+
+from ....errors import RaftError, ReplayMismatch
+from ....types import FAR_NS, LogIndex, NodeId, RepairStatus
+from ...core.batch import Batch
+from ...core.messages import DataReport, Message, StateReport
+from ...storage.audit import Contradiction, Found
+from ..replica.checkpoints import Checkpoints
+from ..replica.checksum_writer import QUIET_NS
+from ..replica.comparing import Finding
+from ..replica.context import Context
+from ..replica.divergence import RETRY_NS, Auditor, Mismatch
+from ..replica.opening import Opened
+from .comparing import StoredComparer
+from .history import History
+from .local import LocalStored
+
+RESULTS_NS: Final = 3 * QUIET_NS
+"""The longest wait for the results of a leader. One of release 0.7.0 neither logs them on request, nor says that it has none."""
+
+ABSENT_TIMEOUTS: Final = 2
+"""Calls wait for this many election timeouts for a member that is not connected, and may have the original data."""
+
+
+class StoredAuditor(Auditor):
+    """warning: a sentence about a replay that nothing could be compared with. None: there was none since the start."""
+
+    def __init__(
+        self,
+        context: Context,
+        checkpoints: Checkpoints,
+        opened: Opened,
+        send: Callable[[NodeId, Message], object],
+    ) -> None:
+        assert isinstance(context.local, LocalStored), "only a stored machine has this auditor"
+        self._data = data = context.local.data
+        is_empty = data.was_restored or not data.opened_index
+        self._history = History(
+            context.program, opened.audit.stored.history, data.passed_index, is_empty=is_empty
+        )
+        self.warning: str | None = None
+        self._new_index: LogIndex = 0
+        """The first entry that is younger than this start. 0: the applier has not reached it."""
+        self._blocked_index: LogIndex = 0
+        """The command before which an empty node waits for the reports of the members."""
+        self._must_replay = False
+        """No member could spare an empty node its replay."""
+        self._logged_index: LogIndex = 0
+        """The leader has logged its results of the replayed commands before this entry. 0: that is not known."""
+        self._source_index: LogIndex = 0
+        """The first unconfirmed command in the state that is being taken."""
+        self._results_ns = self._absent_ns = self._compare_ns = FAR_NS
+        self._download_ns = self._download_pause_ns = 0
+        super().__init__(context, checkpoints, opened, send)
+
+    def _new_comparer(self, *, is_changed: bool) -> StoredComparer:
+        self._comparer = StoredComparer(
+            self._context, self._checkpoints, self._found, self._data, self._history
+        )
+        return self._comparer
+
+    def resume_refusal(self) -> bool:
+        found, self._history.contradiction = self._history.contradiction, None
+        if found is not None:
+            self.contradicted(found.index, found.difference, is_fatal=True)
+        return self.is_contradicted
+
+    # -- what the node may do
+
+    @property
+    def _is_holding(self) -> bool:
+        history = self._history
+        return bool(self._blocked_index or history.unchecked_index or history.unknown_index)
+
+    @property
+    def _is_judged(self) -> bool:
+        """Whether the state is known to differ, so that the checksums say nothing about a replay."""
+        return self._mismatch is not None or self._is_outvoted or self._checkpoints.is_disputed
+
+    @property
+    def is_verifying(self) -> bool:
+        return self._is_holding or super().is_verifying
+
+    @property
+    def awaits_members(self) -> bool:
+        return self._blocked_index > 0
+
+    @property
+    def may_write_checksums(self) -> bool:
+        return super().may_write_checksums and not self._history.unchecked_index
+
+    def may_save(self) -> bool:
+        return super().may_save() and self._history.record.may_serve
+
+    def _update(self) -> None:
+        """The history may have changed."""
+        if self.audit.history != (record := self._history.record):
+            self.audit.history = record
+            self.audit.write()
+        if self._gate.is_held != self.is_verifying:
+            self._gate_calls()
+
+    def _announce(self) -> None:
+        super()._announce()
+        self._context.applier.wake()  # It may wait for the audit file.
+
+    # -- the applier
+
+    def reached(self, batch: Batch) -> None:
+        """The applier has come to this batch."""
+        if self._new_index or self._context.engine.is_old(batch):
+            return
+        self._new_index = batch.first_index
+        if self._history.own_index is None:
+            self._history.own_index = batch.first_index - 1
+        self._update()
+
+    def is_new(self, batch: Batch) -> bool:
+        """Whether this batch is known to be no part of a replay."""
+        return 0 < self._new_index <= batch.first_index
+
+    def admit(self, batch: Batch) -> bool:
+        """Whether the machine may get these commands now. Otherwise the applier is woken later."""
+        self.reached(batch)
+        if self.is_new(batch) or self._is_judged:
+            return True
+        history = self._history
+        first_index = max(batch.first_index, self._data.passed_index + 1)
+        is_own = history.is_own(first_index)
+        # New code may never end on old commands, or stop the node. So an empty node does not even try them.
+        if history.is_empty and self._has_members and not (is_own or self._must_replay):
+            self._blocked_index = first_index
+            self._update()
+            return False
+        if batch.last_index > self._progress.replayed_index:
+            self._begin_replay(range(first_index, batch.last_index + 1))
+        return is_own or self.audit.has_history
+
+    def _begin_replay(self, commands: range) -> None:
+        history = self._history
+        history.add_unchecked(commands)
+        if history.is_empty and self._has_members and self._comparer.can_compare_beside_commands:
+            history.mark_unconfirmed(commands.start)  # The fingerprint of a program does not show every edit.
+        self._progress.replayed_index = commands[-1]
+        self._logged_index, self._results_ns = 0, FAR_NS
+        self._update()
+
+    def restored(self) -> None:
+        history, progress = self._history, self._progress
+        if not progress.restore_count:  # It is the start.
+            return
+        self._blocked_index = 0
+        if self.repair.source is not None:  # A repair that has failed returns to the node's own data.
+            history.mark_unknown(history.take_unchecked(self._context.raft.commit_index))
+        elif self._mismatch is None:
+            history.confirm()
+        if history.own_index is not None:
+            history.own_index = max(history.own_index, progress.restored_index)
+        # If this is a repair, its end must be noted first.
+        self._context.clock.call_soon(partial(self._context.guard, self._update))
+
+    # -- the members
+
+    def _report(self) -> StateReport:
+        history, progress, report = self._history, self._progress, super()._report()
+        last_index = max(progress.applied_index, self._data.passed_index)
+        data = DataReport(
+            original_index=history.replayed_index - 1 if history.replayed_index else last_index,
+            own_index=None if history.doubted_index or self._is_judged else history.own_index,
+            awaited_index=progress.replayed_index if history.unchecked_index else 0,
+            unlogged_index=progress.digests.first_index if progress.digests else progress.applied_index + 1,
+            derived_difference=self._comparer.derived_difference,
+        )
+        return replace(
+            report,
+            # A comparison must be able to confirm unconfirmed data, so only `original_index` shows that.
+            is_trusted=report.is_trusted and not self._is_holding,
+            can_supply=report.can_supply and not self._is_holding,
+            data=data,
+        )
+
+    @property
+    def _first_index(self) -> LogIndex:
+        """The first command whose original effect this node lacks."""
+        return self._history.replayed_index or self._blocked_index
+
+    def _better_members(self) -> dict[NodeId, StateReport]:
+        """The connected members that have the original effect of that command, and whose own replay is not contradicted."""
+        return {
+            id: report
+            for id, report in self._reports.in_service.items()
+            if _original_index(report) >= self._first_index and (report.is_trusted or not report.diverged)
+        }
+
+    def _best_source(self, without: Container[NodeId] = ()) -> NodeId | None:
+        better = self._better_members()
+        if not better:
+            return None
+        originals = {id for id, report in better.items() if not _replayed_index(report)}
+        best = originals or {max(better, key=lambda id: _original_index(better[id]))}
+        return super()._best_source([id for id in self._reports.latest if id in without or id not in best])
+
+    def _is_own_at_member(self, index: LogIndex) -> bool:
+        """Whether a member with original data has executed the commands from this one on with the program of this node."""
+        reports = self._reports.in_service.values()
+        data = (each.data for each in reports if each.data and each.program == self._context.program)
+        return any(each.own_index is not None and each.own_index < index for each in data)
+
+    @property
+    def _knows_members(self) -> bool:
+        """Whether the log has the present members, and those that are connected have reported."""
+        raft, reports = self._context.raft, self._reports
+        is_current = raft.leader_id is not None and raft.log.term_at(raft.commit_index) == raft.current_term
+        is_member = any(member.id == raft.id for member in raft.configuration.members)
+        return is_current and is_member and reports.latest.keys() >= set(reports.peers)
+
+    @property
+    def _lacks_member(self) -> bool:
+        return len(self._reports.peers) < len(self._context.raft.link_peers)
+
+    # -- replays
+
+    def review_check(self) -> None:
+        history = self._history
+        if self._progress.is_restoring:
+            return
+        if self.repair.source is not None:
+            if (report := self._reports.latest.get(self.repair.source)) is not None:
+                self._source_index = _replayed_index(report)
+            return
+        was_doubted = history.doubted_index > 0
+        if self._is_judged and self._is_holding:
+            self._end_hold()
+        elif history.unchecked_index:
+            self._review_unchecked()
+        elif self._is_holding:
+            self._review_unknown()
+        elif history.unconfirmed_index and not self._is_judged:
+            self._review_unconfirmed()
+        # A release that is refused before it executes anything must not replace the record of the previous one.
+        if self._new_index or self._progress.replayed_index or self._gate.is_held or was_doubted:
+            self._update()
+
+    def _review_unchecked(self) -> None:
+        history, progress = self._history, self._progress
+        is_caught_up = self._new_index > 0 or progress.applied_index >= self._context.raft.commit_index
+        if progress.applied_index < progress.replayed_index or not is_caught_up or self._awaits_results():
+            return
+        history.mark_unknown(history.take_unchecked(progress.replayed_index))
+        if history.unknown_index:  # As a leader, this node must not log them as the acknowledged results.
+            progress.digests.forget(progress.replayed_index + 1)
+
+    def _awaits_results(self) -> bool:
+        """Whether the log may still get results that the unchecked commands must be compared with."""
+        context, raft, progress = self._context, self._context.raft, self._progress
+        is_own = self._history.is_own(self._history.unchecked_index)
+        if raft.leader_id is None:
+            self._results_ns = FAR_NS
+            return not is_own
+        if raft.leader_id == raft.id:
+            return self._local.time.term < raft.current_term
+        if (leader := self._reports.latest.get(raft.leader_id)) is not None:
+            if is_own and leader.program == context.program:
+                return False
+            if leader.data is not None and leader.data.unlogged_index > progress.replayed_index:
+                self._logged_index = self._logged_index or leader.applied_index
+        if self._logged_index:
+            return progress.applied_index < self._logged_index
+        self._results_ns = min(self._results_ns, context.clock.now_ns() + RESULTS_NS)
+        return context.clock.now_ns() < self._results_ns
+
+    def _review_unknown(self) -> None:
+        """Decide about unknown commands, or about those that an empty node has before it."""
+        history = self._history
+        index = history.unknown_index or self._blocked_index
+        if not history.is_inherited and self._is_own_at_member(index):
+            history.own_index, history.unknown_index = index - 1, 0
+            self._end_hold()
+        elif not self._knows_members:
+            self._absent_ns = FAR_NS
+        elif self._has_members and self._better_members():
+            self._absent_ns = FAR_NS
+            self._take_state()
+        else:
+            self._absent_ns = min(self._absent_ns, self._after(ABSENT_TIMEOUTS))
+            if not self._lacks_member or self._context.clock.now_ns() >= self._absent_ns:
+                self._must_replay = True
+                if history.unknown_index:
+                    self._report_unverified()
+                self._end_hold()
+
+    def _take_state(self) -> None:
+        if self._context.clock.now_ns() >= self._download_ns and (source := self._best_source()) is not None:
+            self.repair.start(source, was_served=False, kept_index=self._first_index - 1)
+
+    def _end_hold(self) -> None:
+        history = self._history
+        history.mark_unconfirmed(history.replayed_index)
+        history.take_unchecked(self._progress.replayed_index)
+        if not self.is_contradicted:
+            history.unknown_index = 0
+        self._absent_ns = FAR_NS
+        if self._blocked_index:
+            self._blocked_index = 0
+            self._context.applier.wake()
+
+    def _report_unverified(self) -> None:
+        index = self._history.unknown_index
+        self.warning = (
+            f"the commands from entry {index:,} on were executed after a start with code that may have changed, "
+            "and no member could confirm their effect: check the data that they have written"
+        )
+        self._context.log("warning", "replay_unverified", index=index, why=self.warning)
+        # Otherwise these are the last commands before a stop, which have seldom been acknowledged.
+        if self._history.is_empty and self._comparer.is_changed and index > self._accepted_index:
+            self.audit.remember(Found(self.warning))
+
+    def _review_unconfirmed(self) -> None:
+        """The node serves. It gets its vote back if it has the state of an original, or if there is none."""
+        history, now = self._history, self._context.clock.now_ns()
+        if not self._knows_members:
+            return
+        better = self._better_members()
+        if not better and not self._lacks_member:
+            if not history.is_inherited:
+                history.own_index = history.unconfirmed_index - 1
+            history.confirm()
+        elif any(map(self._has_same_state, better)) or (better and not self._comparer.can_compare):
+            history.confirm()
+        elif self._comparer.can_compare_beside_commands and not all(map(_replayed_index, better.values())):
+            if self._compare_ns == FAR_NS:  # The calls that have waited come first.
+                self._compare_ns = self._after(1)
+            if now >= self._compare_ns:  # A member that is busy skips a comparison, so it is repeated.
+                self._compare_ns = now + self._comparer.interval_ns
+                self.compare_after(self._context.raft.commit_index + 1)
+
+    def _has_same_state(self, peer: NodeId) -> bool:
+        view = self._state_view
+        return view is not None and self._reports.view_of(peer, view.index) == replace(
+            view, is_replayed=False
+        )
+
+    def tick(self) -> None:
+        super().tick()
+        if self._history.unconfirmed_index and not self.is_busy:
+            self.ask_members()
+
+    # -- differences
+
+    def _found(self, finding: Finding) -> None:
+        if finding.entry.is_replayed and finding.view.is_replayed:
+            # One replay cannot contradict another. The view is kept, so that a member with original data can decide.
+            finding = finding._replace(difference=None)
+        super()._found(finding)
+        self._update()
+
+    def _confirmed(self, finding: Finding) -> None:
+        """The comparer has noted that in the history."""
+
+    @property
+    def _has_replayed_before(self) -> bool:
+        return False  # A program that has run on this log may not have executed its older commands.
+
+    def contradicted(self, index: LogIndex, difference: str, *, is_fatal: bool) -> None:
+        """Only a changed program that has not served yet is refused."""
+        history = self._history
+        is_fatal = history.unknown_index > 0 and self._comparer.is_changed
+        if is_fatal and index > self._accepted_index and not self._is_judged:
+            history.contradiction = Contradiction(index, difference)
+        self._update()
+        super().contradicted(index, difference, is_fatal=is_fatal)
+
+    def _review_mismatch(self, mismatch: Mismatch) -> None:
+        if mismatch.is_fatal and not self.audit.has_history:  # A restart must repeat the refusal.
+            return
+        # The member may still check its own replay, or a download from another one may have failed.
+        expects_state = self._has_members and bool(self._better_members())
+        if expects_state and mismatch.is_fatal and mismatch.deadline_ns is not None:
+            self._retry_ns = self._download_ns
+            mismatch.deadline_ns = max(mismatch.deadline_ns, self._after(1))
+        super()._review_mismatch(mismatch)
+
+    def _refusal(self, mismatch: Mismatch) -> ReplayMismatch:
+        remedy = (
+            "Start a member that has the original data. Without one, remove the data of this state machine "
+            "before you change the program, because it has the new effect now"
+        )
+        return ReplayMismatch(f"{mismatch.difference}. {remedy}", self._context.raft.log.last_index)
+
+    def _repaired(self, outcome: RepairStatus | RaftError) -> None:
+        if isinstance(outcome, RaftError):
+            pause_ns = max(2 * self._download_pause_ns, self._context.settings.election_min_ns)
+            self._download_pause_ns = min(pause_ns, RETRY_NS)
+            self._download_ns = self._context.clock.now_ns() + self._download_pause_ns
+        else:
+            self.warning = None
+            self._history.confirm()
+            if self._request is None:  # A copy must not have the vote that its source lacks.
+                self._history.mark_unconfirmed(self._source_index)
+                self._history.is_inherited = self._source_index > 0
+        self._source_index = 0
+        self.audit.history = self._history.record
+        super()._repaired(outcome)
+        self.audit.write()
+
+
+def _original_index(report: StateReport) -> LogIndex:
+    """Release 0.7.0 does not know whether its data is original."""
+    return report.applied_index if report.data is None else report.data.original_index
+
+
+def _replayed_index(report: StateReport) -> LogIndex:
+    """The first command that is not known to be original at a member. 0: there is none."""
+    index = _original_index(report)
+    return index + 1 if index < report.applied_index else 0

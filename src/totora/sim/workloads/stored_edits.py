@@ -1,0 +1,251 @@
+"""`EditedCluster`: edits the code of a stored machine between restarts, joins, rebuilds and restores.
+
+Each release stores its own number for a command, so every replay by another release changes the data. In some runs commands
+return nothing, so that only the states show that. One member always keeps the original data, until the last part of a run.
+Other faults could take that member away, so this cluster has a world of its own.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterator
+from contextlib import suppress
+from dataclasses import replace
+from functools import cache, partial
+from pathlib import Path
+from typing import Final, cast
+
+import msgspec
+
+from ...config import Settings
+from ...errors import ReplayMismatch
+from ...raft.client.backup import back_up
+from ...raft.storage import restoring
+from ...raft.storage.backup import BackupWriter, open_backup
+from ...types import LogIndex
+from ..env.clock import EPOCH_NS, MS
+from ..env.disk import MemoryDisk
+from ..env.sampling import pick
+from ..world import SEGMENT_BYTES, Host, World
+
+ROUNDS: Final = 3
+TIMEOUT_S: Final = 60.0
+LOGGED_S: Final = 6.0
+"""After this time, the leader has logged all results."""
+
+KEPT: Final = "no caller reads a state that contradicts an acknowledged result"
+SPREADS: Final = "all members get the original state"
+DRAINED: Final = "a clean stop applies what is committed"
+SPARED: Final = "an empty node executes no command of another release"
+REFUSED: Final = "a contradicted replay is refused until it is accepted"
+REPORTED: Final = "a replay that cannot be compared is reported"
+
+
+class Stamps:
+    """A stored machine that notes which release has executed each command. executed: the commands since its start."""
+
+    release = 0
+
+    def open(self, directory: Path) -> None:
+        self._path = directory / "stamps"
+        self.executed: list[LogIndex] = []
+        self.stamps: dict[LogIndex, int] = {}
+        if self._path.exists():
+            self.restore(iter([self._path.read_bytes()]))
+
+    def applied_index(self) -> LogIndex:
+        return max(self.stamps, default=0)
+
+    def apply(self, has_result: bool, index: LogIndex) -> int | None:
+        self.executed.append(index)
+        self.stamps[index] = self.release
+        self._path.write_bytes(next(self.snapshot()))
+        return self.release if has_result else None
+
+    def query(self, _: None) -> list[int]:
+        return list(self.stamps.values())
+
+    def snapshot(self) -> Iterator[bytes]:
+        return iter([msgspec.msgpack.encode(self.stamps)])
+
+    def restore(self, parts: Iterator[bytes]) -> None:
+        data = b"".join(parts)
+        self.stamps = msgspec.msgpack.decode(data)
+        self._path.write_bytes(data)
+
+    def content(self) -> Iterator[tuple[str, bytes]]:
+        return iter([("stamps", next(self.snapshot()))])
+
+
+@cache
+def release_of(number: int) -> type[Stamps]:
+    """It has a module of its own, because the code of totora is no part of the fingerprint of a program."""
+    return type("Stamps", (Stamps,), {"__module__": "simulated_release", "release": number})
+
+
+def _stamps(host: Host) -> Stamps:
+    return cast(Stamps, host.machine)
+
+
+class EditedCluster:
+    """One run, which depends only on the seed."""
+
+    def __init__(self, seed: int) -> None:
+        self._release = 1
+        settings = Settings(segment_bytes=SEGMENT_BYTES, heartbeat_s=0.25, request_timeout_s=TIMEOUT_S)
+        self.world = World(seed, joiners=1, settings=settings, machine=self._new_machine)
+        self._rng = self.world.fork()
+        self._has_results = self._happens(0.6)
+        self._members = [self.world.hosts[id] for id in self.world.nodes]
+        self._acknowledged: list[int] = []
+        for host in self.world.hosts.values():
+            host.machine_delay_ns = pick(self._rng, ((1_000, 20_000), (MS, 20 * MS)))
+
+    def run(self) -> None:
+        """Raises AssertionError."""
+        self.world.run(self._play)
+
+    def _new_machine(self) -> Stamps:
+        return release_of(self._release)()
+
+    def _happens(self, probability: float) -> bool:
+        return self._rng.random() < probability
+
+    async def _play(self, world: World) -> None:
+        for host in self._members:
+            await host.start()
+        for _ in range(ROUNDS):
+            await self._deploy()
+            if len(self._members) < len(world.hosts) and self._happens(0.3):
+                await self._join(world.hosts[len(world.hosts)])
+        await self._restore()
+        if self._happens(0.5):
+            await self._join(world.hosts[2])
+            await self._join(world.hosts[3])
+        else:
+            await self._rebuild_alone()
+
+    async def _write(self, host: Host) -> None:
+        for _ in range(pick(self._rng, (1, 2, 4))):
+            await host.running.apply(self._has_results)
+            self._acknowledged.append(self._release)
+
+    async def _deploy(self) -> None:
+        """The leader keeps the original data. The others may lag, or lose their data."""
+        leader = await self.world.elected()
+        others = [host for host in self._members if host is not leader]
+        await self._write(leader)
+        if self._happens(0.2):
+            await pick(self._rng, self._members).running.snapshot()
+        if self._happens(0.6):
+            pick(self._rng, others).kill()
+        await self._write(leader)
+        if self._happens(0.4):
+            await self.world.sleep(LOGGED_S)
+        for host in others:
+            await self._end(host)
+        if self._happens(0.5):
+            await leader.stop()
+        else:
+            leader.kill()
+        self._release += 1
+        await leader.start()
+        await asyncio.gather(*(self.world.task(self._restart(host)) for host in others))
+        await self._settle()
+
+    async def _end(self, follower: Host) -> None:
+        if not follower.up:
+            return
+        has_majority = 2 * sum(host.up for host in self._members) > len(self._members)
+        if has_majority and self._happens(0.4):
+            await self.world.sleep(0.02)  # It has the entries then, but may not know that they are committed.
+            await follower.stop()
+            assert _stamps(follower).query(None) == self._acknowledged, f"{DRAINED}: node {follower.id}"
+        elif self._happens(0.5):
+            follower.kill()
+        else:
+            follower.lose_power()
+
+    async def _restart(self, host: Host) -> None:
+        is_rebuilt = self._happens(0.25)
+        if is_rebuilt:
+            host.machine_files.replace({})
+        await host.start()
+        if not is_rebuilt and self._happens(0.4):
+            await self._kill_after_replay(host)
+            await host.start()
+        await self._read(host, is_empty=is_rebuilt)
+
+    async def _kill_after_replay(self, host: Host) -> None:
+        await self.world.until(lambda: len(_stamps(host).stamps) == len(self._acknowledged), step_s=0.002)
+        host.kill()
+
+    async def _read(self, host: Host, *, is_empty: bool) -> None:
+        found = await host.running.query(None)
+        if self._has_results or is_empty:
+            assert found == self._acknowledged, (
+                f"{KEPT}: node {host.id} has {found}, not {self._acknowledged}"
+            )
+        assert not (is_empty and _stamps(host).executed), f"{SPARED}: node {host.id}"
+
+    async def _settle(self) -> None:
+        def is_original(host: Host) -> bool:
+            status = host.running.status()
+            return _stamps(host).query(None) == self._acknowledged and not (
+                status.diverged or status.verifying
+            )
+
+        with suppress(AssertionError):
+            await self.world.until(lambda: all(map(is_original, self._members)), step_s=0.25)
+        for host in self._members:
+            assert is_original(host), f"{SPREADS}: node {host.id} has {_stamps(host).query(None)}"
+
+    async def _join(self, host: Host) -> None:
+        leader = await self.world.elected()
+        host.joins = True
+        await host.start()
+        await leader.running.members.add(host.id, host.address)
+        self._members.append(host)
+        await self._read(host, is_empty=True)
+        await self._settle()
+
+    async def _restore(self) -> None:
+        """Replace the cluster with one node, which has a backup and the next release."""
+        world, folder, rng = self.world, MemoryDisk(), self._rng
+        leader = await world.elected()
+        await self._write(leader)
+        await back_up(
+            [leader.address], world.client_ports(rng), partial(BackupWriter, folder, "b"), TIMEOUT_S
+        )
+        for host in self._members:
+            await host.stop()
+            host.wipe()
+        host = world.hosts[1]
+        with open_backup(folder, "b") as backup:
+            plan = restoring.plan(backup, host.id, host.address)
+            restoring.restore(backup, plan, host.disk, rng, SEGMENT_BYTES, EPOCH_NS)
+        self._members = [host]
+        self._release += 1
+        await host.start()
+        await self._read(host, is_empty=True)
+
+    async def _rebuild_alone(self) -> None:
+        """No member has the original data."""
+        (host,) = self._members
+        await self._write(host)
+        await host.stop()
+        host.machine_files.replace({})
+        self._release += 1
+        if self._has_results:
+            await self._refused_index(host)
+            self.world.settings = replace(self.world.settings, accept_replay=await self._refused_index(host))
+        await host.start()
+        await host.running.query(None)
+        assert self._has_results or host.running.status().unacknowledged, REPORTED
+
+    async def _refused_index(self, host: Host) -> LogIndex:
+        try:
+            await host.start()
+        except ReplayMismatch as refusal:
+            return refusal.index
+        raise AssertionError(REFUSED)

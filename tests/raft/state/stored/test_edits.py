@@ -1,0 +1,321 @@
+"""The history of a stored machine does not change with its code, and its replicas are compared regularly."""
+
+from __future__ import annotations
+
+import sqlite3
+from contextlib import closing
+from dataclasses import make_dataclass, replace
+from typing import Any
+
+import pytest
+
+from tests.machinery.levels import by_level
+from totora import Client, ReplayMismatch, Settings, SqliteMachine
+from totora.sim import World
+from totora.sim.env.clock import MS
+from totora.sim.workloads.stored_edits import LOGGED_S, EditedCluster, Stamps, release_of
+
+
+def play(machine=None, size=3, **settings):
+    """Run the decorated scenario with the world, its leader and the other hosts."""
+
+    def run(scenario):
+        async def main(world):
+            await world.start_all()
+            leader = await world.elected()
+            await scenario(world, leader, *(host for host in world.hosts.values() if host is not leader))
+
+        own = Settings(segment_bytes=1 << 16, heartbeat_s=0.3, request_timeout_s=30, **settings)
+        World(1, size=size, machine=machine or release_of(1), settings=own).run(main)
+
+    return run
+
+
+def edited(base, **members):
+    return type("Edited", (base,), {"__module__": "edited_release", "edit": 1, **members})
+
+
+def events(world, *names):
+    return [fields for _, _, event, fields in world.log if event in names]
+
+
+async def miss_command(world, leader, *followers, has_result=True, is_logged=True):
+    """The followers have one command and lack the next. Afterwards the code is edited."""
+    await leader.running.apply(has_result)
+    await world.sleep(0.5)
+    await leader.running.apply(has_result)
+    before = [host.machine_files.image for host in followers]
+    await world.sleep(LOGGED_S if is_logged else 0.02)
+    for host, files in zip(followers, before, strict=True):
+        host.kill()
+        host.machine_files.replace(files)
+    world.machine = release_of(2)
+
+
+# -- replays
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("seed", range(by_level(quick=3, ci=20)))
+def test_random_edits(seed):
+    EditedCluster(seed).run()
+
+
+def test_contradicted_data_is_replaced_before_it_is_read():
+    @play()
+    async def _(world, leader, follower, other):
+        await miss_command(world, leader, follower, is_logged=False)
+        assert await (await follower.start()).query(None) == [1, 1]
+        assert follower.running.status().code_disagrees
+
+
+def test_replay_without_logged_results_is_replaced_even_after_a_crash():
+    @play()
+    async def _(world, leader, follower, other):
+        await miss_command(world, leader, follower, other, is_logged=False)
+        leader.kill()
+        await world.start_all()
+        await world.until(lambda: follower.machine.executed, step_s=0.0001)
+        follower.kill()
+        await follower.start()
+        for host in (follower, other):
+            assert await host.running.query(None) == [1, 1]
+
+
+def test_two_replays_do_not_outvote_the_original_data():
+    @play()
+    async def _(world, leader, *followers):
+        await miss_command(world, leader, *followers, has_result=False)
+        leader.kill()
+        await world.start_all()
+        await world.until(lambda: len(events(world, "repaired")) == 2, within_s=20)
+        for host in world.hosts.values():
+            assert await host.running.query(None) == [1, 1]
+
+
+def test_original_data_that_returns_late_outranks_the_replays():
+    @play()
+    async def _(world, leader, follower, other):
+        await miss_command(world, leader, follower, other, is_logged=False)
+        leader.kill()
+        await follower.start()
+        await other.start()
+        await follower.running.apply(True)
+        assert "no member could confirm" in follower.running.status().why
+        await leader.start()
+        await world.until(lambda: all(host.machine.query(None) == [1, 1, 2] for host in world.hosts.values()))
+
+
+def test_empty_node_takes_the_state_of_a_member():
+    @play()
+    async def _(world, leader, follower, other):
+        await miss_command(world, leader, follower, has_result=False, is_logged=False)
+        follower.machine_files.replace({})
+        assert await (await follower.start()).query(None) == [1, 1]
+        assert not follower.machine.executed
+        assert not follower.running.status().unacknowledged
+
+
+async def lose_data(world, host, *, has_result):
+    await host.running.apply(has_result)
+    await host.stop()
+    host.machine_files.replace({})
+    world.machine = release_of(2)
+
+
+def test_refusal_of_a_replay_lasts_until_it_is_accepted():
+    @play(size=1)
+    async def _(world, host):
+        await lose_data(world, host, has_result=True)
+        for world.machine in (release_of(2), release_of(1), release_of(2)):
+            with pytest.raises(ReplayMismatch, match="remove the data") as refusal:
+                await host.start()
+        world.settings = replace(world.settings, accept_replay=refusal.value.index)
+        assert await (await host.start()).query(None) == [2]
+        await host.stop()
+        world.settings = replace(world.settings, accept_replay=0)
+        assert await (await host.start()).query(None) == [2]
+
+
+@pytest.mark.parametrize(
+    "members", [{"release": 2}, {"executed": property(lambda self: None, lambda *_: None)}]
+)
+def test_previous_program_rebuilds_refused_data(members):
+    """With the second edit, every command fails and stores no index."""
+
+    @play(size=1)
+    async def _(world, host):
+        await lose_data(world, host, has_result=True)
+        world.machine = edited(Stamps, **members)
+        with pytest.raises(ReplayMismatch):
+            await host.start()
+        host.machine_files.replace({})
+        world.machine = release_of(1)
+        assert await (await host.start()).query(None) == [1]
+
+
+def test_rebuild_that_nothing_confirms_is_reported():
+    @play(size=1)
+    async def _(world, host):
+        await lose_data(world, host, has_result=False)
+        assert await (await host.start()).query(None) == [2]
+        assert "no member could confirm" in str(host.running.status().unacknowledged)
+
+
+def test_clean_stop_applies_committed_commands():
+    @play()
+    async def _(world, leader, follower, other):
+        await leader.running.apply(True)
+        await world.sleep(0.02)
+        assert not follower.machine.executed
+        await follower.stop()
+        assert follower.machine.executed
+
+
+class Counted(Stamps):
+    """reads: how often the node has read all data."""
+
+    reads = 0
+
+    def content(self):
+        self.reads += 1
+        return super().content()
+
+
+@pytest.mark.parametrize("is_edited", [False, True])
+def test_rolling_deploy_under_load_waits_for_no_whole_state(is_edited):
+    @play(Counted)
+    async def _(world, *hosts):
+        async def write(client):
+            while not is_done:
+                await client.apply(True)
+                await world.sleep(0.1)
+
+        is_done = False
+        ports = world.client_ports(world.fork())
+        async with Client(world.addresses, machine=Counted, ports=lambda: ports) as client:
+            writer = world.task(write(client))
+            await world.sleep(1)
+            world.machine = edited(Counted) if is_edited else Counted
+            for host in hosts:
+                await host.stop()
+                await world.sleep(0.5)
+                await (await host.start()).query(None)
+                assert host.machine.executed
+                assert not host.machine.reads
+            is_done = True
+            await writer
+            assert await client.compare() is None
+        assert not events(world, "repaired", "diverged", "replay_unverified")
+
+
+# -- comparisons
+
+
+def test_regular_comparison_quarantines_other_data():
+    @play()
+    async def _(world, leader, follower, other):
+        follower.machine.release = 7
+        await leader.running.apply(False)
+        await world.until(lambda: follower.running.status().quarantined)
+        await world.sleep(5)
+        assert not events(world, "repaired")
+
+
+def test_content_that_blocks_commands_is_read_only_on_request():
+    class Lazy(Counted):
+        def content(self):
+            yield from super().content()
+
+    @play(Lazy)
+    async def _(world, leader, *_):
+        await leader.running.apply(False)
+        await world.sleep(15)
+        assert not leader.machine.reads
+
+
+@pytest.mark.ci
+def test_slow_comparisons_take_at_most_3_percent_of_the_time():
+    read_s, total_s = 0.5, 100
+
+    @play(Counted, size=2)
+    async def _(world, *hosts):
+        await world.stop_all()
+        for host in hosts:
+            host.machine_delay_ns = (int(read_s * 1_000 * MS),) * 2
+        await world.start_all()
+        while world.loop.now_ns < total_s * 1e9:
+            await hosts[0].running.apply(False)
+            await world.sleep(1)
+        for host in hosts:
+            assert 2 <= host.machine.reads <= 0.03 * total_s / read_s
+
+
+Other = make_dataclass("Other", ["name"])
+ANNOTATIONS = {
+    "record": lambda record: record,
+    "union": lambda record: record | Other,
+    "nested union": lambda record: record | Other | list[record | Other] | None,
+    "any": lambda record: Any,
+    "object": lambda record: object,
+    "dictionary": lambda record: dict[str, int],
+    "base class": lambda record: record.__base__,
+}
+
+
+@pytest.mark.parametrize("annotation", ANNOTATIONS)
+def test_new_field_in_a_result_is_no_difference(annotation):
+    def returning(*fields):
+        record = make_dataclass(
+            "Book", [(name, int, 1) for name in fields], bases=(make_dataclass("Base", []),)
+        )
+
+        def apply(self, command, index):
+            Stamps.apply(self, command, index)
+            return vars(record()) if annotation == "dictionary" else record()
+
+        apply.__annotations__ = {"command": bool, "return": ANNOTATIONS[annotation](record)}
+        return edited(Stamps, apply=apply, edit=len(fields))
+
+    @play(returning("id"))
+    async def _(world, leader, follower, other):
+        await follower.stop()
+        world.machine = returning("id", "shelf")
+        await (await follower.start()).query(None)
+        await leader.running.apply(True)
+        await world.sleep(LOGGED_S + 1)
+        assert not events(world, "diverged")
+
+
+class Prices(SqliteMachine):
+    tables = "CREATE TABLE lines (price, total AS (price * 2) STORED)"
+
+    def open(self, directory):
+        self.path = directory / "state.sqlite"
+        super().open(directory)
+
+    def apply(self, price: int) -> None:
+        self.db.execute("INSERT INTO lines (price) VALUES (?)", (price,))
+
+    def query(self, _: None) -> int:
+        return self.db.execute("SELECT total FROM lines").fetchone()[0]
+
+
+def test_generated_columns_fail_a_comparison_and_quarantine_nobody():
+    @play(Prices)
+    async def _(world, leader, follower, other):
+        await follower.running.apply(1)
+        for before, after in (
+            ("* 2", "* 3"),
+            ("* 3", "* 2"),
+        ):  # As if another SQLite had computed the column.
+            with closing(sqlite3.connect(follower.machine.path, isolation_level=None)) as db:
+                db.executescript("UPDATE lines SET price = price; PRAGMA writable_schema = ON")
+                db.execute("UPDATE sqlite_master SET sql = replace(sql, ?, ?)", (before, after))
+        ports = world.client_ports(world.fork())
+        async with Client(world.addresses, machine=Prices, ports=lambda: ports) as client:
+            assert "only in the generated columns of lines" in await client.compare()
+            assert await follower.running.query(None) == 3
+            assert not events(world, "diverged")
+            await follower.running.repair(leader.id)
+            assert await client.compare() is None
