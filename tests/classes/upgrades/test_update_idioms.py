@@ -6,7 +6,7 @@ from uuid import UUID
 import pytest
 
 from tests.classes.upgrades.callers import Cluster
-from totora import InvalidRequest, VersionTooNew
+from totora import InvalidRequest, Table, Transactional, VersionTooNew, command
 
 PROGRAM = """
 import dataclasses, enum, msgspec
@@ -20,7 +20,7 @@ class Size(enum.Enum):
 
 #mark
 {line}
-    sku: str
+    sku: str | None
     count: int
     size: Size
     unit: Literal["piece", "pound"]
@@ -89,6 +89,8 @@ STYLES = {
     },
 }
 FILLS = {
+    "# short text": "tuples[key] = line('A1', note='a'), line('B1')",
+    "# small number": "tuples[key] = line(None, 4711, note='a'), line(None)",
     "tuples": "tuples[key] = tuple(lines('a', '', 'c'))",
     "nested": "nested[key] = dict(x=[lines('a', '', 'c')])",
     "wrapped": "wrapped[key] = 0, dict(x=line('fig', note='a'))",
@@ -121,6 +123,9 @@ OF_OLD_LEADER = {
     "archive[key] = order; orders[key] = replace(order, lines=deepcopy(order.lines)[::-1])": REFUSED,
     "tuples[key] = tuple(replace(each, count=2) for each in tuples[key])": REFUSED,
     "nested[key]['x'][0][2] = replace(nested[key]['x'][0][2], count=2)": REFUSED,
+    "tuples[key] = tuples[key][1], replace(tuples[key][0], count=2)  # short text": REFUSED,
+    "tuples[key] = tuples[key][1], replace(tuples[key][0], sku='z')  # small number": REFUSED,
+    "(old,) = nested[key]['x']; nested[key]['x'] = [[*old[1:], replace(old[0], count=2)]]": REFUSED,
     # A record is rebuilt under another key.
     "orders[other] = replace(orders.pop(key))": "a-c-!",
     "archive[key] = replace(orders.pop(key))": "a-c-!",
@@ -143,6 +148,10 @@ OF_BOTH = {
     "wrapped[key] = 1, dict(x=form.lines[0])": "a",
     "wrapped[key][1]['x'] = form.lines[1]": REFUSED,
     "wrapped[key][1]['x'] = form.lines[0]": REFUSED,
+    "nested[key]['x'] = [nested[key]['x'][0][1:], form.lines[:1]]": REFUSED,
+    # A new item equals the one that it pushes aside.
+    "order.lines.insert(2, line('plum'))": "a--co",
+    "order.lines[:0] = form.lines": "---a-co",
     # Deletions, and lists that keep their latest items.
     "order.lines = []": "o",
     "del orders[key]": "",
@@ -151,6 +160,7 @@ OF_BOTH = {
     "order.lines.append(form.lines[0]); del order.lines[0]": "-c-o!",
     "order.lines = [line('kiwi'), *order.lines][:3]": "-a-o!",
     "tuples[key] = (*tuples[key][1:], line('kiwi'))": "-c-!",
+    "nested[key]['x'][0] = [*nested[key]['x'][0], line('kiwi')][-3:]": "-c-!",
 }
 OF_OLD_CALLER = {
     # The leader's own copies have the field.
@@ -207,6 +217,18 @@ def test_update_keeps_lacked_values_or_is_refused(style, lacking):
             await cluster.clients[0].stop()
 
     cluster.world.run(scenario)
+
+
+def test_error_that_every_node_may_raise_keeps_its_released_text():
+    class Stock(Transactional):
+        counts: Table[str, int]
+
+        @command
+        def put_text(self, key: str) -> None:
+            self.counts[key] = "none"
+
+    with pytest.raises(InvalidRequest, match=r"counts\['k{12}\.\.\.k{13}'\]"):
+        Stock().put_text.direct("k" * 36)
 
 
 MIGRATION = """@migration(2, table="orders")

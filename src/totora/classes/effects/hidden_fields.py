@@ -181,7 +181,7 @@ class HiddenFields:
             changed = {*draft.removed, *(key for key, _ in rows)}
             for (store, key), row in self._rows.items():
                 if store is draft.store and (draft.is_cleared or key in changed):
-                    place = store.name_of(key)
+                    place = store.name_of(key, _key_text)
                     yield from ((part, place) for part in row)
 
     def require_complete_jobs(self) -> None:
@@ -229,7 +229,7 @@ class HiddenFields:
         self._written.update(id(each.value) for each in part if each.value is not None)
         replaced = draft.replaced.get(key, former) if isinstance(draft, TracedDraft) else former
         completed, old = (
-            self._completed(part, replaced, store.name_of(key)),
+            self._completed(part, replaced, store.name_of(key, _key_text)),
             self._before[store.table].get(key),
         )
         has_same_values = former is not None and [each.used for each in part] == [
@@ -330,6 +330,11 @@ class HiddenFields:
         if part.label:
             self._created[part.label] = self._created.get(part.label, names) & names
         return names
+
+
+def _key_text(key: Any) -> str:
+    """Long enough for a UUID, so that the user can find the row and repair it."""
+    return f"{key!r:.100}"
 
 
 def _without(record: Record, fields: set[tuple[str, str]]) -> Record:

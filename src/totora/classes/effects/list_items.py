@@ -17,10 +17,14 @@ def has_same_items(part: Part, former: Part, was_read: Callable[[Part], bool]) -
     def is_same(new: Part | None, old: Part) -> bool:
         if new is None or old.is_deleted:
             return False
-        return new.value is old.value if was_read(new) else new.known() == old.known()
+        if was_read(new):
+            return new.value is old.value
+        # An item that is still in the list was only pushed aside by an equal one.
+        return old in dropped and new.known() == old.known()
 
     if not (part.is_sequence and former.is_sequence):
         return False
+    dropped = set(_without(list(former.inner.values()), list(filter(was_read, part.inner.values()))))
     return all(is_same(part.inner.get(position), old) for position, old in former.inner.items())
 
 
@@ -34,8 +38,10 @@ def lost_values(part: Part, former: Part, unset_in: Callable[[Part], set[str]]) 
     dropped = _records_in(_without(former_items, items))
     # A new item may wrap a former record.
     added, dropped = _without(added, dropped), _without(dropped, added)
-    if part.is_sequence and _keeps_latest(items, former_items) and not _is_built_from(added, dropped):
+    if not (added and dropped):
         return
+    if not _is_built_from(added, dropped):
+        dropped = _without(dropped, _records_in(_oldest_items(part, former)))
     unset = {(each.label, name) for each in added for name in unset_in(each)}
     # If only the caller lacks a field, the copies that the command makes have its values.
     copied = Counter((each.label, name, value) for each in added for name, value in each.used.items())
@@ -47,12 +53,22 @@ def lost_values(part: Part, former: Part, unset_in: Callable[[Part], set[str]]) 
                 yield record, name
 
 
+def _oldest_items(part: Part, former: Part) -> Iterator[Part]:
+    """Those that a list has dropped to keep its latest items. It may be inside an item that was rebuilt around it."""
+    lists = (_items_of(each) for each in former if each.is_sequence)
+    list_of = {id(each.value): items for items in lists for each in items if each.value is not None}
+    for items in (_items_of(each) for each in part if each.is_sequence):
+        former_items = next((list_of[id(each.value)] for each in items if id(each.value) in list_of), None)
+        if former_items and _keeps_latest(items, former_items):
+            yield from _without(former_items, items)
+
+
 def _keeps_latest(items: list[Part], former_items: list[Part]) -> bool:
     """Whether items were dropped only at one end and added only at the other, while at least one has stayed."""
     count = len(items) - len(_without(items, former_items))
     new = [id(each.value) for each in items]
     old = [id(each.value) for each in former_items]
-    return count > 0 and (new[:count] == old[-count:] or new[-count:] == old[:count])
+    return 0 < count < len(items) and (new[:count] == old[-count:] or new[-count:] == old[:count])
 
 
 def _is_built_from(added: list[Part], dropped: list[Part]) -> bool:

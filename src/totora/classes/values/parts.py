@@ -12,13 +12,14 @@ import msgspec
 
 from ...raft.schema.fitting import has_default, member_for, pairs_of
 from ...raft.schema.models import UNSET_KEY
-from ...raft.schema.schema import Compound, Field, Kind, Record, Schema
+from ...raft.schema.schema import Compound, Field, Kind, Record, Schema, members_of
 from ...raft.schema.translation import ARRAYS, MAPS, Rewriter, ToStored, array_of, keys_and_values
 from ...raft.schema.type_info import set_field, types_in
 from .watched_dict import WatchedDict
 from .written.check import encode_written
 
 _ITEMS: Final = msgspec.msgpack.Decoder(list[msgspec.Raw]).decode
+_DECODE: Final = msgspec.msgpack.decode
 _FIELDS: Final = msgspec.msgpack.Decoder(dict[str, msgspec.Raw]).decode
 
 _CACHED_BYTES_MAX: Final = 3
@@ -96,7 +97,7 @@ class Part:
             values = [items.get(each.name) or self.parts.default(each) for each in record.fields[:end]]
             return array_of(values if record.tag is None else [items[""], *values])
         if UNSET_KEY in items:
-            unset = msgspec.msgpack.decode(items[UNSET_KEY])
+            unset = _DECODE(items[UNSET_KEY])
             items[UNSET_KEY] = encode_written([name for name in unset if name not in self.used])
         return encode_written({name: msgspec.Raw(each) for name, each in items.items()})
 
@@ -200,7 +201,12 @@ class Parts(Rewriter):
 
 def _is_own_scalar(field: Field, data: bytes) -> bool:
     """Whether decoding makes a new object for this value. Records share their defaults, enum members and literals."""
-    return isinstance(field.kind, str) and len(data) > _CACHED_BYTES_MAX and not has_default(field, data)
+    if data[0] in ARRAYS or data[0] in MAPS or has_default(field, data):
+        return False
+    if any(isinstance(each, Compound) and each.kind == "values" for each in members_of(field.kind)):
+        return False
+    # Which numbers are small depends on the version of Python.
+    return len(data) > _CACHED_BYTES_MAX or _DECODE(data) is not _DECODE(data)
 
 
 @lru_cache(maxsize=256)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import reprlib
 from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import suppress
 from typing import Any, Final, NamedTuple
@@ -97,8 +98,9 @@ class Store:
     def rows(self) -> Rows:
         return self.table.rows
 
-    def name_of(self, key: Any) -> str:
-        return self.label if self.keys is None else f"{self.label}[{key!r:.100}]"
+    def name_of(self, key: Any, show: Callable[[Any], str] = reprlib.repr) -> str:
+        """The default must stay, because the errors of commands that every node executes contain it."""
+        return self.label if self.keys is None else f"{self.label}[{show(key)}]"
 
     def encode(self, key: Any, value: Any, checks: Checks) -> bytes:
         """The row for a value. Raises InvalidRequest."""
