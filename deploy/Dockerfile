@@ -1,5 +1,5 @@
 # An image with `totora serve` and `totora node`. Build it in a clone: docker build -f deploy/Dockerfile -t totora .
-# For your own objects, build an image on this one with your project, and give it arguments such as:
+# For your own service, build an image on this one with your project, and give it arguments such as:
 #   run shop.state:service --discover raft:7000 --expect 3 --data /data/raft --supervised ... -- gunicorn shop.wsgi
 # Start that with docker run --stop-timeout 90: the default of 10 s is shorter than --grace.
 FROM python:3.13-slim AS build

@@ -18,6 +18,7 @@ import sys
 from contextlib import ExitStack, suppress
 from http import HTTPStatus
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from threading import Thread
 from typing import ClassVar
 
 import msgspec
@@ -92,18 +93,28 @@ def serve(id: int, nodes: str, port: int, data: str) -> None:
         ThreadingHTTPServer(("127.0.0.1", port), Handler) as server,
     ):
         print(f"node {id} serves http://127.0.0.1:{port}", flush=True)
-        server.serve_forever()
+        Thread(target=server.serve_forever, daemon=True).start()
+        try:
+            failure = Handler.node.wait(Handler.node.stopped)
+        finally:
+            server.shutdown()
+    # The process ends with its node, so that a service manager can start both again.
+    sys.exit(f"node {id} has failed: {failure}")
 
 
 def start_all() -> None:
+    processes: list[subprocess.Popen[bytes]] = []
     with ExitStack() as running:
         for id in (1, 2, 3):
             process = running.enter_context(
                 subprocess.Popen([sys.executable, *sys.orig_argv[1:], f"--id={id}"])
             )
             running.callback(process.terminate)
+            processes.append(process)
             print(f"node {id} is process {process.pid}", flush=True)
-        signal.pause()
+        for process in processes:
+            process.wait()
+    sys.exit("all nodes have ended")
 
 
 if __name__ == "__main__":

@@ -6,7 +6,8 @@ from pathlib import Path
 import pytest
 
 from support.ports import free_addresses
-from tests.cli.shell import totora
+from support.waiting import HANG_S
+from tests.cli.shell import started, totora
 
 pytestmark = pytest.mark.ci
 
@@ -73,3 +74,22 @@ def test_forked_workers_are_served_and_the_data_is_checked(project, tmp_path, op
 def test_command_for_objects_says_so(project, words):
     line = totora(*words.split(), "--objects", "state:service", **project).failed()
     assert "only for replicated objects, and Total is a state machine" in line
+
+
+def test_call_applies_and_queries_until_the_node_fails(project, tmp_path):
+    def call(*words, timeout="60"):
+        return totora("call", "--timeout", timeout, "--objects", "state:service", *words, **project)
+
+    with started("run", "state:service", "--id", "1", "--data", tmp_path / "data", **project) as node:
+        assert call("apply", '{"type": "Add", "number": 3}').out == "3\n"
+        assert "IntegrityError" in call("apply", '{"type": "Add", "number": -1}').failed()
+        for words in (
+            ["apply", '{"type": "Add", "number": 1, "misspelled": 2}'],
+            ["apply", '{"type": "Add", "number": 1}', "--key", "once"],
+            ["add", "1"],
+        ):
+            refused = call(*words)
+            assert (refused.code, len(refused.err.splitlines())) == (2, 1), refused
+        assert call("Total.query", "null").out == "3\n"
+        assert call("apply", '{"type": "Fail"}', timeout="3").code == 1
+        assert node.wait(HANG_S) == 1

@@ -1,13 +1,16 @@
-"""Follows the pages on operation with the node program of a state machine. A shell takes the place of systemd."""
+"""Follows the pages on operation with the service of a state machine. A shell takes the place of systemd."""
 
 import re
 
 import pytest
 
 from support.ports import free_addresses
+from support.waiting import HANG_S
+from tests.cli.shell import totora
+from tests.examples.process import Process
 from tests.machinery.pages import Terminal, block, guide, write_files
 
-UNIT = block(guide("deployment"), "ini", "node.py")
+UNIT = block(guide("deployment"), "ini", "run state:service")
 (COMMAND,) = re.findall(r"ExecStart=/opt/totora/bin/((?:.*\\\n)*.*)", UNIT)
 
 
@@ -27,7 +30,7 @@ def test_machine_is_deployed_with_tls_gets_a_new_member_and_is_restored(tmp_path
 
     def start(id):
         command = COMMAND.replace("/var/lib/totora/data", str(id)).replace("127.0.0.1:8080", http[id])
-        terminal.run(f"TOTORA_ID={id} {identity(f'node-{id}')} {command} 2>>{id}.events & node{id}=$!")
+        terminal.run(f"TOTORA_ID={id}; {identity(f'node-{id}')} {command} 2>>{id}.events & node{id}=$!")
 
     def stop(id):
         terminal.run(f"kill $node{id}; wait $node{id}")
@@ -41,6 +44,8 @@ def test_machine_is_deployed_with_tls_gets_a_new_member_and_is_restored(tmp_path
         for id in 1, 2, 3:
             terminal.run(f"totora health {http[id]} --wait 60")
         assert terminal.run("python client.py") == "1\n"
+        assert terminal.run("python stock_service.py") == "1\n", "a test has its own cluster"
+        assert terminal.run("totora call --timeout 60 --objects state:service query pear") == "1\n"
 
         stop(2)
         list_nodes(1, 3, 4)
@@ -56,3 +61,22 @@ def test_machine_is_deployed_with_tls_gets_a_new_member_and_is_restored(tmp_path
         start(1)
         terminal.run(f"totora health {http[1]} --wait 60")
         assert terminal.run("python client.py") == "2\n", "only the write after the backup is lost"
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("fails", [False, True])
+def test_own_program_ends_with_its_node(tmp_path, fails):
+    write_files(tmp_path, "three-nodes")
+    nodes = "1={}:{}".format(*free_addresses(1)[1])
+    node = Process(tmp_path / "out", "node", cwd=tmp_path, TOTORA_ID="1", TOTORA_NODES=nodes)
+    try:
+        node.says("became the leader")
+        assert totora("append", "--nodes", nodes, stdin="pear\n").code == 0
+        if fails:
+            node.fail_large_writes()
+            totora("append", "--nodes", nodes, "--timeout", "3", stdin="pear" * 50_000)
+        else:
+            node.program.terminate()
+        assert node.program.wait(HANG_S) == int(fails), node.lines
+    finally:
+        node.end()

@@ -5,6 +5,8 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
+import pytest
+
 from support.waiting import eventually_in_thread
 from tests.cli.shell import environment
 from tests.machinery.programs import Program
@@ -36,6 +38,13 @@ class Process:
         """kill -9."""
         self.program.kill()
         self.program.wait()
+
+    def fail_large_writes(self) -> None:
+        """Writes beyond the first 50 kB of a file fail from now on, which leaves room for its output."""
+        resource = pytest.importorskip("resource")
+        if not hasattr(resource, "prlimit"):
+            pytest.skip("only Linux changes the limits of another process")
+        resource.prlimit(self.program.pid, resource.RLIMIT_FSIZE, (50_000, 50_000))
 
     def says(self, what: str) -> str:
         """Wait for a line with these words."""

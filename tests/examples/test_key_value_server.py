@@ -67,3 +67,19 @@ def test_values_survive_the_kill_of_the_leader(tmp_path):
     for port in ports.values():
         with pytest.raises(ConnectionRefusedError):
             HTTPConnection("127.0.0.1", port).connect()
+
+
+@pytest.mark.ci
+def test_server_ends_with_its_failed_node(tmp_path):
+    node, web = (str(port) for _, port in free_addresses(2).values())
+    options = "--id=1", f"--nodes=1=127.0.0.1:{node}", f"--data={tmp_path}", "--ports", web, web, web
+    server = Process(tmp_path / "out", "examples.key_value_server", *options)
+    try:
+        assert request(int(web), "PUT", "pear", b"ripe") == (200, b"")
+        server.fail_large_writes()
+        with closing(HTTPConnection("127.0.0.1", int(web), timeout=HANG_S)) as connection:
+            connection.request("PUT", "/plum", b"ripe" * 50_000)
+            assert server.program.wait(HANG_S) == 1
+        assert any("node 1 has failed" in line for line in server.lines)
+    finally:
+        server.end()

@@ -492,12 +492,13 @@ def test_fault_raises_its_alert_and_fails_the_check(name, tmp_path, monkeypatch)
     evaluate(tmp_path, run(scenario()), 60, present=[has_fired(f"Totora{alert}") for alert in alerts])
 
 
-PROGRAM_ALERTS = "ProgramDown", "ProgramRestarts"
+PROGRAM_ALERTS = "ProgramDown", "ProgramRestarts", "LeaderTaskFails"
 
 
 def test_command_that_keeps_failing_raises_its_alerts_and_keeps_the_node(tmp_path):
     node, http = map(format_address, free_addresses(2).values())
-    (tmp_path / "state.py").write_text(f"{SHOP}\nfrom totora import Service\nservice = Service(*objects())")
+    service = "Service(*objects(), leader_task=lambda lead: 1 / 0)"
+    (tmp_path / "state.py").write_text(f"{SHOP}\nfrom totora import Service\nservice = {service}")
     options = "--id", "1", "--nodes", f"1={node}", "--data", tmp_path / "data", "--http", http, "--supervised"
 
     def scrape_after_failures():

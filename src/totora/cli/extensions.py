@@ -6,7 +6,7 @@ snapshot of etcd, and a node may get --etcd. The data or an option selects such 
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
 from importlib import import_module
 from pathlib import Path
@@ -16,6 +16,7 @@ from ..types import Address, NodeId
 
 if TYPE_CHECKING:  # Each command needs only some of these modules.
     from .inspection.entries import LogDecoder
+    from .support.callee import Callee
     from .support.listeners import ListenerOptions
     from .support.node_options import NodeOptions
 
@@ -32,6 +33,11 @@ class EtcdSnapshot(Protocol):
 def log_decoder(objects: Sequence[object] | None) -> LogDecoder:
     module = import_module(".inspection.objects_log", __package__)
     return cast("LogDecoder", module.ObjectsLog(objects))
+
+
+def callees(objects: Sequence[object], whole: object) -> dict[str, Callable[[], Callee]]:
+    module = import_module(".records.methods", __package__)
+    return cast("dict[str, Callable[[], Callee]]", module.callees(objects, whole))
 
 
 def etcd_snapshot(file: Path, *, bump: int, verify: bool) -> EtcdSnapshot:

@@ -7,7 +7,7 @@ from inspect import Parameter, Signature
 from totora import Table, Transactional
 from totora.classes.program.records.sources import sources_of
 from totora.cli.records.line_format import Formats
-from totora.cli.records.methods import Callee, arguments_of
+from totora.cli.support.callee import Callee, arguments_of
 from totora.raft.schema.copies import copied
 from totora.raft.schema.models import encode
 

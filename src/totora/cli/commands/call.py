@@ -1,30 +1,36 @@
-"""`totora call`: runs a command or a query of your objects."""
+"""`totora call`: runs a command or a query of your state machine or your objects."""
 
 from __future__ import annotations
 
 import sys
+from collections.abc import Callable
 from difflib import get_close_matches
+from inspect import Parameter, Signature
 from typing import Any, Final
 
 import click
 
-from ...classes.objects import Objects
-from ...errors import RaftError
+from ...errors import CommandFailed, QueryFailed, RaftError, describe_error
+from ...raft.api.plugin import together
+from ...raft.client.client import Client
 from ...raft.schema.json_values import JsonForm
-from ..records.cluster import client_of
-from ..records.methods import arguments_of, callees
+from ...raft.service.machine import ServiceMachine
+from .. import extensions
+from ..support.callee import Callee, arguments_of
 from ..support.cluster_options import ClusterOptions, cluster_options
 from ..support.exits import Failed, Unusable
-from ..support.running import run
+from ..support.running import calling, new_client, run
 from ..support.text import to_json
-from ..support.user_code import import_objects, objects_option
+from ..support.user_code import import_named, machine_in, objects_in, objects_option
 
 _HELP: Final = """Run a command or a query, and print its result as JSON.
 
 \b
 totora call --objects bank:service Ledger.transfer ann bob cents=500
 totora call --objects bank:service Ledger.open '{"owner": "ann"}'
+totora call --objects stock:service apply '{"type": "Add", "sku": "pear"}'
 
+A state machine has the methods apply and query, without an OBJECT.
 Each argument is JSON as in totora export, by position or as NAME=JSON. Plain text needs no quotes.
 If the method raises an error, the exit code is 1."""
 
@@ -37,9 +43,20 @@ If the method raises an error, the exit code is 1."""
 @cluster_options(10.0, has_json=False)
 def call(options: ClusterOptions, method: str, words: tuple[str, ...], name: str, key: str | None) -> None:
     """Run a command or a query, and print its result."""
-    objects = import_objects(name)
-    whole = Objects(objects)
-    known = callees(objects, whole)
+    found = import_named(name)
+    if (machine := machine_in(found)) is None:
+        objects = objects_in(found)
+        whole = together(objects, None)
+        client = new_client(options, objects=whole)
+        known = extensions.callees(objects, whole)
+    elif key is not None:
+        raise Unusable(
+            f"the option --key is only for replicated objects, and {machine.name} is a state machine"
+        )
+    else:
+        client = new_client(options, machine=machine.given, entry_type=machine.entry_type)
+        known = _callees_of(machine, client)
+        method = method.removeprefix(f"{machine.name}.")
     if method not in known:
         close = get_close_matches(method, known, 1, 0.8)
         hint = f"did you mean {close[0]}?" if close else f"there are {', '.join(sorted(known))}"
@@ -51,17 +68,34 @@ def call(options: ClusterOptions, method: str, words: tuple[str, ...], name: str
     except (TypeError, ValueError, RaftError) as error:
         raise Unusable(f"{method}({', '.join(callee.signature.parameters)}): {error}") from error
 
-    async def calling() -> Any:
-        async with client_of(options, whole):
+    async def asking() -> Any:
+        async with calling(options, client):
             try:
                 return await send(*arguments.args, **arguments.kwargs)
+            except (CommandFailed, QueryFailed) as error:
+                raise Failed(f"{method} raised {describe_error(error.error)}") from error
             except RaftError:
                 raise
             except Exception as error:  # The method of the user may raise anything.
                 raise Failed(f"{method} raised {type(error).__name__}: {error}") from error
 
-    result = run(calling, "at once", use_uvloop=False)
+    result = run(asking, "at once", use_uvloop=False)
     sys.stdout.buffer.write(f"{to_json(_form_of(callee.returns).shown(result))}\n".encode())
+
+
+def _callees_of(machine: ServiceMachine, client: Client[Any]) -> dict[str, Callable[[], Callee]]:
+    def callee(send: object, parameter: str, hint: Any, returns: Any) -> Callee:
+        signature = Signature([Parameter(parameter, Parameter.POSITIONAL_OR_KEYWORD)])
+        return Callee(send, signature, {parameter: hint}, returns)
+
+    # The result types of `apply` and `query` do not depend on the call.
+    types = machine.signature
+    return {
+        "apply": lambda: callee(
+            client.apply, "command", machine.entry_type or types.command, types.result_of(None)
+        ),
+        "query": lambda: callee(client.query, "query", types.query, types.answer_of(None)),
+    }
 
 
 def _form_of(returns: Any) -> JsonForm:

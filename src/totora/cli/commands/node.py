@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Coroutine, Generator, Sequence
-from contextlib import AbstractAsyncContextManager, contextmanager, nullcontext
-from typing import Any, Final, NoReturn, TypeAlias
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, contextmanager, nullcontext
+from typing import TYPE_CHECKING, Any, Final, NoReturn, TypeAlias
 
 import click
 
@@ -28,6 +28,9 @@ from ..support.node_running import exiting_on_signal, reporting, until_stopped
 from ..support.options import Security, require_encryption
 from ..support.running import run
 from ..support.supervised import NodeCommand, note_start
+
+if TYPE_CHECKING:
+    from ..support.leader_task import LeaderTask
 
 _Server: TypeAlias = AbstractAsyncContextManager[object]
 """Opens an additional port of a node."""
@@ -61,6 +64,7 @@ def run_node(
     companion: Callable[[Node[Any]], Coroutine[Any, Any, int]] | None = None,
     *,
     machine: ServiceMachine | None = None,
+    leader_task: LeaderTask | None = None,
     program: ProgramState | None = None,
     combine: Callable[[Sequence[Listed]], Sequence[Listed] | Described] = list,
     ports: Callable[[], Ports] | None = None,
@@ -103,12 +107,15 @@ def run_node(
             settings=settings,
         )
         # Liveness probes need an answer while the node looks for the others or opens its log.
-        async with monitor(node), node:
+        async with monitor(node), AsyncExitStack() as after_node, node:
             faults = node._faults
             # Before the next `await`, so that no check finds the host ready without its command.
             faults.program = program
             async with etcd_server:
                 note_start()
+                if leader_task is not None:
+                    leader_task.start(node)
+                    after_node.push_async_callback(leader_task.finish)
                 try:
                     if companion is None:
                         return await until_stopped(node)

@@ -23,10 +23,11 @@ from ...raft.system.breakpoints import dev_ports
 from ...raft.system.platforms import IS_POSIX, require_posix
 from ...raft.system.processes import stop_when_asked
 from ...raft.system.real import node_ports
-from ...types import Address, NodeId, format_address
+from ...types import Address, Membership, NodeId, format_address
 from ..support import running
 from ..support.children import run_server
 from ..support.inherited import inherited
+from ..support.leader_task import LeaderTask
 from ..support.node_options import NodeOptions, etcd_options, node_options
 from ..support.node_running import exiting_on_signal
 from ..support.options import Seconds
@@ -145,21 +146,31 @@ def run(
 
 def _runner(service: Service, options: NodeOptions) -> partial[NoReturn]:
     """`run_node` with the arguments that are the same in production and with --dev."""
-    return partial(run_node, options, service.objects or None, machine=service._machine)
+
+    def connect(node: Node[Any]) -> None:
+        service._use_beside(node, _client_config(options, node.wait(node.membership)))
+
+    task = None if service._leader_task is None else LeaderTask(service._leader_task, connect)
+    return partial(run_node, options, service.objects or None, machine=service._machine, leader_task=task)
 
 
 async def _run_command(
     service: Service, command: Sequence[str], grace_s: float, options: NodeOptions, node: Node[Any]
 ) -> int:
     """Run the command as a client of the cluster."""
+    config = _client_config(options, node.membership())
+    variables = {**_variables(config), REPLACED_ARGUMENTS: repr(service.config)}
+    return await run_server(command, variables, grace_s, on_stop=node._faults.note_stop)
+
+
+def _client_config(options: NodeOptions, membership: Membership) -> ClusterConfig:
     _, listed = options.members()
-    nodes = addresses_for_clients(node.membership(), listed if isinstance(listed, dict) else {})
+    nodes = addresses_for_clients(membership, listed if isinstance(listed, dict) else {})
     config = ClusterConfig(nodes, insecure_plaintext=options.security.insecure_plaintext)
     if options.security.files is not None:
         cert, key, ca = (str(file.absolute()) for file in options.security.files)
         config = msgspec.structs.replace(config, tls_cert=cert, tls_key=key, tls_ca=ca)
-    variables = {**_variables(config), REPLACED_ARGUMENTS: repr(service.config)}
-    return await run_server(command, variables, grace_s, on_stop=node._faults.note_stop)
+    return config
 
 
 def _variables(config: ClusterConfig) -> dict[str, str]:

@@ -9,7 +9,7 @@
 - `later_changes`: which records the log has assigned or deleted since a point.
 - `line_format`: a record as one line of JSON, and back.
 - `line_memory`: the memory that an import needs for a line.
-- `methods`: a command or query that `totora call` can run, with the types of its arguments and its result.
+- `methods`: the methods of replicated objects that `totora call` can run.
 - `mistake`: the entries that the user wants to undo.
 - `omissions`: the data that an export lacks.
 - `partial_entries`: the entries of a mistake of which an undo keeps some records, and returns others.

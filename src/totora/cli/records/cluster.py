@@ -17,7 +17,7 @@ from ...classes.program.records.records import Description
 from ...classes.program.records.sources import DictSource, Record, Source
 from ...classes.store.changes import RecordChange, ReturnedRecord
 from ...config import SECONDS_MAX, decimal_host
-from ...errors import ConfigurationError, InvalidRequest, RaftError, VersionTooNew
+from ...errors import InvalidRequest, RaftError, VersionTooNew
 from ...raft.api.backend import Backend
 from ...raft.client.client import Client, only_this_node, stay_at_node
 from ...raft.core.rules import Rule
@@ -27,7 +27,7 @@ from ...raft.session.requests import Stale
 from ...types import Address, NodeId, NodeStatus, parse_address
 from ..support.cluster_options import ClusterOptions
 from ..support.exits import Failed
-from ..support.running import new_client, why_failed
+from ..support.running import calling, new_client
 from .line_memory import require_memory
 from .plan import Write
 
@@ -46,13 +46,8 @@ _ANY_AGE: Final = Stale(SECONDS_MAX)
 @asynccontextmanager
 async def client_of(options: ClusterOptions, whole: Objects) -> AsyncGenerator[Client[Any]]:
     """A client for these objects. Raises Failed, with the reason, for the errors of totora within the block."""
-    try:
-        async with new_client(options, objects=whole) as client:
-            yield client
-    except ConfigurationError as error:
-        raise Failed(str(error)) from error
-    except RaftError as error:
-        raise Failed(await why_failed(options, error, of_objects=True)) from error
+    async with calling(options, new_client(options, objects=whole)) as client:
+        yield client
 
 
 @asynccontextmanager

@@ -1,12 +1,11 @@
-"""`Callee`: a command or query that `totora call` can run, with the types of its arguments and its result."""
+"""The methods of replicated objects that `totora call` can run."""
 
 from __future__ import annotations
 
-import re
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator
 from functools import partial
-from inspect import BoundArguments, Parameter, Signature
-from typing import Any, Final, NamedTuple
+from inspect import Parameter, Signature
+from typing import Any, Final
 
 import msgspec
 
@@ -19,21 +18,7 @@ from ...classes.ready_made.plain import Counter
 from ...objects import Dict, Queue, Set
 from ...raft.methods.method import Method, methods_of
 from ...raft.methods.parameters import function_signature
-from ...raft.schema.json_scalars import parse
-from ...raft.schema.json_values import JsonForm
-
-
-class Callee(NamedTuple):
-    """method: has `using`. hints: the types of the parameters. returns: that of the result."""
-
-    method: Any
-    signature: Signature
-    hints: dict[str, Any]
-    returns: Any
-
-
-_NUMBER: Final = re.compile(r"(?:0|[1-9][0-9]*)(?:\.[0-9]+)?(?:[eE][-+]?[0-9]+)?")
-"""A number of JSON without a sign."""
+from ..support.callee import Callee
 
 _VALUE: Final = object()
 """Stands for the type of the values of an object."""
@@ -100,58 +85,3 @@ def _of_handle(handle: Any, kind: type, name: str) -> Callee:
     return Callee(
         getattr(handle, name), Signature(parameters), hints, value_hint if returns is _VALUE else returns
     )
-
-
-def arguments_of(callee: Callee, words: Sequence[str]) -> BoundArguments:
-    """The arguments for the words `JSON` and `NAME=JSON`. Raises ValueError."""
-    positional: list[str] = []
-    named: dict[str, str] = {}
-    for word in words:
-        name, is_named, text = word.partition("=")
-        if not is_named or not name.isidentifier():
-            positional.append(word)
-        elif name in named or name not in callee.hints:
-            raise ValueError(
-                f"{name!r} is given twice" if name in named else f"there is no parameter {name!r}"
-            )
-        else:
-            named[name] = text
-    try:
-        bound = callee.signature.bind(*positional, **named)
-    except TypeError as error:
-        raise ValueError(str(error)) from None
-    for name, text in bound.arguments.items():
-        try:
-            bound.arguments[name] = _value_of(text, JsonForm(callee.hints[name]))
-        except (TypeError, ValueError) as error:
-            raise ValueError(f"{name}: {error}") from error
-    return bound
-
-
-def _value_of(text: str, form: JsonForm) -> Any:
-    """Text needs no quotes, unless it could be a mistake in JSON or in an option."""
-    try:
-        return form.from_json(parse(text), validate=True)
-    except ValueError as error:
-        if _is_meant_as_json(text.strip(), form):
-            if _NUMBER.fullmatch(text.strip().removeprefix("-")) and _is_valid_as_text(text, form):
-                raise ValueError(f"{error}; double quotes make it text: '\"{text:.60}\"'") from None
-            raise
-        try:
-            return form.from_json(text, validate=True)
-        except ValueError as as_text:
-            raise (as_text if "is not JSON" in str(error) else error) from None
-
-
-def _is_valid_as_text(text: str, form: JsonForm) -> bool:
-    try:
-        form.from_json(text, validate=True)
-    except ValueError:
-        return False
-    return True
-
-
-def _is_meant_as_json(word: str, form: JsonForm) -> bool:
-    if _NUMBER.fullmatch(word):
-        return form.takes_numbers(are_integers=word.isdecimal())
-    return word.startswith(("{", "[", '"', "-")) or word == "null"

@@ -2,6 +2,7 @@
 
 - `append_view`: shows the progress of `totora append`.
 - `blocked_loop`: ends the process after a repeated signal, if its event loop is blocked.
+- `callee`: a command or query that `totora call` can run, and its arguments from the command line.
 - `certificates`: creates and renews the certificates in a directory.
 - `children`: runs the commands of the user as child processes, under `supervisor.py`.
 - `cluster_copy`: gets one consistent state of a running cluster: a backup in a temporary file.
@@ -12,6 +13,7 @@
 - `etcd_server`: the extension for --etcd: it serves etcd's API from the store among the objects of a node.
 - `exits`: how a command ends.
 - `inherited`: what this process has inherited from its caller.
+- `leader_task`: runs the `leader_task` of a service while its node leads, and again after a failure.
 - `lines`: splits text into lines.
 - `listeners`: the options for the additional ports of a node: `--http` and `--etcd`, each with its own certificate.
 - `log_printer`: prints the log of a node from a thread, so that a reader that stalls does not block the node.

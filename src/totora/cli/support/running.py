@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import signal
-from collections.abc import Awaitable, Callable, Coroutine
+from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine
+from contextlib import asynccontextmanager
 from itertools import filterfalse
 from types import FrameType
 from typing import Any, Final, Literal, TypeAlias, TypeVar
@@ -12,7 +13,7 @@ from typing import Any, Final, Literal, TypeAlias, TypeVar
 import click
 
 from ...config import Settings
-from ...errors import NotLeader, OutcomeUnknown, RaftError, Unavailable
+from ...errors import ConfigurationError, NotLeader, OutcomeUnknown, RaftError, Unavailable
 from ...raft.client.client import Client
 from ...raft.client.diagnosis import ASK_S, why_unavailable
 from ...raft.system.loops import new_event_loop
@@ -109,7 +110,7 @@ def run(
 def new_client(options: ClusterOptions, **contents: Any) -> Client[Any]:
     """A client of the cluster. It is not started yet. Raises OSError, ConfigurationError.
 
-    contents: `entry_type` or `objects`. A client without them does not read or write entries.
+    contents: `entry_type`, `machine` or `objects`. A client without them does not read or write entries.
     """
     tls = options.security.contexts()
     return Client(
@@ -119,6 +120,18 @@ def new_client(options: ClusterOptions, **contents: Any) -> Client[Any]:
         settings=Settings(request_timeout_s=options.timeout_s),
         **contents,
     )
+
+
+@asynccontextmanager
+async def calling(options: ClusterOptions, client: Client[Any]) -> AsyncGenerator[Client[Any]]:
+    """Open a client of the user's program. Raises Failed, with the reason, for the errors of totora within the block."""
+    try:
+        async with client:
+            yield client
+    except ConfigurationError as error:
+        raise Failed(str(error)) from error
+    except RaftError as error:
+        raise Failed(await why_failed(options, error, of_objects=True)) from error
 
 
 def ask(options: ClusterOptions, question: Callable[[Client[Any]], Awaitable[T]], **contents: Any) -> T:

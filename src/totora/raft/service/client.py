@@ -70,8 +70,8 @@ class ServiceClient(Client[Any]):
 
     def _request_for(self, call: object, changes: bool, options: Mapping[str, Any]) -> Callable[[], Any]:
         """It has a copy, because the caller may change its value before the event loop encodes it."""
-        request: Callable[..., Any] = self.apply if changes else self.query
-        return with_copies(partial(request, **options), (call,), {})
+        request = partial(self.apply, **options) if changes else partial(self.query, **options)
+        return with_copies(request, (call,), {})
 
     def _lends_socket(self) -> bool:
         return True

@@ -23,7 +23,7 @@ from ...ports import Ports, StateMachine
 from ...stored import StoredMachine
 from ...types import Address, NodeId, format_address
 from ..api.cleanups import finish_cleanups
-from ..api.leadership import no_member
+from ..api.leadership import Leading, no_member
 from ..api.plugin import caller_side
 from ..api.portal import Portal
 from ..core.version_numbers import program_of
@@ -88,6 +88,7 @@ class Service(Generic[CommandT, ResultT, QueryT, AnswerT]):
     objects: those of the cluster, or some of them.
     machine: instead of objects, a new state machine, for `apply` and `query`. Or its class, which only nodes then call.
     entry_type: the type of the machine's commands, if its `apply` has no annotation.
+    leader_task: a function, with or without `async`, that `totora run` calls with a `Leading` whenever its node leads.
     nodes: the members, as for `Client`. Default: TOTORA_NODES.
     tls_cert, tls_key, tls_ca: PEM files. Default: TOTORA_TLS_CERT, TOTORA_TLS_KEY and TOTORA_TLS_CA.
     insecure_plaintext: allow unencrypted traffic to other hosts. Default: TOTORA_INSECURE_PLAINTEXT.
@@ -110,6 +111,7 @@ class Service(Generic[CommandT, ResultT, QueryT, AnswerT]):
         ]
         | None = None,
         entry_type: type[CommandT] | UnionType | None = None,
+        leader_task: Callable[[Leading], object] | None = None,
         nodes: str | Mapping[NodeId, Address | str] | Iterable[tuple[NodeId, Address | str]] | None = None,
         tls_cert: str | os.PathLike[str] | None = None,
         tls_key: str | os.PathLike[str] | None = None,
@@ -120,6 +122,8 @@ class Service(Generic[CommandT, ResultT, QueryT, AnswerT]):
     ) -> None:
         self.objects: Final = objects
         """The objects, for `Node(..., objects=service.objects)`. Their calls then go to that node."""
+        self._leader_task: Final = _checked_task(leader_task)
+        self._cluster_of_node: ClusterConfig | None = None
         self.settings: Final = with_execute_on(settings, execute_on)
         cert, key, ca = (None if path is None else os.fspath(path) for path in (tls_cert, tls_key, tls_ca))
         self.config: Final = ClusterConfig(
@@ -248,7 +252,7 @@ class Service(Generic[CommandT, ResultT, QueryT, AnswerT]):
                         self._client = None
 
     def leading(self) -> NoReturn:
-        """Raises ConfigurationError, because only a `Node` can lead. Use `Locks.election`."""
+        """Raises ConfigurationError, because only a `Node` can lead. Use `leader_task` or `Locks.election`."""
         raise no_member("Service")
 
     def leaders(self) -> NoReturn:
@@ -258,6 +262,12 @@ class Service(Generic[CommandT, ResultT, QueryT, AnswerT]):
     def _attach(self) -> None:
         if self._replicas is not None:
             self._replicas.attach(self._portal, self.settings.request_timeout_s, self._now_ns)
+
+    def _use_beside(self, node: Node[Any], config: ClusterConfig) -> None:
+        """Let other threads of a node's process make calls. config: that of the node, which its options may have changed."""
+        self._cluster_of_node = config
+        if node._objects is not None and node._portal is not None:
+            node._objects.share_portal(node._portal)
 
     def _combined(self) -> Described | None:
         return None if self._caller_side is None else self._caller_side.combine(self.objects)
@@ -319,7 +329,7 @@ class Service(Generic[CommandT, ResultT, QueryT, AnswerT]):
         return client
 
     def _configured(self) -> ClusterConfig:
-        config = self.config.completed(os.environ)
+        config = self._cluster_of_node or self.config.completed(os.environ)
         if config.nodes is None:
             raise ConfigurationError(
                 "no cluster is configured: set TOTORA_NODES (1=host:port,2=...) or pass nodes= to Service; "
@@ -388,6 +398,12 @@ class Service(Generic[CommandT, ResultT, QueryT, AnswerT]):
         for service in list(_services):
             if service._test is None:
                 service.close()
+
+
+def _checked_task(task: object) -> Callable[[Leading], object] | None:
+    if task is None or callable(task):
+        return task
+    raise ConfigurationError(f"leader_task must be a function with one parameter, not {task!r:.100}")
 
 
 _Request = tuple[object, bool, dict[str, object]]

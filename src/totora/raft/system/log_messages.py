@@ -20,6 +20,7 @@ EVENTS: Final[Mapping[str, str]] = {
         "listens on {name}, which is the loopback address {address} on this host, so the other nodes cannot connect to it: "
         "correct /etc/hosts, or pass `bind` (--bind)"
     ),
+    "leader_task_failed": "starts its failed leader task again in {pause_s:g} s, if it still leads: {cause}",
     "program_failed": "keeps running without its command, and starts it again in {pause_s:g} s: {cause}",
     "development_only": "on Windows, a power failure may lose or damage the data in {path}: use Linux for production",
     "volatile": "keeps its log in memory only: set data_dir (--data) to keep it on disk",

@@ -7,7 +7,7 @@ from typing import TypeAlias, assert_type
 
 import msgspec
 
-from totora import CommandFailed, Entry, Node
+from totora import CommandFailed, Entry, Node, Service
 from totora.ports import StateMachine
 from totora.raft.session.requests import Err, Ok, Result
 
@@ -62,6 +62,14 @@ async def asynchronous() -> None:
         except CommandFailed as error:
             assert_type(error.error, Exception)
         await log_alone(node)
+
+
+async def through_a_service() -> Service:
+    service = Service(machine=Bank())
+    assert_type(await service.apply(Deposit("ann", 5)), int)
+    assert_type(service.wait(service.query, Balance("ann")), int | None)
+    assert_type(Service(machine=Bank), Service[Command, int, Balance, int | None])
+    return service
 
 
 def with_callbacks(node: Node[Command, int, Balance, int | None], callback: Callable[[int], None]) -> None:

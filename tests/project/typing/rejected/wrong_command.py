@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from totora import Node
+from totora import Node, Service
 from totora.sim.workloads.key_value import Command, Get, KeyValue, Put, Value
 
 NODES = {1: ("127.0.0.1", 7001)}
@@ -27,6 +27,12 @@ class Lists:
 class Texts(Lists):
     def query(self, query: str) -> str:
         return query
+
+
+async def through_a_service() -> None:
+    service = Service(machine=Texts())
+    await service.apply("a")  # E: it takes lists
+    service.wait(service.query, 1)  # E: its queries are texts
 
 
 def of_another_type() -> None:

@@ -31,6 +31,7 @@ Kind: TypeAlias = Literal[
     "taken_job",
     "dead_letters",
     "program_restarts",
+    "leader_task",
 ]
 """The values of the label `fault`."""
 
@@ -39,6 +40,9 @@ PortRefusal: TypeAlias = Literal["http_connection", "etcd_request"]
 
 REFUSALS_SHOWN_NS: Final = 60 * SECOND_NS
 """A refusal is a fault for this time, so that a check which runs once a minute sees it."""
+
+TASK_FAILURE_SHOWN_NS: Final = 60 * SECOND_NS
+"""It exceeds the longest pause of a leader task, so one that fails at each start stays a fault."""
 
 REPEATS_NS: Final = 600 * SECOND_NS
 """Changes of the leader and failures of the command are counted over this time."""
@@ -81,6 +85,7 @@ class Sources(NamedTuple):
 
 class Faults:
     """Only `tick`, `count_refusal` and `note_stop` change anything, so any thread may call the other methods.
+    The exception is `note_task_failure`, which any thread may call too, because it replaces a single value.
 
     program: None: the node runs without a command of `totora run`.
     has_quota_alarm: whether etcd's alarm NOSPACE is active.
@@ -94,6 +99,7 @@ class Faults:
         self.has_quota_alarm: Callable[[], bool] = lambda: False
         self._is_stopping = False
         self._is_over_quota = False
+        self._task_failure: tuple[int, str] | None = None
         self._port_refusals: Final[dict[str, int]] = dict.fromkeys(get_args(PortRefusal), 0)
         self._refusals = RecentCount(REFUSALS_SHOWN_NS)
         self._leader_changes = RecentCount(REPEATS_NS)
@@ -119,6 +125,10 @@ class Faults:
 
     def count_refusal(self, reason: PortRefusal) -> None:
         self._port_refusals[reason] += 1
+
+    def note_task_failure(self, cause: str) -> None:
+        """The leader task of `totora run` has raised an error."""
+        self._task_failure = self._clock.now_ns(), cause
 
     def note_stop(self) -> None:
         """The process has begun to stop, and nothing can take that back."""
@@ -156,6 +166,10 @@ class Faults:
         yield from self._of_load()
         yield from self._sources.of_machine()
         yield from self._of_repeated_ends()
+        if self._task_failure is not None:
+            failed_ns, cause = self._task_failure
+            if self._clock.now_ns() - failed_ns < TASK_FAILURE_SHOWN_NS:
+                yield Fault("leader_task", f"has a leader task that failed in the last minute: {cause}")
 
     def _of_storage(self) -> Iterator[Fault]:
         sources = self._sources

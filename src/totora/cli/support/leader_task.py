@@ -1,0 +1,90 @@
+"""`LeaderTask`: runs the `leader_task` of a service while its node leads, and again after a failure."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import time
+import traceback
+from collections.abc import Awaitable, Callable
+from concurrent.futures import Future
+from contextlib import suppress
+from functools import partial
+from inspect import isawaitable
+from typing import Any, Final
+
+from ...errors import LeaseLost, NodeStopped, RaftError, describe_error
+from ...raft.api.leadership import CANCEL_AGAIN_S, Leading
+from ...raft.deferred import require_finished
+from ...raft.node.node import Node
+from ...raft.system.log_messages import log_event
+from ...raft.system.native_threads import start_thread
+from ...raft.wire.texts import escaped
+from .server_watch import PAUSE_S_MAX, PAUSE_S_MIN
+
+CAUSE_CHARACTERS_MAX: Final = 300
+"""Every status has the cause of a recent failure. The log has all of it."""
+
+
+class LeaderTask:
+    """The task has its own thread and event loop, so that a blocking call does not delay the node.
+
+    connect: lets that thread call the service.
+    """
+
+    def __init__(self, task: Callable[[Leading], object], connect: Callable[[Node[Any]], None]) -> None:
+        self._task: Final = task
+        self._connect: Final = connect
+        self._pause_s = PAUSE_S_MIN
+        self._ended: Future[None] | None = None
+
+    def start(self, node: Node[Any]) -> None:
+        self._ended = Future()
+        start_thread(partial(self._run, node, self._ended), "totora-leader-task")
+
+    async def finish(self) -> None:
+        """After the node has stopped, give the task time for its cleanup. Its thread does not keep the process alive."""
+        if self._ended is not None:
+            await asyncio.wait([asyncio.wrap_future(self._ended)], timeout=CANCEL_AGAIN_S)
+
+    def _run(self, node: Node[Any], ended: Future[None]) -> None:
+        with suppress(NodeStopped):
+            while True:
+                # Each run has its own block, whose end also tells the threads of a failed run to stop.
+                with suppress(LeaseLost), node.leading() as lead:
+                    lead.lost.wait(self._run_once(node, lead))
+        ended.set_result(None)
+
+    def _run_once(self, node: Node[Any], lead: Leading) -> float | None:
+        """Returns the pause before the next run; None: that needs a new leadership."""
+        started_s = time.monotonic()
+        try:
+            self._connect(node)
+            result = self._task(lead)
+            if isawaitable(result):
+                result = asyncio.run(_while_leading(node, lead, result))
+            require_finished("leader_task", result)
+        except BaseException as error:  # SystemExit or a stray cancellation would end this thread silently.
+            if isinstance(error, RaftError) and (lead.lost.is_set() or node._faults.why_stopping):
+                return PAUSE_S_MIN  # The end of the leadership has interrupted it.
+            has_worked = time.monotonic() - started_s > PAUSE_S_MAX
+            pause_s = PAUSE_S_MIN if has_worked else self._pause_s
+            self._pause_s = min(2 * pause_s, PAUSE_S_MAX)
+            _report(node, error, pause_s)
+            return pause_s
+        return None
+
+
+async def _while_leading(node: Node[Any], lead: Leading, body: Awaitable[object]) -> object:
+    """Only a block of `async with` cancels its body."""
+    async with node.leading():
+        lead.check()  # Otherwise this block could belong to a later term than the task's token.
+        return await body
+
+
+def _report(node: Node[Any], error: BaseException, pause_s: float) -> None:
+    cause = escaped(describe_error(error)[:CAUSE_CHARACTERS_MAX])
+    node._faults.note_task_failure(cause)
+    lines = escaped("".join(traceback.format_exception(error)).rstrip())
+    fields = {"node": node._id, "cause": cause, "pause_s": pause_s, "traceback": lines}
+    log_event(logging.ERROR, "leader_task_failed", fields)
