@@ -14,7 +14,7 @@ from support.settling import agreed_leader
 from support.waiting import HANG_S, eventually_in_thread, run
 from tests.machinery.nodes import QUICK
 from tests.raft.channels.pairs import blocked
-from totora import Client, Node, RaftNode, Settings, append_request, index_range
+from totora import Client, Node, RaftNode, Service, Settings, append_request, index_range
 from totora.sim import Cluster
 
 
@@ -37,6 +37,10 @@ async def as_coroutine(api, method, argument, after):
     coroutine = api.run(getattr(api, method), argument)
     after()
     return await coroutine
+
+
+def on_new_loop(*arguments):
+    return run(awaited(*arguments))
 
 
 def from_thread(api, method, argument, after):
@@ -106,6 +110,13 @@ def real(stack: ExitStack, hint, machine, transport, folder):
         for name, api in apis.items():
             yield Entrance(f"{name} at the {role}", partial(api.wait, awaited, api), name == "node")
             yield Entrance(f"thread of a {name} at the {role}", partial(from_thread, api), name == "node")
+        if transport == "tcp" and machine is not None:
+            service = Service(machine=machine, nodes={id: addresses[id]}, **options)
+            stack.callback(service.close)
+            yield Entrance(f"service at the {role}", partial(on_new_loop, service), is_local=False)
+            yield Entrance(
+                f"thread of a service at the {role}", partial(from_thread, service), is_local=False
+            )
 
 
 def channels(stack: ExitStack, hint, machine, transport, folder):

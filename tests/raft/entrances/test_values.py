@@ -24,7 +24,9 @@ SAMPLE = {
 
 def rows():
     for row in product(CLUSTERS, ("tcp", "udp"), STATES, VALUES):
-        cluster, _, state, _ = row
+        cluster, transport, state, annotation = row
+        if cluster != "simulated" and transport == "udp" and annotation not in ("bytes", "dict"):
+            continue  # Each real election takes seconds, and a transport sees only bytes.
         if cluster != "channels" or state == "log":  # `RaftNode.start` takes no machine.
             yield pytest.param(*row, marks=() if row in SAMPLE else pytest.mark.ci)
 
@@ -50,7 +52,7 @@ def fault_of(entrance, method, case):
             found = arrived_and_returned(entrance, method, deepcopy(case.value))
         except InvalidRequest as error:
             return None if case.refusal and case.refusal in str(error) else f"refused: {error}"
-    said = [str(each.message) for each in caught]
+    said = {str(each.message) for each in caught}
     if case.refusal:
         return "not refused"
     if [case.warning in text for text in said] != ([True] if case.warning else []):

@@ -123,6 +123,8 @@ class OwnIo:
             return None
         except RaftError:
             return None
+        if not changes and not payload:  # The link checks that the node knows `Rule.EMPTY_QUERIES`.
+            return None
         if timeout_ns <= 0:
             return None
         # The node may have left. After sending, the outcome of a command could only be reported as unknown.
