@@ -158,6 +158,16 @@ async def one_member_is_cut_off_and_another_executes_nothing(site, _):
     assert any(re.match(r"node 3 is \S+ entries behind", each) for each in await site.problems())
 
 
+@causes("NoProgress", says="node 2 makes no progress in applying its log at entry ")
+async def member_stops_applying(site, monkeypatch):
+    monkeypatch.setattr("totora.raft.node.health.stalls.SAMPLES_MIN", 1)
+    applier = probe.applier(site.nodes[2])
+    applier.pause()
+    await site.objects[1][0].put(2)
+    yield
+    applier.resume()
+
+
 @causes("ManyElections", says="changes of the leader in ten minutes")
 async def leader_changes_often(site, _):
     await site.start(SHOP, 1, priority=0)

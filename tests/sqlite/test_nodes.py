@@ -156,7 +156,7 @@ def test_errors_of_queries_and_migrations_leave_the_node_running(tmp_path):
     run(scenario())
 
 
-@pytest.mark.parametrize("end", ["timeout", "stop"])
+@pytest.mark.parametrize("end", ["timeout", "stop", "disconnection"])
 def test_endless_query_ends_when_nobody_waits_for_it(end):
     endless = "WITH RECURSIVE up(n) AS (SELECT 1 UNION ALL SELECT n FROM up) SELECT count(*) FROM up"
     has_begun = threading.Event()
@@ -175,6 +175,12 @@ def test_endless_query_ends_when_nobody_waits_for_it(end):
                         await node.query(endless, timeout_s=0.1)
                 await node.apply("b")
                 assert await node.query(ROWS) == [(1, "a"), (2, "b")]
+            elif end == "disconnection":
+                async with Client({1: node.address}, machine=Watched) as client:
+                    answer = asyncio.ensure_future(client.query(endless, timeout_s=2 * HANG_S))
+                    await eventually("the query runs", has_begun.is_set)
+                    answer.cancel()
+                assert await node.query(ROWS) == [(1, "a")]
             else:
                 answer = asyncio.ensure_future(node.query(endless, timeout_s=2 * HANG_S))
                 await eventually("the query runs", has_begun.is_set)

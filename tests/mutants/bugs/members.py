@@ -189,7 +189,7 @@ BUGS: Final = (
         "The leadership is transferred to voters only.",
         "thesis 3.10",
         [
-            (transfer._best, "and peer in state.configuration.voters", ""),
+            (transfer.successor, "and peer in state.configuration.voters", ""),
             (
                 transfer.transfer_requested,
                 "or not state.configuration.is_voter(target)",

@@ -16,7 +16,7 @@ BUGS: Final = (
         "learner_preferred",
         "The leadership is transferred to voters only, whatever the priorities are.",
         "thesis 3.10",
-        [(transfer.prefer, "and peer in state.configuration.voters", "")],
+        [(transfer.successor, "and peer in state.configuration.voters", "")],
         tests=["test_learner_priority_is_ignored"],
         unlikely="Nodes have no priorities in random runs, except in one test.",
     ),

@@ -411,6 +411,25 @@ def test_learner_priority_is_ignored() -> None:
         assert c.leader(1).transfer is None
 
 
+def test_priority_counts_only_after_the_log_is_applied():
+    c = preferring({3: 9})
+    for applied_index, leader in (0, 1), (None, 3):
+        c.step(1, ev.LagChanged(3, applied_index))
+        for _ in range(50):
+            c.advance(100)
+        assert c.leaders() == [leader]
+
+
+@pytest.mark.parametrize(("lagging", "successor"), [({2: 1}, 3), ({3: 1}, 2), ({2: 0, 3: 1}, 3)])
+def test_successor_has_applied_the_most(lagging, successor):
+    c = preferring({})
+    for peer, applied_index in lagging.items():
+        c.step(1, ev.LagChanged(peer, applied_index))
+    c.step(1, ev.TransferRequested(("test", 1), None))
+    c.deliver()
+    assert c.leaders() == [successor]
+
+
 def test_withdrawn_priority_does_not_count():
     c = preferring({3: 9})
     c.step(1, ev.PriorityChanged(3, 0))

@@ -132,7 +132,7 @@ MESSAGES: Final = {
     "InterfaceReport": ("0d0000000d00000053d105e09255c409696e74657266616365"),
     "RequestClock": ("0b0000000b000000969438e69250cf000000012a05f200"),
     "ClockAnswer": ("14000000140000005509ca559351cf000000012a05f200cf18fae27693b40000"),
-    "HealthReport": ("0b0000000b0000002675f74d960e05ce11e1a300c2c3c2"),
+    "HealthReport": ("0c0000000c000000da138300970e05ce11e1a300c2c3c2c0"),
     "RepairState": ("0400000004000000930ab726933c5902"),
     "Acknowledge": ("0300000003000000a582c836923a59"),
     "Acknowledged": (
@@ -441,6 +441,11 @@ def test_query_of_0e73440_is_not_marked() -> None:
     earlier = "1b0000001b000000654744f7983555cf000000012a05f200c4057175657279ce3b9aca00c300c2"
     (message,) = receive(bytes.fromhex(earlier))
     assert (message.query, message.has_query) == (b"query", False)
+
+
+def test_health_report_of_0e73440_has_no_applied_index() -> None:
+    (report,) = receive(bytes.fromhex("0b0000000b0000002675f74d960e05ce11e1a300c2c3c2"))
+    assert (report.priority, report.applied_index) == (5, None)
 
 
 def test_awaiting_commits_defaults_to_false() -> None:

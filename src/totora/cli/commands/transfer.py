@@ -24,7 +24,7 @@ RETRY_S: Final = 0.25
     "target",
     type=INDEX,
     metavar="N",
-    help="ID of the new leader. Default: the node with the most entries. The command waits for a voter that is still starting.",
+    help="ID of the new leader. Default: the most up-to-date voter. The command waits for a voter that is still starting.",
 )
 @cluster_options(5.0, "Timeout for the transfer.")
 def transfer(options: ClusterOptions, target: NodeId | None) -> None:

@@ -128,7 +128,7 @@ class Backend(Protocol):
     # -- the members
 
     def transfer(self, target: NodeId | None, timeout_s: float | None) -> asyncio.Future[NodeId]:
-        """Transfer leadership; None: to the voter with the most entries. The outcome is the new leader."""
+        """Transfer leadership; None: to the most up-to-date voter. The outcome is the new leader."""
         ...
 
     def members(self, timeout_s: float | None) -> asyncio.Future[Membership]: ...

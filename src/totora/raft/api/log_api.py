@@ -275,7 +275,7 @@ class LogApi(Lifecycle, Generic[T]):
     def transfer(
         self, target: NodeId | None = None, *, timeout_s: float | None = None
     ) -> asyncio.Future[NodeId]:
-        """Transfer leadership to `target`; None: to the voter with the most entries. Returns the ID of the new leader.
+        """Transfer leadership to `target`; None: to the most up-to-date voter. Returns the ID of the new leader.
 
         Requests wait meanwhile, for a few round trips (thesis 3.10). Raises TransferFailed, Unavailable, Overloaded, NodeStopped.
         """

@@ -747,6 +747,15 @@ class ClientLink:
         if not is_wanted and owed_ns is None:
             return  # A query that ran until its caller's timeout says nothing about the node.
         self._queries.given_up(request_id)
+        if (
+            isinstance(error, Unavailable)
+            and owed_ns
+            and self._queries.blocked_ns(self.clock.now_ns()) > owed_ns // 2
+        ):
+            # It has mostly waited for a query of this client, which another node would begin again.
+            for pending in self._pending:
+                pending.given_up(request_id)
+            return
         # A node gives up a little before the client's limit (`time_for_node`).
         used_its_time = (owed_ns or 0) >= self._connection.progress.limit_ns * 7 // 8
         self._connection.give_up(message.text, is_late=was_running or used_its_time)

@@ -93,6 +93,8 @@ class RequestQueue:
         """The queries that the node has said it is executing, and when it first said so."""
         self._queued: Final[set[int]] = set()
         """Those that wait for a thread there."""
+        self._blocking_id = 0
+        """The last running query for which, as the node has said, other calls wait."""
         self.routine: Final = RoutineQueries()
 
     def add(self, request: PendingRequest, deadline_ns: int) -> None:
@@ -133,8 +135,14 @@ class RequestQueue:
         self._forget_state(state.request_id)
         if state.is_running:
             self.running[state.request_id] = begun_ns
+            if state.do_commands_wait:
+                self._blocking_id = state.request_id
         elif state.is_queued:
             self._queued.add(state.request_id)
+
+    def blocked_ns(self, now: int) -> int:
+        """For how long a running query of this client has kept other calls waiting at the node; 0: none does."""
+        return now - self.running.get(self._blocking_id, now)
 
     def remember(self, request_id: int, now: int) -> None:
         """A query has its answer. Only reported ones are remembered, because the others are repeated anyway."""

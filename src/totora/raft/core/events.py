@@ -63,6 +63,16 @@ class UsabilityChanged(msgspec.Struct):
     is_unusable: bool
 
 
+class LagChanged(msgspec.Struct):
+    """A peer lags in applying its log, or has caught up.
+
+    applied_index: the last entry that it is known to have applied. None: it does not lag.
+    """
+
+    peer: NodeId
+    applied_index: LogIndex | None
+
+
 class ClockRead(msgspec.Struct):
     """The time of the members' wall clocks, in nanoseconds since the epoch, which a candidate receives when its term begins.
 
@@ -274,7 +284,7 @@ class ReadRequested(msgspec.Struct):
 class TransferRequested(msgspec.Struct):
     """A request to this leader to transfer its leadership. The response is `RoleChanged` or `TransferRefused`.
 
-    target: the new leader. None: the reachable voter that has the most entries.
+    target: the new leader. None: `transfer.successor` chooses one.
     """
 
     key: RequestKey
@@ -294,6 +304,7 @@ Event: TypeAlias = (
     | ClockRead
     | PriorityChanged
     | UsabilityChanged
+    | LagChanged
     | CommitLearned
     | CommitAwaited
     | Persisted

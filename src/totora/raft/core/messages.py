@@ -213,7 +213,7 @@ class TimeoutNow(msgspec.Struct, frozen=True, array_like=True, tag=6):
 class RequestTransfer(msgspec.Struct, frozen=True, array_like=True, tag=7):
     """A request to the leader to transfer its leadership. The response is a new leader, or `TransferRejected`.
 
-    target: the new leader. None: the reachable voter that has the most entries.
+    target: the new leader. None: `transfer.successor` chooses one.
     """
 
     request_id: int
@@ -419,6 +419,7 @@ class HealthReport(msgspec.Struct, frozen=True, array_like=True, tag=14):
     priority: its leader priority at present.
     delay_ns: the delays that are to be expected of its event loop and its disk.
     is_quarantined: it refuses calls. is_unusable: it does so because its release cannot use the stored data.
+    applied_index: the last entry that its callers can see; 0: it answers no calls. None: release 0.7.0 or earlier.
     """
 
     priority: Number
@@ -426,6 +427,7 @@ class HealthReport(msgspec.Struct, frozen=True, array_like=True, tag=14):
     is_quarantined: bool = False
     wants_answer: bool = False
     is_unusable: bool = False
+    applied_index: Number | None = None
 
 
 class ClockReport(msgspec.Struct, frozen=True, array_like=True, tag=13):

@@ -28,6 +28,7 @@ from .events import (
     EffectsProposed,
     EntriesRead,
     Event,
+    LagChanged,
     LinkLost,
     LinkUp,
     MigrationProposed,
@@ -320,6 +321,8 @@ class Raft:
                 state.priorities[event.peer] = event.priority
             case UsabilityChanged():
                 (state.unusable.add if event.is_unusable else state.unusable.discard)(event.node)
+            case LagChanged():
+                transfer.lag_changed(state, event)
             case LinkLost():
                 state.linked.discard(event.peer)
                 # The next peer with this ID may have another data directory or run another program.

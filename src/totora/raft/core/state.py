@@ -62,6 +62,7 @@ class State:
     rules: the latest rules that these peers and this server know, see `versions`.
     holding: those of these peers and this server that hold upgrades.
     unusable: those whose release cannot use the stored data. They lead only if no other server can.
+    lagging: the applied index of each peer that lags in applying its log. Only a leader keeps this up to date.
     migration_versions: the versions whose migrations this server tries before it raises the version.
     migrates_alone: as the leader, it runs them for all, and appends their effects.
     conversion_versions: the versions with which plain classes become transactional.
@@ -120,6 +121,7 @@ class State:
         self.rules: dict[NodeId, int] = {id: rules}
         self.holding: set[NodeId] = {id} if settings.hold else set()
         self.unusable: set[NodeId] = set()
+        self.lagging: dict[NodeId, LogIndex] = {}
         self.migration_versions = migration_versions
         self.conversion_versions = conversion_versions
         self.migrates_alone = migrates_alone

@@ -9,11 +9,12 @@ server continues to lead. Safety does not depend on the transfer: the target mus
 
 from __future__ import annotations
 
+from collections.abc import Callable, Iterable
 from typing import Final
 
-from ...types import NodeId
+from ...types import NUMBER_MAX, NodeId
 from .effects import TransferRefused
-from .events import TransferRequested
+from .events import LagChanged, TransferRequested
 from .leases import give_up
 from .messages import TimeoutNow
 from .roles import PREFER_QUORUMS, Leader, Transfer
@@ -27,6 +28,30 @@ That server may be unable to lead.
 """
 
 
+def successor(
+    state: State, leader: Leader, peers: Iterable[NodeId], preference: Callable[[NodeId], int] = lambda _: 0
+) -> NodeId | None:
+    """Return the one of these peers that should lead next. None: none is a reachable, usable voter.
+
+    Every transfer gets its target here, unless a user names one. A peer that has applied its log comes first, because a
+    leader does no work before that. Then the highest `preference` decides, and then the longest log.
+    """
+
+    def rank(peer: NodeId) -> tuple[int, int, int]:
+        return state.lagging.get(peer, NUMBER_MAX), preference(peer), leader.progress[peer].match_index
+
+    voters = (peer for peer in peers if peer in leader.progress and peer in state.configuration.voters)
+    usable = (peer for peer in voters if peer in state.linked and peer not in state.unusable)
+    return max(usable, key=rank, default=None)
+
+
+def lag_changed(state: State, event: LagChanged) -> None:
+    if event.applied_index is None:
+        state.lagging.pop(event.peer, None)
+    else:
+        state.lagging[event.peer] = event.applied_index
+
+
 def transfer_requested(state: State, event: TransferRequested) -> None:
     """Start a leadership transfer, or refuse it with `TransferRefused`."""
     leader = state.role
@@ -36,7 +61,7 @@ def transfer_requested(state: State, event: TransferRequested) -> None:
     has_in_flight = leader.transfer
     if has_in_flight is not None and event.key in has_in_flight.keys:
         return  # The request was repeated, and the best target may be another one by now.
-    target = _best(state, leader) if event.target is None else event.target
+    target = successor(state, leader, leader.progress) if event.target is None else event.target
     if target is None:
         state.emit(TransferRefused(event.key, "no other voter can be reached"))
     elif target == state.id:
@@ -60,7 +85,7 @@ def retire(state: State, leader: Leader) -> None:
 
     It steps down in any case, even if no voter is reachable or the transfer is given up (thesis 4.2.2).
     """
-    target = _best(state, leader)
+    target = successor(state, leader, leader.progress)
     if target is None:
         follow(state, state.current_term, None)
     elif leader.transfer is None:
@@ -78,13 +103,12 @@ def prefer(state: State, leader: Leader) -> None:
         peer
         for peer, priority in state.priorities.items()
         if priority > state.settings.priority
-        and peer in state.linked
+        and peer not in state.lagging
         and peer in leader.progress
-        and peer in state.configuration.voters
         and leader.progress[peer].match_index >= state.commit_index
     ]
-    if fit:
-        target = max(fit, key=lambda peer: (state.priorities[peer], leader.progress[peer].match_index))
+    target = successor(state, leader, fit, state.priorities.__getitem__)
+    if target is not None:
         leader.prefer_after_ns = state.now + PREFER_AGAIN * state.settings.election_min_ns
         _begin(state, leader, Transfer(target, state.now + state.settings.election_min_ns, []))
 
@@ -101,13 +125,6 @@ def _begin(state: State, leader: Leader, transfer: Transfer) -> None:
     leader.transfer = transfer
     leader.deadline_ns = min(leader.deadline_ns, transfer.deadline_ns)
     advance_transfer(state, leader, transfer.target)
-
-
-def _best(state: State, leader: Leader) -> NodeId | None:
-    """Return the reachable, usable voter that has the most entries. None: there is no other one."""
-    voters = [peer for peer in leader.progress if peer in state.linked and peer in state.configuration.voters]
-    usable = (peer for peer in voters if peer not in state.unusable)
-    return max(usable, key=lambda peer: leader.progress[peer].match_index, default=None)
 
 
 def advance_transfer(state: State, leader: Leader, peer: NodeId) -> None:

@@ -5,7 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from dataclasses import replace
 
-from ...types import NodeStatus
+import msgspec
+
+from ...types import LogIndex, NodeStatus
 from ..api.backend import Backend, ResultQueue
 from ..core.batch import Batch
 from ..state.apply.applier import Applier
@@ -25,6 +27,7 @@ from ..state.stored.auditor import StoredAuditor
 from ..state.stored.engines import EngineCheck
 from ..state.stored.failed_commands import FailureRecorder
 from ..state.stored.local import LocalStored
+from ..state.stored.long_calls import StoredLongCalls
 from ..state.stored.saver import StoredSaver
 from ..state.stored.state import StoredState
 from ..state.stored.trials import Trials
@@ -88,6 +91,10 @@ class MachineRuntime:
     def written(self) -> None:
         """More of the log is on the disk of this node."""
 
+    def next_index(self) -> LogIndex:
+        """The entry that the state machine is executing, or else the first that it has not applied."""
+        return self.context.progress.applied_index + 1
+
     def warning(self) -> str | None:
         """A sentence for the status, if the node has nothing worse to report."""
         return None
@@ -136,6 +143,7 @@ class StoredRuntime(MachineRuntime):
         self._engines = EngineCheck(node, local.data.engine, local.data.scripts)
         self._failures = FailureRecorder(node, local.stored_state)
         self._applier = StoredApplier(local, around, node.settings, self._passed, self._admit)
+        self._long_calls = StoredLongCalls(node, local, self._applier.progress, around.on_slow)
         return Context(node, self._applier, StoredSaver(node, self._applier, local))
 
     @property
@@ -157,7 +165,16 @@ class StoredRuntime(MachineRuntime):
     def tick(self) -> None:
         self._engines.tick()
         self._failures.tick()
+        self._long_calls.tick()
         self.replica.checkpoints.remove_overtaken()
+
+    def next_index(self) -> LogIndex:
+        return self._long_calls.next_index()
+
+    def describe(self, status: NodeStatus) -> NodeStatus:
+        if (problem := self._long_calls.problem()) is None:
+            return status
+        return msgspec.structs.replace(status, stuck=(*status.stuck, f"node {status.id} {problem}"))
 
     def written(self) -> None:
         self._applier.written()

@@ -174,10 +174,9 @@ class Peers:
             self._starts.pop(peer, None)
             self._starts[peer] = start_id
 
-    def started_last(self) -> NodeId | None:
-        """The connected voter that has started last, as far as this node has seen; None: there is none."""
-        voters, linked = self._raft.configuration.voters, self._raft.state.linked
-        return next((peer for peer in reversed(self._starts) if peer in voters and peer in linked), None)
+    def start_order(self) -> list[NodeId]:
+        """The peers in the order of their latest starts, as far as this node has seen them."""
+        return list(self._starts)
 
     def have_same_types(self) -> bool | None:
         """Whether all members were last seen with the stored types of this node. Any thread may ask.

@@ -65,6 +65,7 @@ from .directory_watch import DirectoryWatch
 from .health.delays import Delays
 from .health.faults import Faults, Sources
 from .health.handover import Handover
+from .health.lag import Lag
 from .health.measures import Measures
 from .health.metrics import Metric, collect
 from .leader_notices import LeaderNotices
@@ -183,7 +184,9 @@ class Runtime:
             self, node, self._reader, self._snapshots, self._links, replica, self._watchers, admission
         )
         auditor = None if replica is None else replica.auditor
-        self._handover = Handover(node, self.delays, auditor, executor, self.send, self._yields_to_release)
+        self._handover = Handover(
+            node, self.delays, Lag(engine, context), auditor, executor, self.send, self._yields_to_release
+        )
         if gate is not None:
             gate.on_unusable = self._note_usability
         self._leader_notices = LeaderNotices(leader_feed, engine.raft, self._applied_index, gate)
@@ -203,6 +206,7 @@ class Runtime:
             refused_clients=lambda: self._links.counters.refused_clients,
             timer_delay_ns=lambda: 0 if machine is None else machine.timer_delay_ns(),
             sample_machine=lambda: None if machine is None else machine.sample(),
+            next_index=lambda: self._applied_index() + 1 if machine is None else machine.next_index(),
             is_short_of_space=lambda: self._maintenance.is_short,
             replica=self._replica,
             executor=None if machine is None else machine.executor,
@@ -383,9 +387,11 @@ class Runtime:
     async def _hand_over(self) -> None:
         """Where the leader's release decides what commands do, a rolling deploy should change that only once."""
         timeout_s = self._settings.election_min_ns / 1e9
-        if self._engine.raft.state.migrates_alone and (latest := self._peers.started_last()) is not None:
-            with suppress(RaftError):  # It may not have caught up yet.
-                await self.requests.transfer(latest, timeout_s)
+        if self._engine.raft.state.migrates_alone:
+            latest = await self._handover.latest_started(self._peers.start_order())
+            if latest is not None:
+                with suppress(RaftError):  # It may not have caught up yet.
+                    await self.requests.transfer(latest, timeout_s)
         if self._engine.may_hand_over:
             await self.requests.transfer(None, timeout_s)
 

@@ -508,10 +508,15 @@ class Engine:
         if is_unusable != (node in self._state.unusable):
             self._step(ev.UsabilityChanged(node, is_unusable))
 
+    def note_lag(self, peer: NodeId, applied_index: LogIndex | None) -> None:
+        """See `LagChanged`."""
+        if applied_index != self._state.lagging.get(peer):
+            self._step(ev.LagChanged(peer, applied_index))
+
     def transfer(
         self, target: NodeId | None, deadline_ns: int, resolve: Callable[[NodeId | RaftError], None]
     ) -> None:
-        """Transfer leadership to `target`; None: to the voter with the most entries. `resolve` is called once, possibly at once,
+        """Transfer leadership to `target`; None: to the most up-to-date voter. `resolve` is called once, possibly at once,
         with the new leader or an error.
         """
         leader_id = self._reachable_leader()

@@ -20,12 +20,12 @@ CHECK_S: Final = 0.5
 """The interval of `watch`."""
 
 
-def _place_of(thread: int) -> str:
+def place_of(thread: int) -> str:
     frame = frame_of(thread)
     return place_in(() if frame is None else walk_stack(frame))
 
 
-def _this_thread() -> int:
+def this_thread() -> int:
     """With gevent, `threading.get_ident` gives the number of a greenlet."""
     ident: int = unpatched("_thread", "get_ident")()
     return ident
@@ -54,7 +54,7 @@ class RealCallThreads:
         self._context.copy().run(job)
 
     def watch(self, check: Callable[[Callable[[], str]], None]) -> _Watch:
-        watch = _Watch(partial(check, partial(_place_of, _this_thread())), self._open.pop)
+        watch = _Watch(partial(check, partial(place_of, this_thread())), self._open.pop)
         self._open[watch] = None
         return watch
 
@@ -132,7 +132,7 @@ class _CallThread:
 
     def _serve(self) -> None:
         mark_own_thread()
-        self._ident = _this_thread()
+        self._ident = this_thread()
         while self._begin.acquire() and self._job is not None:
             try:
                 self._context.copy().run(self._job)
@@ -163,7 +163,7 @@ class _CallThread:
         """The job notices that by itself."""
 
     def place(self) -> str:
-        return _place_of(self._ident)
+        return place_of(self._ident)
 
     def close(self) -> None:
         if self._is_closed:

@@ -58,6 +58,7 @@ EVENTS: Final[Mapping[str, str]] = {
     "slow": "has a slow {part}, with repeated delays of {delay_s:.2f} s",
     "slow_ended": "no longer has a slow {part}",
     "slow_call": "took {duration_s:.2f} s to execute {call}",
+    "no_progress": "makes no progress in {work} at entry {index}: {remedy}",
     "still_running": "has been executing {call} at entry {index} for {duration_s:.0f} s, now at {place}. {remedy}",
     "query_interrupted": "interrupted {call} after {duration_s:.1f} s, because its caller's timeout has passed: {place}",
     "command_interrupted": "interrupted {call} after {duration_s:g} s, the limit of --command-timeout, so it has failed: {place}",

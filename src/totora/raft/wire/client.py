@@ -102,7 +102,7 @@ class StatusReport(msgspec.Struct, frozen=True, array_like=True, tag=35):
 
 
 class HandOver(msgspec.Struct, frozen=True, array_like=True, tag=38):
-    """Transfer leadership to `target`; None: to the voter with the most entries."""
+    """Transfer leadership to `target`; None: to the most up-to-date voter."""
 
     request_id: int
     remaining_ns: int

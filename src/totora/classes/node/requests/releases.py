@@ -8,6 +8,7 @@ from typing import Final
 from ....errors import RaftError
 from ....raft.core.messages import InterfaceReport
 from ....raft.core.roles import Leader
+from ....raft.core.transfer import successor
 from ....raft.core.versions import is_upgrade_due
 from ....raft.schema.interface import Interface
 from ....raft.schema.schema import Schema
@@ -104,16 +105,15 @@ class Releases:
         leader, now = self._raft.role, self._clock.now_ns()
         if not isinstance(leader, Leader):
             return True
-        voters = (self._raft.configuration.voters & leader.progress.keys()) - self._raft.state.unusable
-        fit = [peer for peer in peers if peer in voters and self._turns.get(peer, (0, 0, 0))[2] <= now]
-        if fit and leader.transfer is None and now >= self._retry_ns:
+        fit = [peer for peer in peers if self._turns.get(peer, (0, 0, 0))[2] <= now]
+        peer = successor(self._raft.state, leader, fit)
+        if peer is not None and leader.transfer is None and now >= self._retry_ns:
             self._retry_timeouts = min(2 * self._retry_timeouts, RETRY_TIMEOUTS_MAX)
             self._retry_ns = now + self._retry_timeouts * self._node.settings.election_min_ns
-            peer = max(fit, key=lambda each: leader.progress[each].match_index)
             self._node.log("info", "release_needed", peer=peer)
             arguments = peer, now + self._node.settings.election_max_ns, self._transferred
             self._clock.call_soon(lambda: self._node.guard(self._node.engine.transfer, *arguments))
-        return bool(fit)
+        return peer is not None
 
     def _transferred(self, outcome: NodeId | RaftError) -> None:
         if not isinstance(outcome, RaftError) and outcome in self.others:

@@ -3,10 +3,12 @@
 - `delays`: finds out whether the event loop, the disk or a call of a node is slow, and keeps a short history.
 - `faults`: the conditions of a node that need an operator, although the node keeps running.
 - `handover`: a leader that is slow, is quarantined or has an abandoned thread hands over.
+- `lag`: finds the members that have not applied their log, so that the leadership does not go to them.
 - `measures`: durations and events of a running node, for monitoring.
 - `metrics`: the metrics of a running node, in the terms of Prometheus and OpenMetrics.
 - `program`: what a node knows about the command that `totora run` starts beside it.
 - `recent`: how much a counter has risen lately.
+- `stalls`: finds indexes that are behind and have stopped moving.
 
 The status and the metric `totora_fault` come from one list in `faults`, so that `status --check` and the alerts agree.
 """

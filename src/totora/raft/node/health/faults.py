@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Final, Literal, NamedTuple, TypeAlias, get_args
 
+from ....types import LogIndex
 from ...state.replica.node_context import NodeContext
 from ...state.replica.replica import Replica
 from ...state.replica.snapshots import Snapshots
@@ -17,8 +18,10 @@ from .measures import Measures
 from .metrics import Metric, Sample, counter, gauge
 from .program import ProgramState
 from .recent import RecentCount
+from .stalls import Stalls
 
 Kind: TypeAlias = Literal[
+    "no_progress",
     "refusals",
     "snapshot",
     "checkpoint",
@@ -68,6 +71,7 @@ class Sources(NamedTuple):
     refused_clients: returns the number of clients for whose connections there was no room.
     timer_delay_ns: returns for how long the earliest timer has been due. Only the leader knows that.
     sample_machine, of_machine: `sample` and `faults` of the `MachineRuntime`.
+    next_index: see `MachineRuntime.next_index`.
     is_short_of_space: see `LogMaintenance.is_short`.
     """
 
@@ -77,6 +81,7 @@ class Sources(NamedTuple):
     refused_clients: Callable[[], int]
     timer_delay_ns: Callable[[], int]
     sample_machine: Callable[[], None]
+    next_index: Callable[[], LogIndex]
     is_short_of_space: Callable[[], bool]
     replica: Replica | None
     executor: Executing | None
@@ -104,6 +109,7 @@ class Faults:
         self._refusals = RecentCount(REFUSALS_SHOWN_NS)
         self._leader_changes = RecentCount(REPEATS_NS)
         self._program_failures = RecentCount(REPEATS_NS)
+        self._stalls = Stalls(node, sources.next_index)
         self._timer_delay_ns = 0
         self._next_sample_ns = 0
 
@@ -122,6 +128,7 @@ class Faults:
             self._is_over_quota = self.has_quota_alarm()
         self._timer_delay_ns = self._sources.timer_delay_ns()
         self._sources.sample_machine()
+        self._stalls.sample()
 
     def count_refusal(self, reason: PortRefusal) -> None:
         self._port_refusals[reason] += 1
@@ -162,6 +169,7 @@ class Faults:
 
     def found(self) -> Iterator[Fault]:
         """The faults that exist now."""
+        yield from (Fault("no_progress", words) for words in self._stalls.found)
         yield from self._of_storage()
         yield from self._of_load()
         yield from self._sources.of_machine()

@@ -5,18 +5,21 @@ the leader asks for each member's `HealthReport` -> one of them is clearly bette
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
 from ....types import NUMBER_MAX, NodeId
+from ...core import transfer
 from ...core.messages import HealthReport, Message
 from ...core.roles import Leader
 from ...core.rules import Rule
 from ...state.replica.divergence import Auditor
 from ...state.replica.node_context import NodeContext
 from ..optional_parts import Executing
-from .delays import SECOND_NS, SLOW_NS, WINDOW, Delays
+from .delays import PROBE_NS, SECOND_NS, SLOW_NS, WINDOW, Delays
+from .lag import Lag
 
 SPEEDUP_MIN: Final = 4
 """The delays of a successor must be shorter by this factor."""
@@ -51,6 +54,7 @@ class Handover:
         self,
         node: NodeContext,
         delays: Delays,
+        lag: Lag,
         auditor: Auditor | None,
         executor: Executing | None,
         send: Callable[[NodeId, Message], object],
@@ -58,7 +62,7 @@ class Handover:
     ) -> None:
         self._yields = yields
         self._engine, self._raft = node.engine, node.engine.raft
-        self._delays = delays
+        self._delays, self._lag = delays, lag
         self._auditor, self._executor, self._supervisor = auditor, executor, node.supervisor
         self._settings = settings = node.settings
         self._clock = node.ports.clock
@@ -83,21 +87,26 @@ class Handover:
 
     def received(self, peer: NodeId, report: HealthReport) -> None:
         self._reports[peer] = report
+        self._lag.reported(peer, report.applied_index)
         if report.wants_answer:
             self._report_to(peer)
 
     def tick(self) -> None:
+        self._lag.tick()
         role = self._raft.role
         if self._executor is not None and self._executor.running_ns >= SECOND_NS:
             self._excused_until_ns = self._clock.now_ns() + WINDOW * SECOND_NS
         if not isinstance(role, Leader):
-            if self._reports_always and role.leader_id is not None:
+            if (self._reports_always or self._lag.is_lagging) and role.leader_id is not None:
                 self._report_to(role.leader_id)
         elif (why := self._why(role)) and self._clock.now_ns() >= self._retry.until_ns:
             for peer in role.progress:
                 self._report_to(peer, wants_answer=True)
             if role.transfer is None and (successor := self._successor(role, why)) is not None:
                 self._transfer(successor, why)
+        else:
+            for peer in sorted(self._raft.state.lagging.keys() & role.progress.keys()):
+                self._report_to(peer, wants_answer=True)
         self._reports.clear()
         # Followers route queries by this too, and a report may have been lost.
         unusable, linked = self._raft.state.unusable, self._raft.state.linked
@@ -147,20 +156,33 @@ class Handover:
         )
         delay_ns = max(self._delays.worst_ns, penalty_ns)
         is_unusable = self._raft.id in self._raft.state.unusable
-        self._send(peer, HealthReport(priority, delay_ns, self._is_quarantined, wants_answer, is_unusable))
+        applied_index = self._lag.applied_index
+        self._send(
+            peer,
+            HealthReport(priority, delay_ns, self._is_quarantined, wants_answer, is_unusable, applied_index),
+        )
 
     def _successor(self, leader: Leader, why: str) -> NodeId | None:
-        """Of the voters that would lead better, a fast one with the most entries."""
-        delay_ns_max = SLOW_NS if why == _LINGERING else self._delays.sustained_ns // SPEEDUP_MIN
-        ranks = {
-            peer: (report.delay_ns < SLOW_NS, leader.progress[peer].match_index)
-            for peer, report in self._reports.items()
-            if peer in leader.progress
-            and peer in self._raft.configuration.voters
-            and not report.is_quarantined
-            and (self._is_quarantined or report.delay_ns <= delay_ns_max)
-        }
-        return max(ranks, key=ranks.__getitem__, default=None)
+        """One of the voters that would lead better, if possible a fast one."""
+        state, reports = self._raft.state, self._reports
+        better = [peer for peer, report in reports.items() if not report.is_quarantined]
+        if not self._is_quarantined:  # This node still works, so it can wait for a good successor.
+            delay_ns_max = SLOW_NS if why == _LINGERING else self._delays.sustained_ns // SPEEDUP_MIN
+            faster = (peer for peer in better if reports[peer].delay_ns <= delay_ns_max)
+            better = [peer for peer in faster if peer not in state.lagging]
+        return transfer.successor(state, leader, better, lambda peer: reports[peer].delay_ns < SLOW_NS)
+
+    async def latest_started(self, start_order: list[NodeId]) -> NodeId | None:
+        """The successor for a rolling deploy. None: there is none, or this node no longer leads."""
+        state = self._raft.state
+        if state.lagging.keys() & state.linked:
+            # A deploy stops this node as soon as the previous one is ready, which only its next report shows.
+            has_waited = asyncio.Event()
+            self._clock.call_at(self._clock.now_ns() + 2 * PROBE_NS, has_waited.set)
+            await has_waited.wait()
+        if not isinstance(leader := state.role, Leader):
+            return None
+        return transfer.successor(state, leader, start_order, start_order.index)
 
     def _transfer(self, successor: NodeId, why: str) -> None:
         now_ns = self._clock.now_ns()

@@ -162,6 +162,11 @@ class ClientQuery:
             if isinstance(answer, Unavailable):
                 # Otherwise the client would conclude that this node cannot begin queries.
                 self._report("running")
+        elif isinstance(answer, Unavailable) and self._scheduler.do_commands_wait:
+            # A client must not leave because of its own query. One report tells it that.
+            own = next((each for each in self._all.running if each.client is self.client), None)
+            if own is not None:
+                own.explain()
         respond(answer)
         # Until the answer is sent, a loss of this node would count against the query.
         if self._reported == "running" and not self._in_group:

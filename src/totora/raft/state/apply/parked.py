@@ -49,6 +49,7 @@ class Query:
     deadline_ns: until then it may wait for its entries, its turn or a change.
     refusal: the error of the state machine when it had no answer yet.
     is_late: its timeout has passed, and it is repeated a last time.
+    waits_until_ns: its former `deadline_ns` during an attempt in a thread; None: there is no such attempt.
     """
 
     index: LogIndex
@@ -59,11 +60,18 @@ class Query:
     caller: Caller | None = field(default=None, compare=False)
     refusal: NotYet | None = field(default=None, compare=False)
     is_late: bool = field(default=False, compare=False)
+    waits_until_ns: int | None = field(default=None, compare=False)
 
-    @property
-    def ends_ns(self) -> int:
-        """Until then it may run, once it has begun."""
-        return self.deadline_ns if self.caller is None else max(self.deadline_ns, self.caller.ends_ns)
+    def begin_attempt(self) -> None:
+        """Give it the whole timeout of its caller, because another node would need as long for it."""
+        if self.waits_until_ns is None and self.caller is not None:
+            self.waits_until_ns = self.deadline_ns
+            self.deadline_ns = max(self.deadline_ns, self.caller.ends_ns)
+
+    def end_attempt(self) -> None:
+        """If it now waits for a change, its client expects an answer at the former deadline."""
+        if self.waits_until_ns is not None:
+            self.deadline_ns, self.waits_until_ns = self.waits_until_ns, None
 
 
 class Parked:

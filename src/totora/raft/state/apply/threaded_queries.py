@@ -48,19 +48,15 @@ class EncodedQuery(NamedTuple):
 
 
 class ThreadedQuery:
-    """The function `Query.ask` of a query that needs a thread. It returns or raises the outcome that the thread has left.
+    """The function `Query.ask` of a query that needs a thread. It returns or raises the outcome that the thread has left."""
 
-    waits_until_ns: its `Query.deadline_ns`, which is the caller's timeout while it has begun; None: it has not.
-    """
-
-    __slots__ = ("answer", "error", "message", "method", "view", "waits_until_ns")
+    __slots__ = ("answer", "error", "message", "method", "view")
 
     def __init__(self, message: object, method: Method) -> None:
         self.message, self.method = message, method
         self.view: View
         self.answer: object = None
         self.error: Exception | None = None
-        self.waits_until_ns: int | None = None
 
     def decoded(self) -> object:
         return self.message.decode() if isinstance(self.message, EncodedQuery) else self.message
@@ -228,13 +224,11 @@ class ThreadedQueries:
                 passed += 1
                 continue
             del calls.ready[passed]
-            threaded, method = _threaded(query), _threaded(query).method
-            if threaded.waits_until_ns is None:
-                threaded.waits_until_ns, query.deadline_ns = query.deadline_ns, query.ends_ns
+            query.begin_attempt()
             if _is_unwanted(query):
                 calls.count -= 1
                 self._drop(query)
-            elif self._has_room(method):
+            elif self._has_room(_threaded(query).method):
                 calls.count -= 1
                 queries.append(query)
             else:
@@ -258,13 +252,8 @@ class ThreadedQueries:
 
     def _answer(self, query: Query) -> None:
         """Pass the outcome on, as if the query had just run on the event loop."""
-        self._end_attempt(query)
+        query.end_attempt()
         self._calls.ask(query)
-
-    def _end_attempt(self, query: Query) -> None:
-        threaded = _threaded(query)
-        if threaded.waits_until_ns is not None:
-            query.deadline_ns, threaded.waits_until_ns = threaded.waits_until_ns, None
 
     # -- slow queries
 
@@ -337,7 +326,7 @@ class ThreadedQueries:
         was_woken = slow.generation != self._calls.parked.generation or (
             slow.view.is_outdated and slow.wakes.include(topic_of(refusal))
         )
-        self._end_attempt(query)
+        query.end_attempt()
         query.is_late = query.is_late or self._clock.now_ns() >= query.deadline_ns
         if query.is_late or not was_woken:
             self._answer(query)
@@ -351,7 +340,6 @@ class ThreadedQueries:
         """The former thread may still write to the old `ThreadedQuery`, so this makes a new query."""
         old = _threaded(query)
         new = ThreadedQuery(old.message, old.method)
-        new.waits_until_ns = old.waits_until_ns
         index = max(query.index, self._former_index)
         self._calls.ask_again(replace(query, ask=new, index=index))
         self._calls.reached(self._host.readable_index())

@@ -11,6 +11,7 @@
 - `hooks`: checks that the node can call the methods of a stored machine, before anything is opened.
 - `jobs`: passes commands and queries from the event loop to the thread of a stored machine.
 - `local`: the `LocalMachine` for a machine that keeps its data on disk.
+- `long_calls`: names a call while it occupies the machine's thread.
 - `outcomes`: collects the outcomes of a batch of commands, with bounded memory.
 - `queries`: has the thread of a stored machine answer queries, in groups between its transactions.
 - `results`: asks a stored machine for the results of commands from before this start, when a client repeats a request.

@@ -20,9 +20,13 @@ from ...deferred import DEFERRED, evaluated, may_be_generator, require_finished
 from ...machine.local_failures import causes_of, is_of_the_disk, is_shortage
 from ...storage.audit import FailedCommands
 from ...storage.scripts import ScriptsFile
+from ...system.call_threads import this_thread
 from ...wire.results import RecordedFailure, Results, decode_results
+from ..supervision.naming import Kind
 from .failures import may_be_of_storage
 from .outcomes import KEPT_BYTES_MAX, BatchOutcomes, Executed
+
+__totora_calls_user__ = True  # `place_in` looks for the user's line only inside the calls of this module.
 
 RUN_NS: Final = 50_000_000
 """A transaction ends with the batch that reaches this time, because callers and queries wait for it."""
@@ -78,6 +82,8 @@ class StoredData:
     current_index: the command that was begun last, for messages.
     was_restored: a saved state has replaced the data since this start.
     is_stopping: the node has stopped, so an open transaction is given up. The event loop sets this.
+    running: the current command, query or name of a method, in a new tuple for each call. Any thread may read it.
+    thread_id: the thread that makes the calls.
     engine: see `stored.DescribesEngine`; empty: the machine does not say.
     problem: what a `SqliteMachine` has found in the check of its file; None: nothing.
     scripts: the checksums of the scripts with which a `SqliteMachine` builds its tables, by version.
@@ -107,6 +113,8 @@ class StoredData:
         self.failed: FailedCommands | None = None
         self.current_index: LogIndex = 0
         self.was_restored = self.is_stopping = False
+        self.running: tuple[Kind, object] | None = None
+        self.thread_id = 0
         self.engine = ""
         self.problem: str | None = None
         self.scripts: Final[dict[int, str]] = getattr(machine, "__totora_scripts__", {})
@@ -116,7 +124,11 @@ class StoredData:
         self.is_comparable: Final = isinstance(machine, stored.Comparable)
 
     def _call(self, name: str, *arguments: object) -> Any:
-        return self._finished(name, getattr(self._machine, name)(*arguments))
+        self.running = "stored hook", name
+        try:
+            return self._finished(name, getattr(self._machine, name)(*arguments))
+        finally:
+            self.running = None
 
     def _finished(self, name: str, result: object) -> Any:
         try:
@@ -135,6 +147,7 @@ class StoredData:
 
     def claim(self, owner: str) -> str:
         """Read what the node needs to know about the open data. Returns its owner."""
+        self.thread_id = this_thread()
         machine = self._machine
         found = self._call("claim", owner) if isinstance(machine, stored.Claimable) else owner
         if isinstance(machine, stored.DescribesEngine):
@@ -233,6 +246,7 @@ class StoredData:
                 if isinstance(command, RaftError):
                     outcome: object = command
                 else:
+                    self.running = "stored command", command
                     result = apply(command, index)
                     outcome = evaluated("apply", result) if type(result) in DEFERRED else result
                     self._succeeded_index = index
@@ -240,6 +254,8 @@ class StoredData:
                 if self._stops_command(error):
                     raise
                 outcome = CommandFailed(index, error)
+            finally:
+                self.running = None
             outcomes.add(outcome)
         executed = outcomes.finish()
         if self._keeps_results and batch.is_whole:
@@ -257,12 +273,15 @@ class StoredData:
         """After an error, the node must stop. is_abandoned: tells a `SqliteMachine` that nobody waits for the answer."""
         if self._watch_query is not None:
             self._watch_query(is_abandoned)
+        self.running = "stored query", query
         try:
             return Answer(evaluated("query", self._machine.query(query)))
         except Exception as error:
             if self._stops_query(error):
                 raise
             return Answer(None, error)
+        finally:
+            self.running = None
 
     def _stops_query(self, error: Exception) -> bool:
         """Only damage stops the node. A client would repeat a query that needs too much at one node after another."""

@@ -6,6 +6,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any, Final
 
+from ....errors import Unavailable
 from ....types import LogIndex
 from ..apply.calls import Calls
 from ..apply.long_calls import LongCalls
@@ -24,11 +25,16 @@ GROUP_NS: Final = 20_000_000
 class _Question:
     """A `Query.ask` that gives the answer which the thread has found."""
 
-    __slots__ = ("answer", "query")
+    __slots__ = ("answer", "caller", "query")
 
-    def __init__(self, query: object) -> None:
+    def __init__(self, query: object, caller: Caller | None) -> None:
         self.query = query
+        self.caller = caller
         self.answer = Answer(None)
+
+    @property
+    def is_unwanted(self) -> bool:
+        return self.caller is not None and self.caller.is_gone
 
     def __call__(self) -> object:
         value, error = self.answer
@@ -56,7 +62,7 @@ class StoredQueries(QueryScheduler):
         return self._is_asking
 
     def prepare(self, query: object, caller: Caller | None) -> Callable[[], object]:
-        return _Question(query)
+        return _Question(query, caller)
 
     def ask_soon(
         self,
@@ -73,6 +79,8 @@ class StoredQueries(QueryScheduler):
         calls = self._calls
         group = [calls.ready.popleft() for _ in range(min(len(calls.ready), GROUP_MAX))]
         calls.deferred += group
+        for query in group:
+            query.begin_attempt()
         callers = [query.caller for query in group if query.caller is not None]
         for caller in callers:
             caller.started(in_group=True)
@@ -87,14 +95,19 @@ class StoredQueries(QueryScheduler):
         until_ns = self._clock.awake_ns() + GROUP_NS
         answered: set[_Question] = set()
         for question in questions:
-            question.answer = self._data.ask(question.query, partial(self._is_abandoned, question))
+            if question.is_unwanted:
+                question.answer = Answer(None, Unavailable("the connection of the caller has ended"))
+            else:
+                question.answer = self._data.ask(question.query, partial(self._is_abandoned, question))
             answered.add(question)
             if self._clock.awake_ns() >= until_ns:
                 break
         return answered
 
     def _is_abandoned(self, question: _Question) -> bool:
-        """Runs in the thread. Whether `_answered` will ignore the answer."""
+        """Runs in the thread. Whether nobody will get the answer."""
+        if question.is_unwanted:
+            return True
         return all(query.ask is not question for query in self._calls.deferred.copy())
 
     def _answered(self, answered: set[_Question]) -> None:
@@ -103,8 +116,12 @@ class StoredQueries(QueryScheduler):
         self._is_asking = False
         group, calls.deferred = calls.deferred, []
         later = []
+        now_ns = self._clock.now_ns()
         for query in group:
             if query.ask in answered and not calls.is_held:
+                query.end_attempt()
+                # If it has raised NotYet after its deadline, this was its last attempt.
+                query.is_late = query.is_late or now_ns >= query.deadline_ns
                 calls.count -= 1
                 calls.ask(query)
             else:

@@ -27,6 +27,9 @@ Kind = Literal[
     "check",
     "result",
     "value",
+    "stored command",
+    "stored query",
+    "stored hook",
 ]
 
 _REMEDIES: Final[dict[Kind, str]] = {
@@ -57,6 +60,11 @@ _REMEDIES: Final[dict[Kind, str]] = {
     "at most until their timeouts. Correct the code that runs when it is created",
     "hook": "This node answers nothing meanwhile. If that never ends, stop the node with two signals, and start it with "
     "corrected code",
+    "stored command": "Other calls wait meanwhile. If the command never ends, stop all nodes, if necessary with two "
+    "signals, and start them with --skip-entry {index}, or Settings(skip_entries=({index},))",
+    "stored query": "Other calls wait at this node meanwhile. If that is not intended, let the query read less",
+    "stored hook": "Calls wait at this node meanwhile. A restore or a migration of much data takes long. If it never "
+    "ends, stop the node, if necessary with two signals, and start it with corrected code",
 }
 
 

@@ -1,0 +1,74 @@
+"""`Stalls`: finds indexes that are behind and have stopped moving, whatever the cause and the kind of state."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from typing import Final, NamedTuple
+
+from ....types import LogIndex
+from ...core.roles import Leader
+from ...state.replica.node_context import NodeContext
+
+SAMPLES_MIN: Final = 5
+"""Work is stalled if this many further samples find it unchanged. So a pause of the process counts as one second."""
+
+SAMPLES_PER_WARNING: Final = 30
+
+_TO_APPLY: Final = (
+    "unless it is restoring or migrating its state, look for a call that does not end, and check its disk"
+)
+_TO_RECEIVE: Final = "check the disk of the receiver, and whether large messages reach it"
+
+
+class _Work(NamedTuple):
+    """Something that the node has yet to do. position: changes with any progress that `entry` does not show."""
+
+    what: str
+    entry: LogIndex
+    remedy: str
+    position: int = 0
+
+
+class Stalls:
+    """next_index: see `MachineRuntime.next_index`.
+
+    found: the end of a sentence about each stall. Any thread may read it.
+    """
+
+    def __init__(self, node: NodeContext, next_index: Callable[[], LogIndex]) -> None:
+        self._engine, self._log = node.engine, node.log
+        self._next_index = next_index
+        self._unchanged: dict[_Work, int] = {}
+        self.found: tuple[str, ...] = ()
+
+    def sample(self) -> None:
+        """Call this once a second."""
+        self._unchanged = {work: self._unchanged.get(work, -1) + 1 for work in self._unfinished()}
+        stalled = [work for work, count in self._unchanged.items() if count >= SAMPLES_MIN]
+        self.found = tuple(
+            f"makes no progress in {each.what} at entry {each.entry}: {each.remedy}" for each in stalled
+        )
+        for work in stalled:
+            if (self._unchanged[work] - SAMPLES_MIN) % SAMPLES_PER_WARNING == 0:
+                self._log("warning", "no_progress", work=work.what, index=work.entry, remedy=work.remedy)
+
+    def _unfinished(self) -> Iterator[_Work]:
+        raft = self._engine.raft
+        if (index := self._next_index()) <= raft.commit_index:
+            yield _Work("applying its log", index, _TO_APPLY)
+        # The leader sees only the requests for chunks, and not whether they arrive.
+        if (download := self._engine.snapshots.fetching) is not None:
+            snapshot, kept_bytes = download
+            is_needed = (
+                snapshot.last_included_index > raft.commit_index
+            )  # Another leader may have sent the entries.
+            if is_needed and kept_bytes < snapshot.size_bytes:
+                yield _Work("receiving a snapshot", snapshot.last_included_index, _TO_RECEIVE, kept_bytes)
+        if not isinstance(leader := raft.role, Leader):
+            return
+        for peer, progress in leader.progress.items():
+            # A missing connection has a report of its own, and a removed node needs no more entries.
+            should_follow = peer in raft.state.linked and raft.configuration.member(peer) is not None
+            if should_follow and progress.match_index < raft.log.last_index:
+                position = 0 if progress.snapshot is None else progress.progress_ns
+                yield _Work(f"replicating to node {peer}", progress.match_index + 1, _TO_RECEIVE, position)

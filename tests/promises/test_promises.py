@@ -1,0 +1,411 @@
+"""The promises of the pages on guarantees, monitoring, backups and repairs. Each runs for every kind of state."""
+
+import asyncio
+from dataclasses import replace
+
+import pytest
+
+from tests.machinery import probe
+from tests.promises.site import SEGMENT_BYTES, promise
+from totora import CommandFailed, Leased, NotYet, OutcomeUnknown, QueryFailed, Stale, Unavailable
+from totora.raft.storage.rescue import rescue
+from totora.sim.env.clock import EPOCH_NS
+
+pytestmark = pytest.mark.ci
+
+AT_LEADER = "Only the leader executes a command, and the others store its changes."
+ON_LOOP = "Its calls block the event loop, so the node answers nothing meanwhile, and counts as unreachable."
+
+
+# -- guarantees
+
+
+@promise()
+async def test_acknowledged_write_survives_a_power_failure_of_all(site):
+    await site.caller.add(1)
+    for id in 1, 2, 3:
+        site.hosts[id].lose_power("lost")
+    await site.start(2, 3)
+    await site.expect_total(11)
+
+
+@promise()
+async def test_retry_after_the_loss_of_the_leader_takes_effect_once(site):
+    last_index = site.hosts[1].raft.log.last_index
+    call = site.world.task(site.caller.add(1))
+    await site.world.until(lambda: site.hosts[2].raft.log.last_index > last_index, step_s=1e-5)
+    assert not call.done()
+    site.hosts[1].kill()
+    assert await call == 11
+    await site.expect_total(11)
+
+
+@promise()
+async def test_error_of_a_call_reaches_its_caller_and_stops_no_node(site):
+    with pytest.raises((CommandFailed, ValueError), match="negative amount"):
+        await site.caller.add(-1)
+    with pytest.raises((QueryFailed, ValueError), match="negative minimum"):
+        await site.caller.total(-1)
+    await site.expect_total(10)
+    assert not site.problems()
+
+
+@promise()
+async def test_minority_answers_only_stale_reads(site):
+    await site.at[1].total(read=Stale(60))
+    site.world.isolate(1)
+    with pytest.raises((OutcomeUnknown, Unavailable)):
+        await site.at[1].add(5, timeout_s=0.5)
+    assert await site.at[2].add(1) == 11
+    assert await site.at[1].total(read=Stale(60)) == 10
+    for read in None, Leased(), Stale(0.1):
+        with pytest.raises(Unavailable):
+            await site.at[1].total(read=read, timeout_s=0.5)
+
+
+@promise()
+async def test_failed_disk_stops_only_its_node(site):
+    site.hosts[3].fail_next("sync")
+    await site.caller.add(1)
+    await site.until(lambda: site.running == [1, 2])
+    assert [each["node"] for each in site.logged("failed")] == [3]
+    await site.start(3)
+    await site.expect_total(11)
+
+
+@promise()
+async def test_query_has_the_whole_timeout_of_its_caller(site):
+    site.durations_s["query"] = 5
+    for count, caller in enumerate((site.caller, site.at[2]), 1):
+        assert await caller.total(timeout_s=30) == 10
+        assert site.runs["query"] == count
+
+
+@promise()
+async def test_slow_queries_run_once_beside_other_calls_of_their_client(site):
+    site.durations_s["query"] = 4
+    calls = [site.world.task(site.caller.total(timeout_s=30)) for _ in range(2)]
+    await asyncio.sleep(0.5)
+    calls.append(site.world.task(site.caller.total(timeout_s=30)))
+    await site.caller.add(0, timeout_s=30)
+    assert await asyncio.gather(*calls) == [10] * 3
+    assert site.runs["query"] == 3
+
+
+@promise(memory=ON_LOOP)
+async def test_slow_query_outlasts_the_timeout_of_another(site):
+    site.durations_s["query"] = 4
+    call = site.world.task(site.caller.total(timeout_s=5))
+    await asyncio.sleep(0.1)
+    with pytest.raises(Unavailable):
+        await site.caller.total(timeout_s=0.2)
+    site.runs.clear()
+    assert await call == 10
+    assert not site.runs
+
+
+@promise(memory=ON_LOOP)
+async def test_slow_query_does_not_hold_up_other_clients(site):
+    other = await site.connect()
+    site.durations_s["query"] = 6
+    call = site.world.task(site.caller.total(timeout_s=30))
+    await site.until(lambda: site.runs)
+    site.durations_s.clear()
+    assert await other.total() == 10
+    assert not call.done()
+    await call
+
+
+@promise()
+async def test_waiting_query_ends_with_a_change_or_its_timeout(site):
+    waiting = site.world.task(site.caller.total(11, timeout_s=30))
+    with pytest.raises(NotYet):
+        await site.caller.total(11, timeout_s=3)
+    await site.caller.add(1)
+    assert await waiting == 11
+
+
+# -- the leadership
+
+
+async def let_lag(site, id):
+    """The node stores a command, but does not apply it. Returns the function that ends this."""
+    applier = probe.applier(site.node(id))
+    applier.pause()
+    await site.at[1].add(1)
+    await asyncio.sleep(1.5)
+    return lambda: site.hosts[id].gate.enter(applier.resume)
+
+
+async def expect_ready_successor(site, hand_over):
+    """Node 2 would win a tie, and has started last."""
+    await site.hosts[2].stop()
+    await site.start(2)
+    await let_lag(site, 2)
+    await hand_over()
+    await site.until(lambda: site.world.leader() not in (None, site.hosts[1]))
+    assert site.world.leader().id == 3
+
+
+@promise()
+async def test_stopping_leader_prefers_a_node_that_has_applied_its_log(site):
+    await expect_ready_successor(site, site.hosts[1].stop)
+
+
+@promise()
+async def test_transfer_prefers_a_node_that_has_applied_its_log(site):
+    await expect_ready_successor(site, site.caller.client.transfer)
+
+
+@promise()
+async def test_removed_leader_prefers_a_node_that_has_applied_its_log(site):
+    await expect_ready_successor(site, lambda: site.node(3).members.remove(1))
+
+
+@promise()
+async def test_slow_leader_prefers_a_node_that_has_applied_its_log(site):
+    async def block():
+        for _ in range(30):
+            site.hosts[1].pause()
+            await asyncio.sleep(0.3)
+            site.hosts[1].resume()
+            await asyncio.sleep(1e-6)
+
+    await expect_ready_successor(site, block)
+
+
+@promise()
+async def test_stopping_leader_hands_over_even_if_all_others_lag(site):
+    await let_lag(site, 2)
+    await let_lag(site, 3)
+    await site.hosts[1].stop()
+    assert site.hosts[3].role == "leader"
+
+
+@promise()
+async def test_priority_counts_once_the_node_has_applied_its_log(site):
+    await site.hosts[3].stop()
+    site.hosts[3].priority = 10
+    await site.start(3)
+    site.hosts[3].writer.stall()
+    resume = await let_lag(site, 3)
+    await asyncio.sleep(1)
+    site.hosts[3].writer.resume()
+    await asyncio.sleep(3)
+    assert site.world.leader().id == 1
+    resume()
+    await site.until(lambda: site.hosts[3].role == "leader", 2)
+
+
+@promise()
+async def test_leading_begins_after_earlier_entries_are_applied(site):
+    async def lead():
+        async with site.node(2).leading() as _:
+            return site.node(2).status().applied_index
+
+    resume = await let_lag(site, 2)
+    commit_index = site.node(1).status().commit_index
+    job = site.world.task(lead())
+    await site.node(1).transfer(2)
+    await asyncio.sleep(1)
+    resume()
+    assert await job > commit_index
+
+
+# -- monitoring
+
+
+async def expect_stall(site, id, work, index, resume):
+    await site.until(
+        lambda: f"node {id} makes no progress in {work} at entry {index}:" in site.problems(), 10
+    )
+    assert (id, index) in [(each["node"], each["index"]) for each in site.logged("no_progress")]
+    assert site.metric(id, "totora_fault", fault="no_progress")
+    resume()
+    await site.until(lambda: not site.problems())
+    assert not site.metric(id, "totora_fault", fault="no_progress")
+
+
+@promise()
+async def test_applied_index_that_has_stopped_is_reported(site):
+    resume = await let_lag(site, 3)
+    await expect_stall(site, 3, "applying its log", site.node(3).status().applied_index + 1, resume)
+
+
+@promise()
+async def test_matched_index_that_has_stopped_is_reported(site):
+    site.hosts[3].writer.stall()
+    await site.at[1].add(1)
+    index = site.node(3).status().durable_index + 1
+    await expect_stall(site, 1, "replicating to node 3", index, site.hosts[3].writer.resume)
+
+
+@promise()
+async def test_download_that_has_stopped_is_reported(site):
+    await site.hosts[3].stop()
+    for _ in range(2):
+        await site.at[1].add(1)
+        await site.node(1).snapshot()
+    await site.start(3)
+    keeper = probe.runtime(site.node(3)).ports.keeper
+    keeper.stall()
+    index = site.hosts[1].raft.snapshot.last_included_index
+    await expect_stall(site, 3, "receiving a snapshot", index, keeper.resume)
+    await site.expect_total(12)
+
+
+@promise()
+async def test_idle_or_busy_node_is_not_reported_as_stuck(site):
+    await asyncio.sleep(8)
+    site.durations_s[1] = 0.09
+    await asyncio.gather(*(site.caller.add(1, timeout_s=100) for _ in range(100)))
+    assert site.logged("no_progress") == site.logged("still_running") == []
+
+
+@promise()
+async def test_slow_calls_are_named_and_are_no_problem(site):
+    site.durations_s.update({1: 0.3, "query": 0.3})
+    for count, call in enumerate((site.at[1].add, site.at[1].total), 1):
+        await call(1)
+        await asyncio.sleep(1)
+        assert site.metric(1, "totora_slow_calls") == count
+    assert "s to execute" in site.node(1).status().slow[0]
+    assert not site.problems()
+
+
+@promise()
+async def test_long_calls_are_logged_while_they_run(site):
+    site.durations_s.update({1: 4, "query": 4})
+    for call in site.at[1].add, site.at[1].total:
+        site.world.log.clear()
+        await call(1, timeout_s=60)
+        assert 1 in [each["node"] for each in site.logged("still_running")]
+
+
+@promise(memory=ON_LOOP)
+async def test_command_that_does_not_end_fails_the_check(site):
+    site.durations_s[1] = 8
+    call = site.world.task(site.at[1].add(1, timeout_s=60))
+    await site.until(lambda: site.metric(1, "totora_stuck_calls"), 7)
+    assert site.node(1).status().stuck[0] in site.problems()
+    await call
+    await site.until(lambda: not site.problems())
+
+
+@promise(classes=AT_LEADER)
+async def test_log_names_the_entry_to_skip(site):
+    site.durations_s[2] = 4
+    entries = await asyncio.gather(*(site.node(1).propose(amount, timeout_s=60) for amount in (1, 1, 2, 1)))
+    named = await site.until(lambda: site.logged("still_running"))
+    assert {each["index"] for each in named} == {entries[2].index}
+    assert f"--skip-entry {entries[2].index}," in named[0]["remedy"]
+
+
+@promise(classes=AT_LEADER)
+async def test_skipped_command_has_no_effect(site):
+    for id in 1, 2, 3:
+        probe.applier(site.node(id)).pause()
+    entries = await asyncio.gather(*map(site.node(1).propose, (1, 100, 2)))
+    for id in 1, 2, 3:
+        site.hosts[id].kill()
+    site.world.settings = replace(site.world.settings, skip_entries=(entries[1].index,))
+    await site.start(1, 2, 3)
+    await site.expect_total(13)
+
+
+# -- backups
+
+
+@promise()
+async def test_backup_has_every_acknowledged_write(site):
+    await site.node(1).snapshot()
+    await site.caller.add(1)
+    backup = await site.back_up()
+    await site.caller.add(100)
+    former = site.node(1).status()
+    await site.restore(backup)
+    await site.expect_total(11)
+    assert site.node(1).status().cluster_id != former.cluster_id
+    assert site.node(1).status().last_index > former.last_index + 1_000
+
+
+@promise()
+async def test_one_node_can_continue_after_the_loss_of_a_majority(site):
+    await site.at[1].add(1)
+    for id in 2, 3:
+        site.hosts[id].kill()
+    await site.hosts[1].stop()
+    rescue(site.hosts[1].disk, site.world.fork(), SEGMENT_BYTES, EPOCH_NS)
+    await site.start(1)
+    await site.join(4)
+    assert await site.at[4].add(1) == 12
+
+
+# -- repairs
+
+
+@promise(classes=AT_LEADER)
+async def test_node_with_other_results_is_quarantined_until_its_repair(site):
+    site.errors[3] = 100
+    await site.at[1].add(1)
+    await site.until(lambda: site.node(3).status().quarantined)
+    site.errors.clear()
+    await site.hosts[3].stop()
+    await site.start(3)
+    with pytest.raises(Unavailable):
+        await site.at[3].total(timeout_s=1)
+    assert "totora repair --id 3" in site.problems()
+    await asyncio.sleep(2)
+    await site.caller.client.repair(3, timeout_s=60)
+    await site.expect_total(11)
+    await site.until(lambda: not site.problems())
+
+
+@promise(classes=AT_LEADER)
+async def test_quarantined_leader_hands_over(site):
+    site.errors[1] = 100
+    await site.at[2].add(1)
+    await site.until(lambda: site.world.leader() not in (None, site.hosts[1]))
+    assert await site.caller.total() == 11
+
+
+@promise(classes=AT_LEADER)
+async def test_without_a_majority_the_operator_chooses_a_state(site):
+    site.errors.update({2: 100, 3: 200})
+    await site.at[1].add(1)
+    await site.until(lambda: "no majority agrees" in site.problems())
+    site.errors.clear()
+    assert [await site.at[id].total() for id in (1, 2, 3)] == [11, 111, 211]
+    for id in 1, 3:
+        await site.caller.client.repair(id, source=2, timeout_s=60)
+    await site.expect_total(111)
+
+
+@promise()
+async def test_node_can_take_the_state_of_another(site):
+    await site.caller.client.repair(3, source=2, timeout_s=60)
+    await site.caller.add(1)
+    await site.expect_total(11)
+
+
+@promise()
+async def test_rolling_deploy_keeps_the_history(site):
+    site.edit(rate=2)
+    await site.deploy()
+    await site.caller.add(1)
+    await site.expect_total(12)
+    await site.until(lambda: not site.problems())
+
+
+OWN_VERSIONS = "It converts its data in use_version(), which totora cannot take back."
+
+
+@promise(memory=OWN_VERSIONS, stored=OWN_VERSIONS)
+async def test_failed_migration_changes_nothing(site):
+    site.edit(more=site.kind.bad_migration)
+    await site.deploy()
+    await site.until(lambda: "version 1 stays in force" in site.problems(), 60)
+    assert await site.caller.add(1) == 11
+    site.edit()
+    await site.deploy()
+    await site.expect_total(11)
