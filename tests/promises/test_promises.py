@@ -409,3 +409,49 @@ async def test_failed_migration_changes_nothing(site):
     site.edit()
     await site.deploy()
     await site.expect_total(11)
+
+
+# -- edited programs
+
+
+@promise()
+async def test_new_member_with_edited_code_keeps_the_history(site):
+    site.edit(rate=2)
+    await site.deploy()
+    await site.join(4)
+    await site.expect_total(10)
+
+
+@promise()
+async def test_returning_member_with_edited_code_keeps_the_history(site):
+    await site.hosts[3].stop()
+    await site.caller.add(1)
+    site.edit(rate=2)
+    await site.start(3)
+    await site.expect_total(11)
+
+
+@promise()
+async def test_restore_with_edited_code_keeps_the_history(site):
+    backup = await site.back_up()
+    site.edit(rate=2)
+    await site.restore(backup)
+    await site.expect_total(10)
+
+
+@promise()
+async def test_clean_stop_leaves_no_command_to_the_next_release(site):
+    site.durations_s[1] = 0.06
+    for _ in range(5):
+        await (site.at[1].add(1) if site.kind.runs_at_leader else site.node(1).propose(1))
+    await asyncio.gather(*(site.hosts[id].stop() for id in (1, 2, 3)))
+    site.edit(rate=2)
+    await site.start(1, 2, 3)
+    await site.expect_total(15)
+
+
+@promise(classes=AT_LEADER, memory="Equal states may have different snapshots, so only results are compared.")
+async def test_state_that_differs_is_found_without_a_request(site):
+    site.errors[3] = 100
+    await site.at[1].add(0)
+    await site.until(lambda: site.node(3).status().quarantined, 120)

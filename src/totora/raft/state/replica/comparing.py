@@ -63,6 +63,7 @@ class Comparer:
         self._checkpoints = checkpoints
         self._found, self._is_repairing = found, is_repairing
         self.is_changed = is_changed
+        self._has_seen_program = False
         self.on_changed: Callable[[], None] = lambda: None
         """Called when there are new `checksums`, or `point_index` is reset."""
         self.point_index: LogIndex = 0
@@ -108,8 +109,13 @@ class Comparer:
         self.point_index, self.checksums, self._recorded = 0, {}, None
         self.on_changed()
 
+    def passed_restore(self) -> None:
+        """The entries so far are those of a backup. If none of them names their program, it may be another one."""
+        self.is_changed |= self.is_replayed and not self._has_seen_program
+
     def compare(self, index: LogIndex, entry: ChecksumEntry) -> None:
         """The applier has reached this checksum entry."""
+        self._has_seen_program = True
         self.is_changed |= self.is_replayed and self.is_foreign(entry)
         if entry.is_point:
             self._reach_point(index)

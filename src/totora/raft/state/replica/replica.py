@@ -13,6 +13,7 @@ from ....types import LogIndex, NodeId
 from ...core.batch import Batch, Kind
 from ...core.messages import Message, StateReport
 from ...core.rules import Rule
+from ...core.skipping import skips_to
 from ...core.summary import Snapshot
 from ...core.version_numbers import program_of
 from ..apply.checksum_entries import ChecksumEntry, checksum_entry_in
@@ -143,6 +144,8 @@ class Replica(Observer):
                 self.auditor.uncopied_index = batch.first_index
             self.auditor.comparer.compare(batch.first_index, entry)
             self.expedite()
+        elif self._local.is_in_memory and not self._local.state.is_canonical and skips_to(batch) is not None:
+            self.auditor.comparer.passed_restore()  # Such a state is compared only if the program has changed.
 
     @property
     def has_work(self) -> bool:
