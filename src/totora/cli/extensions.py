@@ -15,8 +15,10 @@ from typing import TYPE_CHECKING, Any, Protocol, cast
 from ..types import Address, NodeId
 
 if TYPE_CHECKING:  # Each command needs only some of these modules.
+    from ..raft.offline.points import Wanted
     from .inspection.entries import LogDecoder
     from .support.callee import Callee
+    from .support.cluster_options import ClusterOptions
     from .support.listeners import ListenerOptions
     from .support.node_options import NodeOptions
 
@@ -28,6 +30,25 @@ class EtcdSnapshot(Protocol):
 
     def write(self, data: Path, id: NodeId, nodes: Mapping[NodeId, Address], token: str) -> None: ...
     def lines(self) -> list[str]: ...
+
+
+class RecordExport(Protocol):
+    def __call__(
+        self,
+        options: ClusterOptions,
+        file: str,
+        objects: Sequence[Any],
+        labels: Sequence[str],
+        source: Path | None,
+        at: Wanted | None,
+        *,
+        sqlite: bool,
+        force: bool,
+    ) -> None: ...
+
+
+def record_export() -> RecordExport:
+    return cast("RecordExport", import_module(".records.exporting", __package__).export_records)
 
 
 def log_decoder(objects: Sequence[object] | None) -> LogDecoder:

@@ -1,6 +1,7 @@
 """`SqliteMachine`: a state machine whose data is in SQLite (docs/guide/sqlite.md).
 
 - `added_columns`: checks the values that a new column gives to existing rows.
+- `adoption`: starts a cluster with the rows of an existing SQLite file.
 - `authorizer`: judges the actions of a statement while SQLite compiles it.
 - `builds`: what differs between versions and builds of SQLite.
 - `checked`: what the connections for the user's SQL have in common, and the one for queries.
@@ -13,11 +14,14 @@
 - `flushing`: writes a large WAL and its copy to the disk in small steps.
 - `functions`: replaces the functions of SQL whose results differ between replicas.
 - `hidden_tables`: keeps commands away from the tables that differ between replicas, and that the authorizer must allow.
+- `implicit_tables`: finds the tables that SQLite creates by itself, so that the output of `.schema` works as `tables`.
 - `kept_rows`: keeps the unread rows of a cursor, so that no statement is running while a command changes the database.
 - `layouts`: the columns of a table, the names of its rowid, and the order of its rows.
 - `machine`: the base class of users, which gives a node the methods of `totora.stored`.
 - `migrations`: runs and tries the scripts that create and change the tables.
 - `own_tables`: the tables that totora keeps beside those of the user, so that one transaction changes both.
+- `plain_file`: writes saved rows as a SQLite file without anything of totora.
+- `read_only`: reads a database of another program or of a stopped node, and leaves it as it is.
 - `reading`: reads all rows, in an order and an encoding that do not depend on the file.
 - `rowids`: notices a command that stores the largest rowid.
 - `scripts`: the scripts of a program that create its tables, and change them for later versions.

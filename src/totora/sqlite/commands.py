@@ -92,6 +92,11 @@ class CommandConnection(CheckedConnection):
         self._require_no_late_refusal()
         return cursor
 
+    def define_unchecked(self, sql: str) -> None:
+        """Execute a refused statement between two calls, in a trial that continues to find all refusals."""
+        self._connection.execute(OWN + sql)
+        self._follow_schema()
+
     def close(self) -> None:
         self._functions.close()
         super().close()

@@ -6,7 +6,7 @@ An authorizer would not be enough: it sees neither the defaults of columns nor t
 from __future__ import annotations
 
 import sqlite3
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any, Final, NoReturn
 
@@ -59,12 +59,10 @@ class Functions:
         # A replaced function hides the original, so another connection computes with given times.
         self._original = sqlite3.connect(":memory:")
         for name in _REFUSED:
-            connection.create_function(name, _ANY_ARGUMENTS, partial(self._call_refused, name))
+            connection.create_function(name, _ANY_ARGUMENTS, partial(self._call, name))
         for name in filter(self._exists, _TIME_POSITIONS):
             # Indexes and generated columns accept only deterministic functions.
-            connection.create_function(
-                name, _ANY_ARGUMENTS, partial(self._call_date, name), deterministic=True
-            )
+            connection.create_function(name, _ANY_ARGUMENTS, partial(self._call, name), deterministic=True)
 
     def close(self) -> None:
         self._original.close()
@@ -76,23 +74,29 @@ class Functions:
             return False
         return True
 
-    def _call_refused(self, name: str, *arguments: object) -> NoReturn:
-        self._refuse(f"{name}() differs between replicas: {_REFUSED[name]}")
-
-    def _call_date(self, name: str, *arguments: object) -> Any:
-        words = [_word_of(argument) for argument in arguments[_TIME_POSITIONS[name] :]]
-        times = words if name == "timediff" else words[:1]
-        if not times or not _NOW.isdisjoint(times):
-            self._refuse(f"{name}() of the current time differs between replicas: {_PASS_TIME}")
-        if not _TIME_ZONES.isdisjoint(words):
-            self._refuse(
-                f"{name}() with 'localtime' or 'utc' depends on the host: use a modifier such as '+2 hours'"
-            )
+    def _call(self, name: str, *arguments: object) -> Any:
+        if (refusal := refusal_of_call(name, arguments)) is not None:
+            self._refuse(refusal)
         return self._call_original(name, arguments)
 
     def _call_original(self, name: str, arguments: tuple[object, ...]) -> Any:
         placeholders = ", ".join("?" * len(arguments))
         return self._original.execute(f"SELECT {name}({placeholders})", arguments).fetchone()[0]
+
+
+def refusal_of_call(name: str, arguments: Sequence[object]) -> str | None:
+    """Why a command may not call this function; None: it may."""
+    if name in _REFUSED:
+        return f"{name}() differs between replicas: {_REFUSED[name]}"
+    if name not in _TIME_POSITIONS:
+        return None
+    words = [_word_of(argument) for argument in arguments[_TIME_POSITIONS[name] :]]
+    times = words if name == "timediff" else words[:1]
+    if not times or not _NOW.isdisjoint(times):
+        return f"{name}() of the current time differs between replicas: {_PASS_TIME}"
+    if not _TIME_ZONES.isdisjoint(words):
+        return f"{name}() with 'localtime' or 'utc' depends on the host: use a modifier such as '+2 hours'"
+    return None
 
 
 def _word_of(argument: object) -> str:

@@ -36,6 +36,11 @@ class Layout(NamedTuple):
     rowid_names: tuple[str, ...]
 
 
+def has_sequences(connection: sqlite3.Connection) -> bool:
+    """The file of a node always has that table. Another one gets it with its first AUTOINCREMENT."""
+    return bool(connection.execute("SELECT 1 FROM sqlite_master WHERE name = ?", (SEQUENCES,)).fetchall())
+
+
 def layout_of(connection: sqlite3.Connection, table: str) -> Layout:
     described = connection.execute(_COLUMNS, (table,)).fetchall()
     columns = tuple(name for name, is_generated, _ in described if not is_generated)

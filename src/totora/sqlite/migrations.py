@@ -70,12 +70,12 @@ class ScriptRunner:
         try:
             self._database.executescript(statement)
         except sqlite3.Error as error:
-            if (advice := _advice_for(statement)) is not None:
+            if (advice := advice_for(statement)) is not None:
                 raise sqlite3.NotSupportedError(advice) from error
             raise
 
 
-def _advice_for(statement: str) -> str | None:
+def advice_for(statement: str) -> str | None:
     """For statements that are usual in the files of other tools."""
     match [unquoted(token) for token in tokens_of(statement)]:
         case ["begin" | "commit" | "end", *_]:

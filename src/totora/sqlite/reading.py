@@ -48,28 +48,30 @@ class Definition(NamedTuple):
         return self.kind == "table" and not self.is_virtual
 
 
+def definitions_in(connection: sqlite3.Connection) -> list[Definition]:
+    """In the order of their creation, on which the choice of an index and the order of triggers depend.
+
+    Tables with rows come first, as they do after a restore.
+    """
+    rows = connection.execute(
+        "SELECT type, name, sql, type = 'table' AND NOT rootpage FROM sqlite_master ORDER BY rowid"
+    )
+    found = [Definition(kind, name, sql, bool(is_virtual)) for kind, name, sql, is_virtual in rows]
+    of_user = [each for each in found if each.name not in OWN_TABLES and not each.name.startswith("sqlite_")]
+    return sorted(of_user, key=lambda each: not each.has_rows)
+
+
 class Reader:
     """One version of the database, which later transactions do not change. Raises sqlite3.Error."""
 
     def __init__(self, connection: sqlite3.Connection) -> None:
         self._connection = connection
-        connection.text_factory = _text_of
+        connection.text_factory = text_of
         connection.execute("BEGIN")
         self.position: Final = OwnTables(connection).position()  # The first read chooses the version.
 
     def definitions(self) -> list[Definition]:
-        """In the order of their creation, on which the choice of an index and the order of triggers depend.
-
-        Tables with rows come first, as they do after a restore.
-        """
-        rows = self._connection.execute(
-            "SELECT type, name, sql, type = 'table' AND NOT rootpage FROM sqlite_master ORDER BY rowid"
-        )
-        found = [Definition(kind, name, sql, bool(is_virtual)) for kind, name, sql, is_virtual in rows]
-        of_user = [
-            each for each in found if each.name not in OWN_TABLES and not each.name.startswith("sqlite_")
-        ]
-        return sorted(of_user, key=lambda each: not each.has_rows)
+        return definitions_in(self._connection)
 
     def inner_tables(self) -> InnerTables:
         return inner_tables_of(self._connection)
@@ -153,7 +155,7 @@ def content_of(reader: Reader) -> Generator[tuple[str, bytes]]:
                     yield f"{DERIVED}the generated columns of {layout.table}", rows
 
 
-def _text_of(data: bytes) -> str | msgspec.msgpack.Ext:
+def text_of(data: bytes) -> str | msgspec.msgpack.Ext:
     try:
         return data.decode()
     except UnicodeDecodeError:

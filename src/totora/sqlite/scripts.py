@@ -7,6 +7,7 @@ from hashlib import sha256
 from itertools import pairwise
 
 from ..errors import ConfigurationError
+from .implicit_tables import without_implicit_tables
 from .own_tables import Position
 from .sql_text import normalized, tokens_of
 
@@ -27,7 +28,7 @@ class Scripts:
             raise ConfigurationError(
                 f"{class_name}.migrations is a dictionary such as {{2: 'ALTER TABLE ...'}}"
             )
-        self._scripts = {1: tables}
+        self._scripts = {1: without_implicit_tables(tables)}
         for version, script in migrations.items():
             if type(version) is not int or version < 2:
                 raise ConfigurationError(

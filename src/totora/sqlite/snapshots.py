@@ -18,7 +18,7 @@ from msgspec.msgpack import Ext
 from ..errors import ConfigurationError
 from .builds import DEFENSIVE_MODE, can_write_schema
 from .flushing import SYNC_BYTES
-from .layouts import SEQUENCES
+from .layouts import SEQUENCES, has_sequences
 from .own_tables import OwnTables, Position
 from .reading import Definition, Reader
 from .sql_text import quoted
@@ -86,20 +86,23 @@ def read_head(parts: Iterator[bytes]) -> Position:
 
 
 def build(
-    connection: sqlite3.Connection, position: Position, owner: str | None, parts: Iterator[bytes]
+    connection: sqlite3.Connection, position: Position | None, owner: str | None, parts: Iterator[bytes]
 ) -> None:
-    """Fill an empty database from the parts after the head, and sync it."""
+    """Fill an empty database from the parts after the head, and sync it. position: None: without the tables of totora."""
     # The rows were accepted once. A parent may come after its child, and another version may judge a CHECK differently.
     connection.execute("PRAGMA foreign_keys = OFF")
     connection.execute("PRAGMA ignore_check_constraints = ON")
     connection.execute("BEGIN")
-    OwnTables(connection).create(position, owner)
+    if position is not None:
+        OwnTables(connection).create(position, owner)
     unsynced_bytes = 0
     is_complete = False
     for data in parts:
         match part := _DECODER.decode(data):
             case Create():
                 _create(connection, part.definition)
+            case Rows() | Clear() if part.table == SEQUENCES and not has_sequences(connection):
+                pass  # Only a table of totora has needed it.
             case Rows():
                 _insert(connection, part)
             case Clear():
@@ -141,6 +144,14 @@ def _insert(connection: sqlite3.Connection, part: Rows) -> None:
         connection.executemany(f"{beginning} ({', '.join('?' * len(part.columns))})", rows)
         return
     for row in rows:
-        placeholders = ["CAST(? AS TEXT)" if isinstance(value, Ext) else "?" for value in row]
-        values = [value.data if isinstance(value, Ext) else value for value in row]
-        connection.execute(f"{beginning} ({', '.join(placeholders)})", values)
+        insert_row(connection, beginning, row)
+
+
+def insert_row(connection: sqlite3.Connection, beginning: str, row: tuple[Any, ...]) -> None:
+    """beginning: the statement up to VALUES. row: as `text_of` reads it."""
+    if Ext not in map(type, row):
+        connection.execute(f"{beginning} ({', '.join('?' * len(row))})", row)
+        return
+    placeholders = ["CAST(? AS TEXT)" if isinstance(value, Ext) else "?" for value in row]
+    values = [value.data if isinstance(value, Ext) else value for value in row]
+    connection.execute(f"{beginning} ({', '.join(placeholders)})", values)

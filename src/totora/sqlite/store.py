@@ -88,8 +88,8 @@ class Store:
     def _require_empty(self) -> None:
         if self.own_tables.execute("SELECT 1 FROM sqlite_master").fetchone():
             raise ConfigurationError(
-                f"{self.file.path} was not written by totora, so other replicas lack its rows: move it away, and insert "
-                "the rows with commands"
+                f"{self.file.path} was not written by totora, so other replicas lack its rows: move it away, and start "
+                "a new cluster from it with `totora restore`"
             )
 
     def _check_virtual_tables(self) -> None:

@@ -51,7 +51,7 @@ def inner_tables_of(connection: sqlite3.Connection) -> InnerTables:
         f"{name}_{suffix}": suffix
         for name, sql, is_virtual in tables
         if is_virtual
-        for suffix in MODULES[_module_of(sql)]
+        for suffix in MODULES[module_of(sql)]
     }
     return InnerTables(
         names=frozenset(name.lower() for name in suffixes),
@@ -62,6 +62,6 @@ def inner_tables_of(connection: sqlite3.Connection) -> InnerTables:
     )
 
 
-def _module_of(definition: str) -> str:
+def module_of(definition: str) -> str:
     tokens = list(tokens_of(definition))
     return unquoted(tokens[tokens.index("using") + 1])

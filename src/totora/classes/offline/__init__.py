@@ -1,6 +1,5 @@
-"""Reads and creates the data of objects without a node.
+"""Reads the data of objects without a node.
 
-- `first_state`: creates the data directory of a cluster that begins with a given state.
 - `one_key`: selects the parts of a snapshot that are needed to show one key.
 - `plugin`: the parts of `check_upgrade` that only replicated objects need.
 - `state_at`: the state of your objects as it was after any entry of the log, for debugging.

@@ -9,7 +9,7 @@
 - `check_trace`: checks a trace of any Raft implementation against the specification.
 - `check_upgrade`: tells whether a new release of your program would start with the same state.
 - `compare`: compares the states of all members.
-- `export`: writes the records of a running cluster as JSON Lines, or into an SQLite file.
+- `export`: writes the records of objects as JSON Lines or SQLite, or the tables of a `SqliteMachine`.
 - `failed_timers`: lists, retries and discards the timers whose commands have raised an error.
 - `finalize`: puts a held release in force, or tries a failed migration again.
 - `health`: checks a node that was started with --http, for systemd, containers and scripts.
@@ -62,7 +62,7 @@ GROUPS: Final = {
         "state": "Show the state of your objects, now or after any entry.",
         "log": "Print the calls or other entries of the log.",
         "call": "Run a command or a query of your objects.",
-        "export": "Write the records of your objects as JSON Lines.",
+        "export": "Write your data as JSON Lines, or as a SQLite file.",
         "import": "Write the records in a file to the cluster.",
         "undo": "Take back what some commands have written.",
         "timers": "List and cancel pending timers.",
@@ -77,7 +77,7 @@ GROUPS: Final = {
     },
     "Back up and recover": {
         "backup": "Copy everything committed to a file, or check such a file.",
-        "restore": "Make a new cluster from a backup.",
+        "restore": "Make a new cluster from a backup or a SQLite file.",
         "verify": "Check the data directory of a stopped node.",
         "repair": "Replace the state of a node that has diverged.",
         "acknowledge": "Confirm that you have seen a difference.",

@@ -43,6 +43,8 @@ from ..support.text import ADD_OTHERS, NEW_NUMBERS, count, to_json
 PROGRESS_EVERY_NS: Final = 5_000_000_000
 """How often the command says that a node is still saving its state."""
 
+_SQLITE_MAGIC: Final = b"SQLite format 3\0"
+
 _SALVAGED: Final = (
     "warning: the data directory of node {} was deleted. The backup lacks writes that other members have acknowledged since: "
     "if one of them still has its directory, use that"
@@ -165,7 +167,13 @@ class _RestoreCommand(click.Command):
     "--nodes",
     metavar="ID=HOST:PORT,...",
     callback=lambda context, option, text: None if text is None else parse_nodes(text),
-    help="For a snapshot of etcd, instead of --address: all members of the new cluster.",
+    help="For a SQLite file or a snapshot of etcd, instead of --address: all members of the new cluster.",
+)
+@click.option(
+    "--objects",
+    "service",
+    metavar="MODULE:NAME",
+    help="For a SQLite file: the Service with your SqliteMachine.",
 )
 @click.option(
     "--name", metavar="NAME", help="For a snapshot of etcd, instead of --id: the name of this member."
@@ -216,6 +224,7 @@ def restore(
     address: Address | None,
     at: Wanted | None,
     nodes: dict[NodeId, Address] | None,
+    service: str | None,
     bump_revision: int,
     mark_compacted: bool,
     skip_hash_check: bool,
@@ -230,12 +239,16 @@ def restore(
     etcdctl member add, and then start it with --initial-cluster-state existing. The new cluster has an ID of its own,
     and never mixes with the old one, even if that is still running.
 
+    FILE may be a SQLite database, whose rows become those of a SqliteMachine. It is not changed. The command lists all that
+    totora would refuse, and runs the migrations. With --nodes, restore the same FILE on every member, and start them all.
+
     FILE may also come from etcdctl snapshot save, with etcd 3.4 to 3.6. Keys, revisions, history, leases, users and roles are
     kept. With --nodes or --initial-cluster, restore the same FILE on every member, and start them all without --join. Without
     --id, this command replaces etcdutl snapshot restore: it takes the same options, and needs no --write.
 
     --json: an object with written, data, id, address, and the fields that totora backup prints. For a snapshot of etcd, these
-    are file, revision, compacted, keys, leases, users, roles, auth_enabled and size_bytes instead.
+    are file, revision, compacted, keys, leases, users, roles, auth_enabled and size_bytes instead. For a SQLite file, they are
+    file, rows (by table), version, checksum, problems and warnings.
     """
     if mark_compacted and not bump_revision:
         raise click.UsageError("--mark-compacted needs --bump-revision")
@@ -246,21 +259,57 @@ def restore(
         if node_id is not None:
             raise click.UsageError("Missing option '--data'.")
         data = data_directory(flags)
-    if _is_from_etcd(file):
+    if _is_from_sqlite(file):
+        if service is None or node_id is None:
+            raise click.UsageError(f"{file} is a SQLite file: give --id, and your service with --objects")
+        if at is not None or bump_revision or skip_hash_check or flags.values:
+            raise click.UsageError(f"{file} is a SQLite file: leave out --at and the options of etcdutl")
+        node_id, members = _members(node_id, address, nodes, flags, "a SQLite file")
+        _restore_sqlite(file, service, data, node_id, members, write=write, as_json=as_json)
+    elif service is not None:
+        raise Failed(
+            f"{file} is not a SQLite database, or it is encrypted, or its header is damaged; "
+            "if it is a backup, leave out --objects"
+        )
+    elif _is_from_etcd(file):
         if at is not None:
             raise click.UsageError(f"{file} is a snapshot of etcd: --at needs a backup of totora")
-        node_id, members = _members(node_id, address, nodes, flags)
+        node_id, members = _members(node_id, address, nodes, flags, "a snapshot of etcd")
         _require_new(data)
         imported = extensions.etcd_snapshot(file, bump=bump_revision, verify=not skip_hash_check)
         if write:
             imported.write(data, node_id, members, flags.text("initial-cluster-token", "etcd-cluster"))
-        _print_import(file, imported, data, node_id, members, write, as_json)
+        _print_import(file, imported.contents, imported.lines(), data, node_id, members, write, as_json)
     else:
         has_etcd_options = bool(nodes or bump_revision or skip_hash_check or flags.values)
         planned = _restore_backup(
             file, data, node_id, address, at, write=write, has_etcd_options=has_etcd_options
         )
         _print_restore(file, planned, data, write, as_json, is_cut=at is not None)
+
+
+def _restore_sqlite(
+    file: Path,
+    service: str,
+    data: Path,
+    id: NodeId,
+    members: dict[NodeId, Address],
+    *,
+    write: bool,
+    as_json: bool,
+) -> None:
+    # Python may lack the module sqlite3, which other restores do not need.
+    from ..support.sqlite_import import import_file, lines_of
+
+    _require_new(data)
+    report = import_file(file, service, data if write else None, id, members)
+    lines = lines_of(file, report)
+    if report.problems and not as_json:
+        print(*lines, sep="\n")
+    else:
+        _print_import(file, report, lines, data, id, members, write and not report.problems, as_json)
+    if report.problems:
+        raise Failed(f"no cluster can start from {file}, because of {count(len(report.problems), 'problem')}")
 
 
 def _restore_backup(
@@ -312,16 +361,21 @@ def _print_restore(
         print("nothing was changed: give --write to do it", file=sys.stderr)
 
 
-def _is_from_etcd(file: Path) -> bool:
+def _is_from_sqlite(file: Path) -> bool:
     _require_file(file)
+    with file.open("rb") as source:
+        return source.read(len(_SQLITE_MAGIC)) == _SQLITE_MAGIC
+
+
+def _is_from_etcd(file: Path) -> bool:
     with opened(RealDisk(str(file.parent), read_only=True), file.name) as source:
         return is_etcd_snapshot(source)
 
 
 def _members(
-    id: NodeId | None, address: Address | None, nodes: dict[NodeId, Address] | None, flags: Flags
+    id: NodeId | None, address: Address | None, nodes: dict[NodeId, Address] | None, flags: Flags, source: str
 ) -> tuple[NodeId, dict[NodeId, Address]]:
-    """This node and all members of a cluster that begins with a snapshot of etcd."""
+    """This node and all members of a cluster that begins with the data of another system. source: for messages."""
     if id is None and address is None and nodes is None:
         named = founders(flags)
         return named.id, named.nodes
@@ -333,7 +387,7 @@ def _members(
         return id, checked_member(id, {id: address})
     if nodes is not None and address is None:
         return id, checked_member(id, nodes)
-    raise click.UsageError("a snapshot of etcd needs either --address, or --nodes for several members")
+    raise click.UsageError(f"{source} needs either --address, or --nodes for several members")
 
 
 def _require_new(data: Path) -> None:
@@ -351,19 +405,21 @@ def _require_file(file: Path) -> None:
 
 def _print_import(
     file: Path,
-    imported: extensions.EtcdSnapshot,
+    contents: Any,
+    lines: list[str],
     data: Path,
     id: NodeId,
     members: dict[NodeId, Address],
     write: bool,
     as_json: bool,
 ) -> None:
+    """contents: a dataclass with the fields for --json. lines: the same as text."""
     where = format_address(members[id])
     if as_json:
         begun = {"written": write, "data": str(data), "id": id, "address": where, "file": str(file)}
-        print(to_json(begun | asdict(imported.contents)))
+        print(to_json(begun | asdict(contents)))
         return
-    for line in imported.lines():
+    for line in lines:
         print(line)
     print(
         f"node {id} at {where} becomes a member of a new cluster of {count(len(members), 'node')}, in {data}"

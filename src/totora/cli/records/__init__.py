@@ -3,6 +3,7 @@
 - `batching`: divides records into batches that fit into an entry.
 - `cluster`: a connection to the records of a running cluster, whose types are those of the user's objects here.
 - `differences`: the difference between two values in their JSON form, field by field.
+- `exporting`: the part of `totora export` that writes the records of objects.
 - `former_values`: the value that each record had before each entry of a mistake.
 - `history`: the committed log of a cluster, as far back as a backup and the members have it.
 - `importing`: checks all lines of a file against the types and the cluster, and then writes them.

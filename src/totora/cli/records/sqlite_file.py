@@ -24,13 +24,6 @@ if TYPE_CHECKING:
 _INTEGERS: Final = range(-(2**63), 2**63)
 
 
-def require_no_journal(file: str) -> None:
-    """Raises Failed if SQLite would apply the journal of an earlier file to the new one, and damage it."""
-    for journal in (Path(f"{Path(file).resolve()}-{suffix}") for suffix in ("journal", "wal")):
-        if journal.exists():
-            raise Failed(f"{journal} exists: close the programs that use {file}, or choose another name")
-
-
 @contextmanager
 def sqlite_file(
     path: str, formats: Formats

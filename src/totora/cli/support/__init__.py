@@ -21,6 +21,7 @@
 - `node_running`: what the commands that run a node share: its log, and how it ends.
 - `option_groups`: a command whose help lists its options by task.
 - `options`: types of options, options that several commands have, and error messages about them.
+- `output_file`: a file that gets its name when it is complete.
 - `points`: the options --at and --data, which choose a state of the past.
 - `progress`: shows on stderr how far a long command is.
 - `reloader`: `totora run --dev`: runs the node in a child process, and restarts it when its code changes.
@@ -29,6 +30,8 @@
 - `server_probe`: asks the web server of `totora run` whether it serves requests.
 - `server_start`: when the command of `totora run` may start, and which nodes it gets.
 - `server_watch`: runs the command of `totora run`, and tells its node whether the command works.
+- `sqlite_export`: the part of `totora export` that writes the tables of a `SqliteMachine` as a plain SQLite file.
+- `sqlite_import`: the part of `totora restore` that makes a member of a new cluster from a SQLite file.
 - `supervised`: `--supervised`: tells a service manager by the exit code whether another start can help.
 - `supervisor`: runs a command, and stops its processes when totora asks for it or dies.
 - `systemd`: tells systemd that a service of `Type=notify` is ready, see sd_notify(3).

@@ -40,7 +40,7 @@ def copy_of_cluster(options: ClusterOptions, *, history: bool = False) -> Genera
 
     with temporary_directory("totora-copy-") as folder:
         run(partial(copy, folder), "in order")
-        with _exiting_on_sigterm():
+        with exiting_on_sigterm():
             yield Path(folder, "cluster.backup")
 
 
@@ -53,7 +53,7 @@ async def nodes_to_copy(options: ClusterOptions, *, history: bool) -> list[NodeI
 
 
 @contextmanager
-def _exiting_on_sigterm() -> Generator[None]:
+def exiting_on_sigterm() -> Generator[None]:
     """By default the signal ends the process at once, which would leave a copy of all data behind."""
 
     def interrupt(number: int, frame: object) -> None:

@@ -5,17 +5,27 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Final
 
+from ...classes.node.apply.local import LocalObjects
 from ...classes.objects import Objects
-from ...classes.offline.first_state import write_first_state
 from ...etcd.api import Etcd
 from ...etcd.snapshots.importing import load
+from ...raft.api.machine_api import codec_of
+from ...raft.core.rules import Rule
+from ...raft.offline.first_state import write_first_state
 from ...raft.storage.segment import opened
 from ...raft.system.disk import RealDisk
 from ...types import Address, NodeId
 from .progress import Progress
 from .served_objects import served_objects
 from .text import count
+
+_NEEDED_RULES: Final = Rule.ETCD_PEER_URLS.value
+"""The latest rules that have changed what a first state contains.
+
+With the latest rules of this release, members could neither form one cluster with those of the release before it, nor go back.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,13 +65,14 @@ class Imported:
 
     def write(self, data: Path, id: NodeId, nodes: Mapping[NodeId, Address], token: str = "") -> None:
         """Create the data directory of a member. Members form one cluster if they have the same file, nodes and token."""
-        contents = self.contents
+        contents, signature = self.contents, self._objects.signature
         # The log begins at the revision, because `Store.skip_numbers` relies on no revision being above its index.
         write_first_state(
             data,
             id,
             nodes,
-            self._objects,
+            LocalObjects(self._objects, codec_of(None, signature), signature),
+            _NEEDED_RULES,
             contents.revision,
             self._digest + token.encode(errors="surrogateescape"),
             lambda size_bytes: self._progress("writing", size_bytes / (contents.size_bytes or 1)),

@@ -17,7 +17,14 @@ class Progress:
 
     def __call__(self, step: str, done: float) -> None:
         """done: the fraction of the step."""
+        self._print(step, f"{min(done, 1):.0%}")
+
+    def size(self, step: str, size_bytes: int) -> None:
+        """For a step whose total is unknown."""
+        self._print(step, f"{size_bytes >> 20:,} MiB")
+
+    def _print(self, step: str, done: str) -> None:
         now_s = time.monotonic()
         if step != self._step or now_s - self._printed_s >= EVERY_S:
-            print(f"{step}: {min(done, 1):.0%}" if step == self._step else step, file=sys.stderr, flush=True)
+            print(f"{step}: {done}" if step == self._step else step, file=sys.stderr, flush=True)
             self._step, self._printed_s = step, now_s

@@ -11,8 +11,9 @@ import errno
 import random
 import shutil
 import time
-from collections.abc import Callable, Coroutine, Iterable, Iterator
+from collections.abc import Callable, Coroutine, Generator, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from os import PathLike
 from pathlib import Path
@@ -165,6 +166,27 @@ def check_upgrade(
     return UpgradeReport(index, unchecked, warnings, why_not_back, back_unless)
 
 
+@contextmanager
+def replayed_copy(source: Path, machine: Any, entry_type: Any) -> Generator[Path]:
+    """A temporary data directory in which the machine has executed the whole log of the source, but no new migration.
+
+    machine: a stored one must have `open`. Raises the errors of `check_upgrade`.
+    """
+    with temporary_directory("totora-replay-") as folder:
+        copy = Path(folder, "data")
+        id, _ = _copy(source, copy)
+        node: _Node = _DryRunNode(
+            id,
+            {id: _ADDRESS},
+            machine=machine,
+            entry_type=entry_type,
+            settings=replace(_SETTINGS, hold=True),
+            ports=lambda: _ports(copy),
+        )
+        _run(_try_start(node, is_held=True))
+        yield copy
+
+
 def _copy(source: Path, copy: Path) -> tuple[NodeId, LogIndex]:
     """Make a cluster of one member from the source. Returns that member, and the last entry of the source."""
     disk, rng = RealDisk(str(copy)), random.SystemRandom()
@@ -267,11 +289,11 @@ def _has_loop() -> bool:
         return False
 
 
-async def _try_start(node: _Node) -> tuple[str, ...]:
+async def _try_start(node: _Node, *, is_held: bool = False) -> tuple[str, ...]:
     """Run the node until it has executed everything. Returns the warnings, or raises ConfigurationError."""
     try:
         async with node:
-            while not _is_settled(node):  # noqa: ASYNC110 - a node has no event for this
+            while not _is_settled(node, is_held=is_held):  # noqa: ASYNC110 - a node has no event for this
                 await asyncio.sleep(POLL_S)
             if (diverged := node.status().diverged) is not None:
                 raise ConfigurationError(diverged)
@@ -283,7 +305,7 @@ async def _try_start(node: _Node) -> tuple[str, ...]:
     raise ConfigurationError(str(error)) from error
 
 
-def _is_settled(node: _Node) -> bool:
+def _is_settled(node: _Node, *, is_held: bool) -> bool:
     """Whether it has applied its log, and the entry that raises the version after the migrations."""
     status = node.status()
     reached = status.commit_index if node._local_machine is None else status.applied_index
@@ -292,7 +314,7 @@ def _is_settled(node: _Node) -> bool:
     is_migrated = (
         upgrade is None or upgrade.version_in_force >= upgrade.version or status.diverged is not None
     )
-    return (is_complete and is_migrated) or status.quarantined
+    return (is_complete and (is_held or is_migrated)) or status.quarantined
 
 
 async def _try_snapshot(node: _Node) -> tuple[str, ...]:

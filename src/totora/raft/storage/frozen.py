@@ -161,7 +161,7 @@ def _locked(disk: Disk) -> Generator[None]:
             lock = disk.lock(LOCK)
         except BlockingIOError:
             raise ConfigurationError(
-                f"{disk.path} is in use: stop the node, or ask it (totora state, log or backup with --nodes)"
+                f"{disk.path} is in use: stop the node, or ask it (totora state, export, log or backup with --nodes)"
             ) from None
         except OSError as error:
             if error.errno not in _NOT_LOCKABLE:

@@ -1,0 +1,61 @@
+"""The part of `totora export` that writes the tables of a `SqliteMachine` as a plain SQLite file."""
+
+from __future__ import annotations
+
+import sys
+from contextlib import ExitStack
+from pathlib import Path
+
+from ...raft.offline.points import Wanted
+from ...raft.offline.upgrade_check import replayed_copy
+from ...raft.service.machine import ServiceMachine
+from ...sqlite import SqliteMachine
+from ...sqlite.plain_file import SavedRows, saved_rows, write_plain_file
+from .cluster_copy import exiting_on_sigterm
+from .cluster_options import ClusterOptions
+from .exits import Failed
+from .output_file import output_file
+from .points import source_with
+from .progress import Progress
+
+
+def export_tables(
+    options: ClusterOptions,
+    file: str,
+    machine: ServiceMachine | None,
+    source: Path | None,
+    at: Wanted | None,
+    *,
+    may_replace: bool,
+) -> None:
+    """machine: executes the entries that the saved rows lack. source: None: the running cluster."""
+    if machine is not None and not isinstance(machine.instance, SqliteMachine):
+        raise Failed(f"{machine.name} is no SqliteMachine, so it has no tables to export")
+    if source is not None and Path(file).resolve().is_relative_to(source.resolve()):
+        raise Failed(f"{file} would change {source}: choose another name")
+    progress = Progress()
+    with exiting_on_sigterm(), output_file(file, may_replace=may_replace) as output, ExitStack() as stack:
+        path, point = stack.enter_context(source_with(options, source, at))
+        reading = stack.enter_context(ExitStack())
+        rows = reading.enter_context(saved_rows(path, point.entry))
+        if rows is None or rows.lacks_entries:
+            if machine is None or at is not None:
+                raise Failed(_why_incomplete(rows, is_past=at is not None))
+            reading.close()  # It has the lock of the directory.
+            progress("executing the last entries", 0)
+            copy = reading.enter_context(replayed_copy(path, machine.instance, machine.entry_type))
+            rows = reading.enter_context(saved_rows(copy))
+            assert rows is not None, "a SqliteMachine has run there"
+        write_plain_file(rows, output.name, lambda size_bytes: progress.size("writing", size_bytes))
+    print(f"exported the tables as they were after {point}", file=sys.stderr)
+
+
+def _why_incomplete(rows: SavedRows | None, *, is_past: bool) -> str:
+    if is_past:
+        return "no SqliteMachine has saved its rows at that point: use totora restore --at, and export that directory"
+    if rows is None:
+        return "no SqliteMachine has saved its rows there: give your service with --objects"
+    return (
+        f"the saved rows lack the entries after {rows.entry:,}: give your service with --objects to execute those, "
+        f"or leave them out with --at {rows.entry}"
+    )

@@ -1,0 +1,57 @@
+"""The part of `totora restore` that makes a member of a new cluster from a SQLite file."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from pathlib import Path
+
+from ...raft.api.machine_api import codec_of
+from ...raft.core.rules import RULES
+from ...raft.offline.first_state import write_first_state
+from ...raft.state.stored.local import LocalStored
+from ...sqlite import SqliteMachine
+from ...sqlite.adoption.adopting import FIRST_INDEX, adopted
+from ...sqlite.adoption.report import Report
+from ...types import Address, NodeId
+from .cluster_copy import exiting_on_sigterm
+from .exits import Failed
+from .progress import Progress
+from .text import count, escape
+from .user_code import import_named, machine_in
+
+
+def import_file(
+    file: Path, name: str, data: Path | None, id: NodeId, nodes: Mapping[NodeId, Address]
+) -> Report:
+    """Check the file for the service with this name. Unless there are problems, create the data directory of a member.
+
+    data: None: only check. Members form one cluster if they have the same rows, scripts and nodes.
+    """
+    found = machine_in(import_named(name))
+    if found is None or not isinstance(machine := found.instance, SqliteMachine):
+        raise Failed(f"{name} has no SqliteMachine, so it cannot start from a SQLite file")
+    local = LocalStored(machine, codec_of(found.entry_type, found.signature), found.signature)
+    progress, total_bytes = Progress(), file.stat().st_size
+
+    def report_size(size_bytes: int) -> None:
+        progress("writing", size_bytes / total_bytes)
+
+    with exiting_on_sigterm(), adopted(file, machine, progress) as report:
+        if data is not None and not report.problems:
+            try:
+                origin = report.checksum.encode()
+                write_first_state(data, id, nodes, local, RULES, FIRST_INDEX, origin, report_size)
+            finally:
+                local.data.end_reading()
+    return report
+
+
+def lines_of(file: Path, report: Report) -> list[str]:
+    lines = [f"warning: {each}" for each in report.warnings]
+    lines += [f"problem: {each}" for each in report.problems]
+    if not report.problems:
+        rows, tables = count(sum(report.rows.values()), "row"), count(len(report.rows), "table")
+        lines.append(f"{file} has {rows} in {tables}, with the checksum {report.checksum}")
+        if report.version > 1:
+            lines.append(f"the migrations up to version {report.version} have run on a copy of them")
+    return list(map(escape, lines))

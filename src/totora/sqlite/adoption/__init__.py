@@ -1,0 +1,11 @@
+"""Starts a cluster with the rows of an existing SQLite file (docs/guide/move-sqlite.md).
+
+The definitions come from `tables`, and only the rows from the file. So a cluster never has a definition that a script could
+not create, and an edit of `tables` corrects one, which in the file would mean copying its table.
+
+- `adopting`: the steps from the file to an open machine.
+- `later_failures`: finds the definitions that are accepted, but fail when a command uses them.
+- `report`: what the checks have found.
+- `rows`: copies the rows, and finds those that are refused.
+- `schemas`: reads the definitions of the file and of `tables`, and compares them.
+"""

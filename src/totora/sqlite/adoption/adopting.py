@@ -1,0 +1,132 @@
+"""The steps from an existing file to an open machine with its rows.
+
+check the pages -> try `tables` -> copy the rows -> build the indexes -> check the foreign keys -> run the migrations
+"""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Generator
+from contextlib import ExitStack, contextmanager
+from itertools import pairwise
+from pathlib import Path
+from typing import Final
+
+from ...errors import ConfigurationError, LocalFailure, StorageError
+from ...raft.system.files import temporary_directory
+from ..failures import code_of
+from ..file_check import mark_as_checked
+from ..files import DatabaseFile
+from ..machine import SqliteMachine
+from ..own_tables import OwnTables, Position
+from ..read_only import DAMAGED, read_only
+from ..reading import definitions_in
+from ..scripts import Scripts
+from ..sql_text import tokens_of, unquoted
+from .report import OnProgress, Report
+from .rows import RowCopier
+from .schemas import matching_tables, try_tables
+
+FIRST_INDEX: Final = 1
+"""The rows count as the effect of this entry, because data with the index 0 is empty."""
+
+
+@contextmanager
+def adopted(file: Path, machine: SqliteMachine, on_progress: OnProgress) -> Generator[Report]:
+    """Unless the report has problems, the machine is open within the block, with the rows in a temporary directory.
+
+    Raises ConfigurationError, StorageError, OSError.
+    """
+    scripts = Scripts(type(machine).__name__, machine.tables, machine.migrations)
+    report = Report(version=scripts.latest_version)
+    with temporary_directory("totora-adopt-") as folder, ExitStack() as opened:
+        try:
+            with DatabaseFile(Path(folder)).replacement() as target, read_only(file) as source:
+                source.execute("BEGIN")  # All steps read the same version.
+                on_progress("checking the file", 0)
+                _require_intact(file, source)
+                _fill(source, target, scripts, report, on_progress)
+        except sqlite3.Error as error:
+            remedy = (
+                ": set TMPDIR to a directory with more room" if code_of(error) == sqlite3.SQLITE_FULL else ""
+            )
+            raise StorageError(
+                str(file), None, f"it cannot be copied to {folder}: {error}{remedy}"
+            ) from error
+        if not report.problems:
+            machine.open(Path(folder))
+            opened.callback(machine.close)
+            _migrate(machine, report, on_progress)
+        yield report
+
+
+def _require_intact(file: Path, source: sqlite3.Connection) -> None:
+    source.text_factory = bytes.decode  # `read_only` reports its error as damage.
+    # A broken constraint is no damage. The copy finds it, and names the rows.
+    source.execute("PRAGMA ignore_check_constraints = ON")
+    collations = _collations_of_program(source)
+    for name in collations:
+        # SQLite opens no index without its collation. Here each value sorts after the one before it, as in a sound index.
+        source.create_collation(name, lambda _first, _second: 1)
+    # Comparing the indexes with the rows needs their real collations and functions.
+    check = "quick_check" if collations else "integrity_check"
+    try:
+        (verdict,) = source.execute(f"PRAGMA {check}(1)").fetchone()
+    except sqlite3.OperationalError as error:
+        if code_of(error) != sqlite3.SQLITE_ERROR:
+            raise
+        (verdict,) = source.execute("PRAGMA quick_check(1)").fetchone()
+    if verdict != "ok":
+        raise StorageError(str(file), None, DAMAGED.format(f"{' '.join(verdict.split()):.200}"))
+
+
+def _collations_of_program(source: sqlite3.Connection) -> set[str]:
+    """Those that the file needs, and SQLite lacks."""
+    pairs = (pair for each in definitions_in(source) for pair in pairwise(tokens_of(each.sql)))
+    return {unquoted(name) for word, name in pairs if word == "collate"} - {"binary", "nocase", "rtrim"}
+
+
+def _fill(
+    source: sqlite3.Connection,
+    target: sqlite3.Connection,
+    scripts: Scripts,
+    report: Report,
+    on_progress: OnProgress,
+) -> None:
+    definitions = try_tables(scripts, report)
+    tables = [each for each in definitions if each.kind == "table"]
+    # The checks continue after a statement has failed, so it must be undone. The copy need not survive a crash.
+    target.executescript("PRAGMA journal_mode = DELETE; PRAGMA synchronous = OFF; PRAGMA foreign_keys = OFF")
+    target.execute("BEGIN")
+    mark_as_checked(target)
+    OwnTables(target).create(Position(FIRST_INDEX, 1, scripts.checksum(1)), owner=None)
+    for table in tables:
+        target.execute(table.sql)
+    matching = matching_tables(source, target, definitions, report)
+    copier = RowCopier(source, target, report, on_progress)
+    copier.copy(matching)
+    # Triggers come after the rows, so that they do not run.
+    others = [each for each in definitions if each.kind != "table"]
+    for done, definition in enumerate(others):
+        on_progress("building the indexes", done / len(others))
+        copier.create(definition)
+    on_progress("checking the foreign keys", 0)
+    copier.finish(tables)
+    target.execute("COMMIT")
+    copier.checksum.update(scripts.checksum(scripts.latest_version).encode())
+    report.checksum = copier.checksum.hexdigest()
+    for pragma in ("user_version", "application_id"):
+        if value := source.execute(f"PRAGMA {pragma}").fetchone()[0]:
+            report.warnings.append(f"PRAGMA {pragma} = {value} is not kept: set it again if you leave totora")
+
+
+def _migrate(machine: SqliteMachine, report: Report, on_progress: OnProgress) -> None:
+    if report.version == 1:
+        return
+    on_progress("running the migrations", 0)
+    try:
+        machine.use_version(report.version)
+    except LocalFailure as error:
+        if not isinstance(error.__cause__, ConfigurationError):
+            raise
+        report.problems.append(f"{error.__cause__}; correct that script, or the rows in a copy of the file")

@@ -1,0 +1,81 @@
+"""Finds the definitions that are accepted, but fail when a command uses them, such as `DEFAULT CURRENT_TIMESTAMP`."""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from ..functions import refusal_of_call
+from ..reading import Definition
+from ..sql_text import quoted, tokens_of, unquoted
+
+_CALLS_WITHOUT_PARENTHESES: Final = ("current_date", "current_time", "current_timestamp")
+
+
+def later_failures(connection: sqlite3.Connection, definitions: Sequence[Definition]) -> Iterator[str]:
+    """A sentence for each. connection: has these definitions."""
+    virtual_tables = {each.name.lower() for each in definitions if each.is_virtual}
+    for each in definitions:
+        tokens = list(tokens_of(each.sql))
+        reasons = [*_refused_calls(tokens), *_compile_errors(connection, each)]
+        if "'delete'" in tokens and not virtual_tables.isdisjoint(map(unquoted, tokens)):
+            reasons.append(
+                "the command 'delete' of FTS5 needs content=: use DELETE FROM ... WHERE rowid = ..."
+            )
+        for reason in dict.fromkeys(reasons):
+            yield f"a command that uses the {each.kind} {each.name} can fail: {reason}"
+
+
+def _refused_calls(tokens: list[str]) -> Iterator[str]:
+    for position, name in enumerate(tokens):
+        if name in _CALLS_WITHOUT_PARENTHESES:
+            refusal = refusal_of_call(name, ())
+        elif tokens[position + 1 : position + 2] == ["("] and not _is_table(tokens, position):
+            refusal = refusal_of_call(name, _arguments(tokens, position + 2))
+        else:
+            continue
+        if refusal is not None:
+            yield refusal
+
+
+def _is_table(tokens: list[str], position: int) -> bool:
+    """As in `INSERT INTO changes (...)`."""
+    return tokens[position - 1] in ("table", "view", "into", "references", "on")
+
+
+def _arguments(tokens: list[str], start: int) -> list[str]:
+    """The value of each argument that is a text, and otherwise its SQL."""
+    arguments: list[list[str]] = [[]]
+    depth = 0
+    for token in tokens[start:]:
+        depth += (token == "(") - (token == ")")
+        if depth < 0:
+            break
+        if token == "," and not depth:
+            arguments.append([])
+        else:
+            arguments[-1].append(unquoted(token))
+    return [" ".join(each) for each in arguments if each]
+
+
+def _compile_errors(connection: sqlite3.Connection, definition: Definition) -> Iterator[str]:
+    """SQLite looks up the functions and tables of a default, a view or a trigger only when a statement needs them."""
+    name = quoted(definition.name)
+    if definition.kind == "view":
+        statements = [f"SELECT * FROM {name}"]
+    elif definition.has_rows:
+        columns = connection.execute("SELECT name FROM pragma_table_info(?)", (definition.name,))
+        assignments = ", ".join(f"{quoted(column)} = NULL" for (column,) in columns)
+        statements = [
+            f"INSERT INTO {name} DEFAULT VALUES",
+            f"UPDATE {name} SET {assignments}",
+            f"DELETE FROM {name}",
+        ]
+    else:
+        return
+    for statement in statements:
+        try:
+            connection.execute(f"EXPLAIN {statement}").close()
+        except sqlite3.OperationalError as error:
+            yield f"{error}: remove that from its definition and its triggers"

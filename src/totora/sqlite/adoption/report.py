@@ -1,0 +1,27 @@
+"""`Report`: what the checks of a file have found."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from typing import TypeAlias
+
+OnProgress: TypeAlias = Callable[[str, float], None]
+"""Gets the name of a step, and the fraction of it that is done."""
+
+
+@dataclass(slots=True)
+class Report:
+    """rows: the number of copied rows, by table.
+
+    version: that of the tables after the migrations.
+    checksum: of the rows and the scripts. It does not depend on the pages of the file, or on what is in its WAL.
+    problems: a sentence with a remedy for each reason why no cluster can start from the file.
+    warnings: the same for what does not prevent that.
+    """
+
+    rows: dict[str, int] = field(default_factory=dict[str, int])
+    version: int = 1
+    checksum: str = ""
+    problems: list[str] = field(default_factory=list[str])
+    warnings: list[str] = field(default_factory=list[str])

@@ -1,0 +1,227 @@
+"""`RowCopier`: copies the rows of a file, and finds those that are refused.
+
+A virtual table gets its rows through its module, which builds a new index. The old one may disagree with the text, which a
+node would take for a damaged file.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+from collections import Counter, defaultdict
+from collections.abc import Iterator, Sequence
+from hashlib import blake2b
+from typing import Any, Final, NamedTuple
+
+import msgspec
+
+from ..checked import ROW_BYTES_MAX
+from ..failures import is_local_to_command
+from ..layouts import SEQUENCES, has_sequences, layout_of
+from ..reading import PART_BYTES, Definition, text_of
+from ..rowids import LARGEST_ROWID, REFUSAL_OF_ROWID
+from ..snapshots import insert_row
+from ..sql_text import normalized, quoted
+from ..virtual_tables import MODULES, module_of
+from .report import OnProgress, Report
+
+EXAMPLES_MAX: Final = 5
+"""Of the rows of one table that are refused for one reason. The others are only counted."""
+REASONS_MAX: Final = 1_000
+"""A message of SQLite may contain a value, so each row could have a reason of its own."""
+
+_TOO_LARGE: Final = f"a row has at most {ROW_BYTES_MAX >> 20} MiB: shorten or divide it in a copy of the file"
+_REMEDY: Final = "correct that in a copy of the file, or remove the constraint from `tables`"
+_ENCODE: Final = msgspec.msgpack.Encoder().encode
+
+
+class _Selection(NamedTuple):
+    """How a table is read, with quoted names. key: the columns by which the user finds a row."""
+
+    table: str
+    key: list[str]
+    columns: list[str]
+    order: str
+
+
+class RowCopier:
+    """Its methods raise sqlite3.Error if one of the files fails. checksum: of all that was copied."""
+
+    def __init__(
+        self, source: sqlite3.Connection, target: sqlite3.Connection, report: Report, on_progress: OnProgress
+    ) -> None:
+        self._source = source
+        self._target = target
+        self._report = report
+        self._on_progress = on_progress
+        self.checksum: Final = blake2b(digest_size=16)
+        self._refused = Counter[tuple[str, str]]()
+        """The number of rows, by table and reason."""
+        self._examples = defaultdict[tuple[str, str], list[str]](list)
+        self._copied_bytes = 0
+        self._reported_bytes = 0
+        (self._total_bytes,) = source.execute(
+            "SELECT page_count * page_size FROM pragma_page_count, pragma_page_size"
+        ).fetchone()
+        source.text_factory = text_of
+        for connection in (source, target):
+            connection.setlimit(sqlite3.SQLITE_LIMIT_LENGTH, ROW_BYTES_MAX)
+
+    def copy(self, tables: Sequence[Definition]) -> None:
+        self._on_progress("copying the rows", 0)
+        for table in tables:
+            if table.is_virtual and not MODULES.get(module_of(table.sql)):
+                continue  # It only shows the rows of another table.
+            try:
+                self._copy_table(table)
+            except sqlite3.Error as error:
+                if is_local_to_command(error):
+                    raise
+                self._report.problems.append(
+                    f"the table {table.name} cannot be read ({error}): correct or drop it in a copy of the file"
+                )
+        self._copy_counters(tables)
+
+    def create(self, definition: Definition) -> None:
+        try:
+            self._target.execute(definition.sql)
+        except sqlite3.Error as error:
+            if is_local_to_command(error):
+                raise
+            self._report.problems.append(f"the {definition.kind} {definition.name}: {error}: {_REMEDY}")
+
+    def finish(self, tables: Sequence[Definition]) -> None:
+        """Check the foreign keys, which need the indexes, and report the refused rows. tables: all of the target."""
+        # Rows may refer to those that were not copied, which is no second problem.
+        incomplete = {each.name.lower() for each in tables if each.name not in self._report.rows}
+        incomplete |= {table.lower() for table, why in self._refused if why != REFUSAL_OF_ROWID}
+        for table in tables:
+            self._find_orphans(table.name, incomplete)
+        for (name, reason), count in self._refused.items():
+            examples = self._examples[name, reason]
+            more = "; ..." if count > len(examples) else ""
+            shown = f" ({'; '.join(examples)}{more})" if examples else ""
+            self._report.problems.append(f"{count:,} of the rows of {name}{shown}: {reason}")
+
+    def _copy_table(self, table: Definition) -> None:
+        selection = self._select_virtual(table) if table.is_virtual else self._select(table.name)
+        # A table's own ON CONFLICT could drop rows silently.
+        beginning = f"INSERT OR ABORT INTO {selection.table} ({', '.join(selection.columns)}) VALUES"
+        key_count = len(selection.key)
+        self.checksum.update(_ENCODE(table.name.lower()))
+        count = 0
+        for row in self._rows(table.name, selection):
+            values = row[key_count:]
+            self._count(values)
+            try:
+                insert_row(self._target, beginning, values)
+                count += 1
+            except sqlite3.Error as error:
+                if is_local_to_command(error):
+                    raise
+                reason = _TOO_LARGE if isinstance(error, sqlite3.DataError) else f"{error!s:.200}: {_REMEDY}"
+                self._refuse(table.name, reason, selection.key, row)
+        self._report.rows[table.name] = count
+        self._find_largest_rowid(table)
+        if table.is_virtual and module_of(table.sql) == "fts5":
+            self._copy_settings(table.name)
+
+    def _select(self, table: str) -> _Selection:
+        old, new = layout_of(self._source, table), layout_of(self._target, table)
+        # Only one of them has rowids if `tables` adds or removes WITHOUT ROWID.
+        readable = {name.lower() for name in (*old.columns, *old.rowid_names)}
+        columns = [quoted(name) for name in new.columns if name.lower() in readable]
+        key = old.rowid_names[:1] or self._columns(table, "pk")
+        return _Selection(quoted(table), list(map(quoted, key)), columns, old.order)
+
+    def _select_virtual(self, table: Definition) -> _Selection:
+        columns = self._columns(table.name, "NOT hidden")
+        if module_of(table.sql).startswith("fts"):  # In an R*Tree, the first column is the rowid.
+            columns.insert(0, "rowid")
+        if "languageid =" in normalized(table.sql):
+            columns.append(self._columns(table.name, "hidden")[-1])
+        names = list(map(quoted, columns))
+        return _Selection(quoted(table.name), names[:1], names, "ORDER BY 1")
+
+    def _columns(self, table: str, condition: str) -> list[str]:
+        rows = self._source.execute(f"SELECT name FROM pragma_table_xinfo(?) WHERE {condition}", (table,))
+        return [name for (name,) in rows]
+
+    def _rows(self, name: str, selection: _Selection) -> Iterator[tuple[Any, ...]]:
+        """The key and the columns of each row that can be read."""
+        table, key, columns, order = selection
+        select = f"SELECT {', '.join(key + columns)} FROM {table}"
+        done = 0
+        try:
+            for row in self._source.execute(f"{select} {order}"):
+                yield row
+                done += 1
+        except sqlite3.DataError:
+            # A value is too large, which ends its statement. So each further row gets a statement of its own.
+            condition = " AND ".join(f"{column} = ?" for column in key)
+            rest = f"SELECT {', '.join(key)} FROM {table} {order} LIMIT -1 OFFSET {done}"
+            for values in self._source.execute(rest):
+                try:
+                    yield from self._source.execute(f"{select} WHERE {condition}", values)
+                except sqlite3.DataError:
+                    self._refuse(name, _TOO_LARGE, key, values)
+
+    def _count(self, values: Sequence[object]) -> None:
+        encoded = _ENCODE(values)
+        self.checksum.update(encoded)
+        self._copied_bytes += len(encoded)
+        if self._copied_bytes - self._reported_bytes >= PART_BYTES:
+            self._reported_bytes = self._copied_bytes
+            self._on_progress("copying the rows", self._copied_bytes / self._total_bytes)
+
+    def _copy_settings(self, table: str) -> None:
+        """Those of FTS5, such as `rank`."""
+        name, config = quoted(table), quoted(f"{table}_config")
+        for setting in self._source.execute(f"SELECT k, v FROM {config} WHERE k != 'version' ORDER BY k"):
+            self._count(setting)
+            self._target.execute(f"INSERT INTO {name} ({name}, rank) VALUES (?, ?)", setting)
+
+    def _copy_counters(self, tables: Sequence[Definition]) -> None:
+        """They are ahead of the rows if the last ones were deleted, and AUTOINCREMENT must not repeat those keys."""
+        if not has_sequences(self._source):
+            return
+        self._target.execute(f"DELETE FROM {SEQUENCES}")
+        select = f"SELECT max(CAST(seq AS INTEGER)) FROM {SEQUENCES} WHERE name = ? COLLATE NOCASE"
+        for table in tables:
+            (counter,) = self._source.execute(select, (table.name,)).fetchone()
+            if counter == LARGEST_ROWID:
+                self._report.problems.append(
+                    f"the counter of {table.name} in {SEQUENCES} is {LARGEST_ROWID}, so SQLite would report a full "
+                    "disk at the next insert: lower it in a copy of the file"
+                )
+            if counter is not None:
+                self._count((table.name.lower(), counter))
+                self._target.execute(f"INSERT INTO {SEQUENCES} VALUES (?, ?)", (table.name, counter))
+
+    def _find_largest_rowid(self, table: Definition) -> None:
+        names = ("rowid",) if table.is_virtual else layout_of(self._target, table.name).rowid_names
+        for rowid in map(quoted, names[:1]):
+            select = f"SELECT {rowid} FROM {quoted(table.name)} WHERE {rowid} = {LARGEST_ROWID}"
+            for row in self._target.execute(select):
+                self._refuse(table.name, REFUSAL_OF_ROWID, [rowid], row)
+
+    def _find_orphans(self, table: str, incomplete: set[str]) -> None:
+        try:
+            for _, rowid, parent, _ in self._target.execute(f"PRAGMA foreign_key_check({quoted(table)})"):
+                if parent.lower() not in incomplete:
+                    reason = f"a foreign key refers to a row that {parent} lacks: {_REMEDY}"
+                    self._refuse(table, reason, [] if rowid is None else ["rowid"], (rowid,))
+        except sqlite3.Error as error:
+            if is_local_to_command(error):
+                raise
+            self._report.problems.append(
+                f"{error}: in `tables`, give the parent's columns a unique index, or remove that foreign key"
+            )
+
+    def _refuse(self, table: str, reason: str, key: Sequence[str], row: Sequence[object]) -> None:
+        if (table, reason) not in self._refused and len(self._refused) >= REASONS_MAX:
+            reason = "further errors: correct the others first"
+        self._refused[table, reason] += 1
+        if key and len(examples := self._examples[table, reason]) < EXAMPLES_MAX:
+            examples.append(
+                ", ".join(f"{name} = {value!r:.60}" for name, value in zip(key, row, strict=False))
+            )

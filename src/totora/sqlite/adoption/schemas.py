@@ -1,0 +1,140 @@
+"""Reads the definitions of the file and of `tables`, and compares them."""
+
+from __future__ import annotations
+
+import sqlite3
+from contextlib import closing, suppress
+from pathlib import Path
+
+from ..commands import CommandConnection
+from ..database import Database
+from ..files import connect_to_memory
+from ..implicit_tables import implicit_among
+from ..migrations import advice_for
+from ..own_tables import OWN_TABLES, OwnTables, Position
+from ..reading import Definition, definitions_in
+from ..scripts import Scripts
+from ..sql_text import first_line_of, normalized, statements_of, tokens_of, unquoted
+from ..virtual_tables import MODULES
+from .later_failures import later_failures
+from .report import Report
+
+
+def explicit_definitions(connection: sqlite3.Connection) -> list[Definition]:
+    """Those that the user has written."""
+    definitions = definitions_in(connection)
+    implicit = implicit_among(each.sql for each in definitions)
+    return [each for each in definitions if each.sql not in implicit]
+
+
+def try_tables(scripts: Scripts, report: Report) -> list[Definition]:
+    """Run `tables` as a node would, but continue after each refusal. Returns what SQLite can create of it."""
+    ((_, script),) = scripts.between(0, 1)
+    try:
+        statements = list(statements_of(script))
+    except ValueError as error:
+        report.problems.append(f"{scripts.name_of(1)} is no SQL ({error}): save it as UTF-8")
+        return []
+    connection, database = connect_to_memory(), Database()
+    with closing(connection), closing(CommandConnection(connection, Path(":memory:"))) as commands:
+        connection.execute("BEGIN")
+        OwnTables(connection).create(Position(), owner=None)
+        line = 1
+        for statement in statements:
+            skipped_lines, beginning = first_line_of(statement, 0)
+            place = f"{scripts.name_of(1)}, line {line + skipped_lines} ({beginning!r})"
+            line += statement.count("\n")
+            try:
+                database._call(commands, database.executescript, statement)
+            except (sqlite3.Error, ValueError) as error:
+                report.problems.append(f"{place}: {advice_for(statement) or _with_remedy(error)}")
+                _define_anyway(commands, statement)
+        definitions = explicit_definitions(connection)
+        report.warnings += later_failures(connection, definitions)
+    if any(next(tokens_of(each), "") in ("insert", "replace") for each in statements):
+        report.warnings.append("`tables` inserts rows, but the cluster gets only those of the file")
+    return definitions
+
+
+def _with_remedy(error: Exception) -> str:
+    if "no such collation" in str(error) or "no such function" in str(error):
+        return f"{error}: a node has only those of SQLite, so remove it from this statement"
+    return f"{error}; edit or remove this statement"
+
+
+def _define_anyway(commands: CommandConnection, statement: str) -> None:
+    """Otherwise the indexes of a refused table would fail too, and its rows could not be checked."""
+    match [unquoted(token) for token in tokens_of(statement)]:
+        case ["create", "virtual", "table", _, "using", module, *_] if module in MODULES:
+            pass
+        case ["create", "table" | "view" | "index" | "unique" | "trigger", *_]:
+            pass
+        case _:
+            return
+    with suppress(sqlite3.Error, ValueError):
+        commands.define_unchecked(statement)
+
+
+def matching_tables(
+    source: sqlite3.Connection, target: sqlite3.Connection, wanted: list[Definition], report: Report
+) -> list[Definition]:
+    """The tables of the file whose rows fit into the target, with the names that they have there."""
+    found = {_label(each).lower(): each for each in explicit_definitions(source)}
+    matching: list[Definition] = []
+    for new in wanted:
+        old = found.pop(_label(new).lower(), None)
+        if old is None and new.kind == "table":
+            report.problems.append(f"the file lacks {_label(new)}: move it from `tables` to a migration")
+        elif old is None:
+            report.warnings.append(f"the file lacks {_label(new)}, which the cluster gets from `tables`")
+        elif new.kind == "table" and (problem := _why_not_copied(source, target, old)):
+            report.problems.append(problem)
+        else:
+            if new.kind == "table":
+                matching.append(old._replace(name=new.name))
+            if normalized(old.sql) != normalized(new.sql):
+                report.warnings.append(
+                    f"{_label(new)} differs in the file: the cluster gets that of `tables`"
+                )
+    for old in found.values():
+        if old.kind == "table":
+            report.problems.append(
+                f"`tables` does not create {_label(old)}: add it there, or drop it in a copy of the file"
+            )
+        else:
+            report.warnings.append(f"`tables` does not create {_label(old)}, so the cluster will lack it")
+    report.problems += [
+        f"the name {name} belongs to totora: rename or drop that table in a copy of the file"
+        for (name,) in source.execute("SELECT name FROM sqlite_master WHERE type = 'table'")
+        if name in OWN_TABLES
+    ]
+    return matching
+
+
+def _label(definition: Definition) -> str:
+    return f"the {'virtual ' if definition.is_virtual else ''}{definition.kind} {definition.name}"
+
+
+def _why_not_copied(source: sqlite3.Connection, target: sqlite3.Connection, old: Definition) -> str | None:
+    text = normalized(old.sql)
+    if old.is_virtual and ("content = ''" in text or 'content = ""' in text):
+        return (
+            f"{_label(old)} has no text from which its index could be built: drop it in a copy of the file, "
+            "and create and fill it in a migration"
+        )
+    try:
+        different = _columns_of(source, old.name) ^ _columns_of(target, old.name)
+    except sqlite3.OperationalError as error:  # For example, it needs a tokenizer of the former program.
+        return f"{_label(old)} cannot be read ({error}): drop it in a copy of the file"
+    if not different:
+        return None
+    return (
+        f"{_label(old)} has other columns in the file ({', '.join(sorted({name for name, *_ in different}))}): "
+        "give them the same names, types and primary key in `tables`, and change them in a migration"
+    )
+
+
+def _columns_of(connection: sqlite3.Connection, table: str) -> set[tuple[str, str, int, int]]:
+    """With another type, an insert could convert a value."""
+    rows = connection.execute("SELECT lower(name), type, pk, hidden FROM pragma_table_xinfo(?)", (table,))
+    return {(name, normalized(kind), key, hidden) for name, kind, key, hidden in rows}

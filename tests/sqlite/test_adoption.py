@@ -1,0 +1,330 @@
+"""`totora restore` starts a cluster from an existing SQLite file."""
+
+import json
+import random
+import shutil
+import sqlite3
+import tempfile
+from contextlib import closing
+
+import pytest
+
+from support.ports import free_addresses
+from support.waiting import HANG_S, eventually_in_thread
+from tests.machinery.nodes import QUICK
+from tests.sqlite.existing import execute, export, machine_of, restore, schema_of, select, totora
+from tests.sqlite.machines import run
+from totora import ConfigurationError, Node, StorageError
+from totora.raft.system.disk import RealDisk
+from totora.sqlite.adoption import rows
+from totora.sqlite.read_only import read_only
+
+LARGEST = 2**63 - 1
+SIMPLE = "CREATE TABLE t (a); INSERT INTO t VALUES (1), (2);"
+WORDS = "INSERT INTO t (rowid, a) VALUES (3, 'red pear'), (9, 'green pear');"
+SEARCH = "SELECT rowid, * FROM t WHERE t MATCH 'pear'"
+COUNTED = "CREATE TABLE t (a INTEGER PRIMARY KEY AUTOINCREMENT); INSERT INTO t VALUES (1), (7); DELETE FROM t WHERE a = 7;"
+
+KEPT = {
+    "values": (
+        "CREATE TABLE t (a); INSERT INTO t VALUES (NULL), (''), (x''), (1.0), (9e999), ('1'), (CAST(x'ff00fe' AS TEXT));",
+        "SELECT a, typeof(a) FROM t",
+    ),
+    "rowids": (SIMPLE + "DELETE FROM t WHERE a = 1;", "SELECT rowid, a FROM t"),
+    "counter": (COUNTED, "SELECT * FROM sqlite_sequence"),
+    "statistics": (SIMPLE + "CREATE INDEX i ON t (a); ANALYZE;", "SELECT a FROM t INDEXED BY i"),
+    "UTF-16": (
+        "PRAGMA encoding = 'UTF-16be'; CREATE TABLE t (a); INSERT INTO t VALUES ('é😀');",
+        "SELECT * FROM t",
+    ),
+    "WAL": ("PRAGMA page_size = 512; PRAGMA journal_mode = WAL;" + SIMPLE, "SELECT * FROM sqlite_master, t"),
+    "names": (
+        'CREATE TABLE [a"; b] ([c d] PRIMARY KEY DESC, e AS (1) STORED) WITHOUT ROWID; INSERT INTO [a"; b] VALUES (1);',
+        'SELECT * FROM [a"; b]',
+    ),
+    "trigger": (
+        SIMPLE
+        + "CREATE VIEW v AS SELECT * FROM t; CREATE TRIGGER r AFTER INSERT ON t BEGIN DELETE FROM t; END;",
+        "SELECT a, sql FROM v, sqlite_master",
+    ),
+    "FTS5": (
+        (
+            f"CREATE VIRTUAL TABLE t USING fts5(a); {WORDS} INSERT INTO t (t, rank) VALUES ('rank', 'bm25(9.0)');"
+            "CREATE VIRTUAL TABLE v USING fts5vocab(t, row); VACUUM;"
+        ),
+        "SELECT t.rowid, a, rank, term FROM t('red'), v",
+    ),
+    "FTS3": (f"CREATE VIRTUAL TABLE t USING fts3(a); {WORDS}", SEARCH),
+    "FTS4": (
+        f"CREATE VIRTUAL TABLE t USING fts4(a, languageid=l); {WORDS} UPDATE t SET l = 2;",
+        SEARCH + " AND l = 2",
+    ),
+    "R*Tree": (
+        "CREATE VIRTUAL TABLE t USING rtree(id, a, b, +c); INSERT INTO t VALUES (4, 0.1, 0.7, 'x');",
+        "SELECT * FROM t",
+    ),
+}
+
+
+@pytest.fixture
+def file(tmp_path):
+    (tmp_path / "a ?#%").mkdir()
+    return tmp_path / "a ?#%" / "shop.db"
+
+
+def report_of(file, tables=None, migrations=None):
+    result = restore(file, machine_of(schema_of(file) if tables is None else tables, migrations), "--json")
+    report = json.loads(result.stdout)
+    assert result.exit_code == bool(report["problems"])
+    return report
+
+
+def round_trip(file, machine):
+    result = restore(file, machine, "--write")
+    assert result.exit_code == 0, result.output
+    return export(file.with_name("1"), file.with_name("out.db"))
+
+
+@pytest.mark.parametrize("case", KEPT)
+def test_rows_come_back_unchanged(case, file, start):
+    script, query = KEPT[case]
+    before = execute(file, script).read_bytes()
+    tables = "\ufeff" + schema_of(file).replace("\n", "\r\n")
+    start(machine_of(tables))  # It also works without the file.
+    assert report_of(file, tables)["warnings"] == []
+    assert list(file.parent.iterdir()) == [file]
+    out = round_trip(file, machine_of(tables))
+    assert file.read_bytes() == before
+    assert select(out, query) == select(file, query) != []
+    assert select(out, "SELECT * FROM pragma_integrity_check, pragma_user_version") == [("ok", 0)]
+
+
+def test_rows_in_the_wal_are_included(file, tmp_path):
+    with closing(sqlite3.connect(tmp_path / "live.db")) as live:
+        live.executescript("PRAGMA journal_mode = WAL;" + SIMPLE)
+        for suffix in ("", "-wal"):
+            shutil.copy(f"{tmp_path}/live.db{suffix}", f"{file}{suffix}")
+    before = {each: each.read_bytes() for each in file.parent.iterdir()}
+    tables = schema_of(tmp_path / "live.db")
+    assert report_of(file, tables)["checksum"] == report_of(tmp_path / "live.db")["checksum"]
+    assert select(round_trip(file, machine_of(tables)), "SELECT * FROM t") == [(1,), (2,)]
+    assert {each: each.read_bytes() for each in before} == before
+
+
+def test_change_during_the_read_is_noticed(file):
+    execute(file, "PRAGMA journal_mode = WAL;" + SIMPLE)
+    with pytest.raises(StorageError, match="has changed meanwhile"), read_only(file):
+        execute(file, "CREATE TABLE later (a)")
+
+
+REFUSED = {
+    "remove INITIALLY DEFERRED": "CREATE TABLE a (x PRIMARY KEY, y REFERENCES a DEFERRABLE INITIALLY DEFERRED)",
+    "1 of the rows of a (rowid = 1): a foreign key": "CREATE INDEX ai ON a (y); INSERT INTO a VALUES (1, 2)",
+    "use ABORT": "CREATE TABLE b (x UNIQUE ON CONFLICT ROLLBACK)",
+    "single quotes": 'CREATE TABLE c (x CHECK (x != "text"))',
+    "its own copy of the text": "CREATE VIRTUAL TABLE d USING fts5(x, content=a)",
+    "use a smaller key": f"CREATE TABLE e (x INTEGER PRIMARY KEY AUTOINCREMENT); INSERT INTO e VALUES ({LARGEST})",
+    "the counter of e": "",
+    f'of f ("rowid" = {LARGEST})': f"CREATE VIRTUAL TABLE f USING fts5(x); INSERT INTO f (rowid) VALUES ({LARGEST})",
+    '"rowid" = 5; ...): CHECK': (
+        "CREATE TABLE g (x CHECK (x)); PRAGMA ignore_check_constraints = ON;"
+        "INSERT INTO g VALUES (0), (0), (0), (0), (0), (0)"
+    ),
+    '3 of the rows of h ("rowid" = 2; "rowid" = 4; "rowid" = 5): a row has at most': (
+        "CREATE TABLE h (x, y); INSERT INTO h VALUES (1, 1), (zeroblob(20000), 1), (1, 1), "
+        "(zeroblob(6000), zeroblob(6000)), (1, zeroblob(20000))"
+    ),
+    "a unique index": "CREATE TABLE i (x REFERENCES c (x))",
+    "no such collation": "CREATE INDEX j ON a (x COLLATE backwards)",
+    "no such function": "CREATE INDEX k ON a (own(x))",
+}
+
+
+def test_one_run_lists_every_problem(file, monkeypatch):
+    monkeypatch.setattr(rows, "ROW_BYTES_MAX", 10_000)
+    problems = report_of(execute(file, ";".join(REFUSED.values())))["problems"]
+    assert [words for words in REFUSED if words not in "\n".join(problems)] == [], problems
+    assert len(problems) == len(REFUSED), problems
+    result = restore(file, machine_of(schema_of(file)), "--write")
+    assert (result.exit_code, result.stdout.count("problem: ")) == (1, len(REFUSED))
+    assert list(file.parent.iterdir()) == [file]
+
+
+@pytest.mark.parametrize(
+    ("script", "removed", "query"),
+    [
+        (
+            "CREATE TABLE t (a UNIQUE REFERENCES t (a) {});" + WORDS,
+            "DEFERRABLE INITIALLY DEFERRED",
+            "SELECT 1 FROM t",
+        ),
+        ("CREATE TABLE t (a {} UNIQUE);" + WORDS, "COLLATE backwards", "SELECT 1 FROM t"),
+        (
+            "CREATE TABLE t (a {} PRIMARY KEY, rowid) WITHOUT ROWID;" + WORDS,
+            "COLLATE backwards",
+            "SELECT 1 FROM t",
+        ),
+        ("CREATE TABLE t (a {});" + WORDS, "CHECK (own(a) != '')", "SELECT 1 FROM t"),
+        (
+            "CREATE TABLE t (a); CREATE VIRTUAL TABLE f USING fts5(a{});" + WORDS,
+            ", content=t",
+            "SELECT 1 FROM f('pear')",
+        ),
+    ],
+)
+def test_edit_of_tables_is_a_remedy(script, removed, query, file):
+    assert report_of(execute(file, script.format(removed)))["problems"]
+    tables = schema_of(file).replace(removed, "")
+    assert "differs in the file" in report_of(file, tables)["warnings"][0]
+    assert len(select(round_trip(file, machine_of(tables)), query)) == 2
+
+
+@pytest.mark.parametrize(
+    ("script", "tables", "words"),
+    [
+        (SIMPLE, "", "does not create the table t"),
+        (SIMPLE, "CREATE TABLE t (a); CREATE TABLE u (a)", "lacks the table u"),
+        (SIMPLE, "CREATE TABLE t (b)", "other columns in the file (a, b)"),
+        (SIMPLE, "CREATE TABLE t (a TEXT)", "other columns in the file (a)"),
+        (SIMPLE, "C\0R\0;", "UTF-8"),
+        (SIMPLE + "UPDATE t SET a = 1", "CREATE TABLE t (a UNIQUE ON CONFLICT IGNORE)", "UNIQUE constraint"),
+        (SIMPLE + "UPDATE t SET a = 1", "CREATE TABLE t (a); CREATE UNIQUE INDEX i ON t (a)", "the index i"),
+        ("CREATE TABLE totora_state (a)", "", "belongs to totora"),
+        (
+            "CREATE VIRTUAL TABLE t USING fts5(a, content='')",
+            "CREATE VIRTUAL TABLE t USING fts5(a)",
+            "has no text",
+        ),
+        (
+            "CREATE TABLE t_content (a, b); CREATE VIRTUAL TABLE t USING fts5(a, content=t_content)",
+            "CREATE VIRTUAL TABLE t USING fts5(a)",
+            "does not create the table t_content",
+        ),
+    ],
+)
+def test_tables_that_would_lose_data_are_refused(script, tables, words, file):
+    assert words in report_of(execute(file, script), tables)["problems"][0]
+
+
+@pytest.mark.parametrize(
+    "expression",
+    [
+        "CURRENT_TIMESTAMP",
+        "date()",
+        "strftime('%s', 'NOW')",
+        "date(max(1, 2), 'utc')",
+        "random()",
+        "own(1)",
+        "date(1)",
+        "'now'",
+    ],
+)
+@pytest.mark.parametrize(
+    "script",
+    [
+        "CREATE TABLE changes (a DEFAULT ({}))",
+        "CREATE TABLE changes (a); CREATE TRIGGER r AFTER INSERT ON changes BEGIN SELECT {}; END",
+    ],
+)
+def test_warnings_agree_with_commands(script, expression, file, start):
+    report = report_of(execute(file, script.format(expression)))
+    (outcome,) = run(start(machine_of(schema_of(file))), "INSERT INTO changes DEFAULT VALUES")
+    assert (report["problems"], bool(report["warnings"])) == ([], isinstance(outcome, Exception))
+
+
+def test_migrations_run_once_on_the_rows(file):
+    tables = schema_of(execute(file, SIMPLE))
+    (problem,) = report_of(file, tables, {2: "CREATE UNIQUE INDEX i ON t (a > 0)"})["problems"]
+    assert "migrations[2] has failed in line 1" in problem
+    machine, nodes = machine_of(tables, {2: "UPDATE t SET a = a * 10"}), free_addresses(1)
+    assert restore(file, machine, "--write", nodes=nodes).exit_code == 0
+    for expected in (31, 32):
+        with Node(1, nodes, machine=machine(), data_dir=file.with_name("1"), settings=QUICK) as node:
+            node.wait(node.apply, "INSERT INTO t VALUES (1)")
+            assert node.wait(node.query, "SELECT sum(a) FROM t")[0][0] == expected
+
+
+def test_script_may_reuse_the_name_of_an_inner_table(start):
+    machine = start(
+        machine_of("CREATE VIRTUAL TABLE t USING fts5(a); DROP TABLE t; CREATE TABLE t_config (k, v)")
+    )
+    assert machine.query("SELECT * FROM t_config") == []
+
+
+def test_damage_gets_one_sentence(file):
+    execute(
+        file,
+        "PRAGMA page_size = 512; CREATE TABLE t (a UNIQUE);"
+        + "".join(f"INSERT INTO t VALUES ('row {n}');" for n in range(99)),
+    )
+    machine, whole, rng = machine_of(schema_of(file)), file.read_bytes(), random.Random(1)
+    cases = [
+        b"",
+        b"CREATE TABLE t (a);",
+        whole[:16],
+        whole[:-512],
+        whole[:-9],
+        whole.replace(b"row 50", b"row 5x", 1),
+    ]
+    cases += [whole.replace(b"CREATE", b"CRE\xffTE"), whole.replace(b"(a ", b"(\xff ")]
+    cases += [whole[:at] + rng.randbytes(512) + whole[at + 512 :] for at in range(0, len(whole), 512)]
+    for damaged in cases:
+        file.write_bytes(damaged)
+        result = restore(file, machine, "--write")
+        assert result.exit_code == 1
+        assert "damaged" in result.stderr.splitlines()[-1]
+        assert list(file.parent.iterdir()) == [file]
+
+
+def test_missing_service_is_named(file):
+    result = totora("restore", execute(file, SIMPLE), "--id", 1, "--data", file.with_name("1"))
+    assert "your service with --objects" in result.stderr
+    assert "has no SqliteMachine" in restore(file, list).stderr
+
+
+def test_interrupted_run_leaves_nothing_usable(file, tmp_path, monkeypatch):
+    """The copies are what a kill would leave before each file gets its name. Ctrl-C comes before the last one."""
+    machine, copies, rename = machine_of(schema_of(execute(file, SIMPLE))), [], RealDisk.rename
+
+    def interrupt(disk, old, new, **options):
+        copies.append(shutil.copytree(disk.path, tmp_path / f"killed-{len(copies)}"))
+        if new == "IDENTITY":
+            raise SystemExit(130)
+        rename(disk, old, new, **options)
+
+    with monkeypatch.context() as patched:
+        patched.setattr(RealDisk, "rename", interrupt)
+        patched.setattr(tempfile, "tempdir", str(file.parent))
+        assert restore(file, machine, "--write").exit_code == 130
+    assert {each.name for each in file.parent.rglob("*")} == {"shop.db", "1", "LOCK"}
+    assert len(copies) >= 2
+    for copy in copies:
+        with (
+            pytest.raises(ConfigurationError, match="no IDENTITY"),
+            Node(1, free_addresses(1), machine=machine(), data_dir=copy),
+        ):
+            pass
+    assert restore(file, machine, "--write").exit_code == 0
+
+
+@pytest.mark.parametrize(
+    "change", ["UPDATE t SET a = 2", "UPDATE sqlite_sequence SET seq = 8", "CREATE INDEX i ON t (a)"]
+)
+def test_checksum_follows_the_content(change, file):
+    checksum = report_of(execute(file, COUNTED))["checksum"]
+    assert report_of(execute(file, "PRAGMA page_size = 512; VACUUM; ANALYZE"))["checksum"] == checksum
+    assert report_of(execute(file, change))["checksum"] != checksum
+
+
+@pytest.mark.ci
+def test_host_with_other_rows_is_refused(file, caplog):
+    machine, nodes = machine_of(schema_of(execute(file, SIMPLE))), free_addresses(3)
+    for id, change in ((1, ""), (2, "VACUUM"), (3, "UPDATE t SET a = 5")):
+        assert restore(execute(file, change), machine, "--write", id=id, nodes=nodes).exit_code == 0
+    one, two, three = (
+        Node(id, nodes, machine=machine(), data_dir=file.with_name(str(id)), settings=QUICK) for id in nodes
+    )
+    with one, two, three:
+        assert one.wait(one.apply, "SELECT sum(a) FROM t", timeout_s=HANG_S)[0][0] == 3
+        eventually_in_thread("they refuse each other", lambda: "node 3 belongs to cluster" in caplog.text)
+        assert three.status().last_index == 1
