@@ -1,6 +1,13 @@
 """The files of the Django recipe, with a counter that shows whether a deployment loses or repeats a request."""
 
+import os
+import sys
+from pathlib import Path
+
 from tests.machinery.pages import block, guide
+
+PATH = f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"
+LOCAL_SCP = 'scp() { host="${!#}"; mkdir "${host%:}"; cp "${@:1:$#-1}" "${host%:}"; }\n'
 
 PAGE = guide("web-services")
 

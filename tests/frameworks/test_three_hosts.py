@@ -6,7 +6,6 @@ import re
 import signal
 import socket
 import subprocess
-import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, contextmanager
@@ -17,12 +16,9 @@ import pytest
 
 from support.waiting import HANG_S, eventually_in_thread
 from tests.cli.shell import environment
-from tests.frameworks.recipe import COUNTING_STATE, COUNTING_URLS, PAGE
+from tests.frameworks.recipe import COUNTING_STATE, COUNTING_URLS, LOCAL_SCP, PAGE, PATH
 from tests.machinery.hosts import IDS, Network
 from tests.machinery.pages import block, with_free_ports
-
-PATH = f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"
-LOCAL_SCP = 'scp() { host="${!#}"; mkdir "${host%:}"; cp "${@:1:$#-1}" "${host%:}"; }\n'
 
 STATE = COUNTING_STATE.replace("import Page, Service,", "import Page, Service, Settings,").replace(
     "bookings, customers)", f"bookings, customers, settings=Settings(request_timeout_s={HANG_S}))"

@@ -113,7 +113,6 @@ def test_endless_migration_ends(tmp_path, end):
         ("commit", "remove BEGIN"),
         ("END", "remove BEGIN"),
         ("PRAGMA foreign_keys = ON", "remove this PRAGMA"),
-        ("CREATE TABLE sqlite_sequence(name,seq)", "remove this statement"),
         ("CREATE TABLE orders (\nid,)", "syntax error"),
         ("SELECT '\0'", "null character"),
         ("SELECT '\ud800'", "surrogates"),
@@ -123,3 +122,11 @@ def test_error_of_a_script_names_its_line_and_the_remedy(start, statement, advic
     script = f"CREATE TABLE a (b DEFAULT ';\n'); -- one;\r\n/* two\n*/\n  {statement};\nSELECT 1"
     with pytest.raises(ConfigurationError, match=rf"Shop\.tables has failed in line 5 .*{advice}"):
         start(machine_with(script))
+
+
+def test_only_tables_may_contain_the_table_of_the_counters(start):
+    script = "CREATE TABLE sqlite_sequence(name,\nseq);\nwrong"
+    with pytest.raises(ConfigurationError, match=r"tables has failed in line 3"):
+        start(machine_with(script))
+    with pytest.raises(ConfigurationError, match=r"\[2\] has failed in line 1 .*remove this statement"):
+        start(machine_with(migrations={2: script}))

@@ -171,7 +171,7 @@ def test_cluster_is_operated_backed_up_and_restored(machine, tmp_path):
         *GROUPS["Back up and recover"],
         *GROUPS["Release a new version"],
         *GROUPS["Replicate a log of text"],
-        *("run", "certs", "log", "check-trace", "check-history", "replay"),
+        *("run", "certs", "export", "log", "check-trace", "check-history", "replay"),
     ],
 )
 def test_command_is_loaded(name):

@@ -9,6 +9,8 @@ from support.ports import free_addresses
 from support.waiting import HANG_S
 from tests.cli.shell import environment
 from tests.machinery.programs import Program
+from tests.sqlite.existing import execute, select
+from tests.sqlite.shop import Ledger
 from totora import Client
 from totora.types import format_address
 
@@ -58,3 +60,23 @@ def test_hook_stops_a_command_that_needs_objects():
         code, output = finish(program)
     assert code != 0
     assert "it tried to import ['totora.objects']" in output
+
+
+def test_sqlite_file_is_adopted_and_exported(tmp_path):
+    file = execute(tmp_path / "old.db", Ledger.tables + "; INSERT INTO rows VALUES (7, 'a')")
+    restore = (
+        "restore",
+        file,
+        "--objects",
+        "tests.sqlite.shop:Ledger",
+        "--id",
+        1,
+        "--address",
+        "127.0.0.1:1",
+        "--write",
+    )
+    for words in restore, ("export", "--sqlite", tmp_path / "new.db"):
+        with start("totora", *words, "--data", tmp_path / "data") as program:
+            code, output = finish(program)
+        assert code == 0, output
+    assert select(tmp_path / "new.db", "SELECT * FROM rows") == [(7, "a")]

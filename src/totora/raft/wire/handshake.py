@@ -326,7 +326,7 @@ def _check_cluster(hello: Hello, local: Local) -> Refusal | None:
             "cluster",
             f"{_dialler(hello)} belongs to cluster {hello.cluster_id.hex()}, node {local.node_id} to {cluster_id.hex()}: "
             "two clusters share an address: correct the addresses in nodes; if they are right, an edited list has "
-            "started a second cluster",
+            "started a second cluster, or the nodes were restored from different data",
         )
     is_founded = cluster_id is not None or hello.cluster_id is not None
     in_force = _in_force(local) if is_founded else None
