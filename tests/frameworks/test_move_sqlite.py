@@ -98,16 +98,20 @@ class Host:
 
 
 class Load:
-    """notes: the acknowledged texts, with their IDs."""
+    """notes: the acknowledged texts, with their IDs. unanswered: those that the host `killed` may have stored."""
 
     def __init__(self, notes):
         self.notes, self.numbers = notes, count()
+        self.killed, self.unanswered = None, set()
 
     def add(self, host):
         text = f"note-{next(self.numbers)}"
         id = host.request("POST", f"/notes?text={text}")
-        assert id is not None, "a host that stays up answers each request"
-        self.notes.append((id, text))
+        if id is None:
+            assert host is self.killed, "a host that stays up answers each request"
+            self.unanswered.add(text)
+        else:
+            self.notes.append((id, text))
 
     @contextmanager
     def on(self, hosts):
@@ -162,11 +166,13 @@ def test_service_moves_in_and_leaves_with_equal_rows(tmp_path, monkeypatch):
             for row in map(str.split, first.statuses().splitlines())
             if "leader" in row and row[0].isdigit()
         )
-        with load.on(set(hosts) - {leader}):
+        with load.on(hosts):
+            load.killed = leader
             leader.kill()
             load.wait_for_writes()
             leader.start()
             wait_for_all()
+        load.killed = None
 
         for host in hosts:
             (host.folder / "store.py").write_text(
@@ -199,5 +205,7 @@ def test_service_moves_in_and_leaves_with_equal_rows(tmp_path, monkeypatch):
 
         hosts[-1].follow("plain.db")
         rows = select(hosts[-1].folder / "plain.db", "SELECT * FROM notes")
-        assert rows == [(id, text, 0) for id, text in sorted(load.notes)]
+        assert len({text for _, text, _ in rows}) == len(rows)
+        answered = [row for row in rows if row[1] not in load.unanswered]
+        assert answered == [(id, text, 0) for id, text in sorted(load.notes)]
         assert (first.folder / "notes.db").read_bytes() == Path("notes.db").read_bytes()
