@@ -20,7 +20,7 @@ class Size(enum.Enum):
 
 #mark
 {line}
-    sku: str | None
+    sku: str
     count: int
     size: Size
     unit: Literal["piece", "pound"]
@@ -89,8 +89,7 @@ STYLES = {
     },
 }
 FILLS = {
-    "# short text": "tuples[key] = line('A1', note='a'), line('B1')",
-    "# small number": "tuples[key] = line(None, 4711, note='a'), line(None)",
+    "# one letter": "tuples[key] = line('A', note='a'), line('B'), line('C', note='c')",
     "tuples": "tuples[key] = tuple(lines('a', '', 'c'))",
     "nested": "nested[key] = dict(x=[lines('a', '', 'c')])",
     "wrapped": "wrapped[key] = 0, dict(x=line('fig', note='a'))",
@@ -116,21 +115,22 @@ OF_OLD_LEADER = {
     "order.lines = [replace(each, count=2) for each in order.lines]": REFUSED,
     "order.lines[0] = replace(order.lines[0], count=2)": REFUSED,
     "order.lines[1] = replace(order.lines[1], count=2)": "a-co",
-    "order.lines = [replace(order.lines[2], count=2), order.lines[0]]": REFUSED,
+    "order.lines = [replace(order.lines[2], count=2), order.lines[1]]": REFUSED,
     "order.lines.insert(1, replace(order.lines.pop(), count=2))": REFUSED,
-    "order.lines.append(replace(order.lines.pop(0), count=2))": REFUSED,
-    "order.lines.insert(0, replace(order.lines.pop(), count=2))": REFUSED,
     "archive[key] = order; orders[key] = replace(order, lines=deepcopy(order.lines)[::-1])": REFUSED,
     "tuples[key] = tuple(replace(each, count=2) for each in tuples[key])": REFUSED,
     "nested[key]['x'][0][2] = replace(nested[key]['x'][0][2], count=2)": REFUSED,
-    "tuples[key] = tuples[key][1], replace(tuples[key][0], count=2)  # short text": REFUSED,
-    "tuples[key] = tuples[key][1], replace(tuples[key][0], sku='z')  # small number": REFUSED,
-    "(old,) = nested[key]['x']; nested[key]['x'] = [[*old[1:], replace(old[0], count=2)]]": REFUSED,
     # A record is rebuilt under another key.
     "orders[other] = replace(orders.pop(key))": "a-c-!",
     "archive[key] = replace(orders.pop(key))": "a-c-!",
     "orders[other] = deepcopy(order); del orders[key]": "----!",
     "archive[key] = Order(state='', lines=deepcopy(order.lines)); order.lines.clear()": "o----!",
+    # It is dropped at one end and rebuilt at the other. Its fields do not matter.
+    "order.lines = [replace(order.lines[2], count=2), order.lines[0]]": "-ao!",
+    "order.lines.append(replace(order.lines.pop(0), count=2))": "-c-o!",
+    "order.lines.insert(0, replace(order.lines.pop(), count=2))": "-a-o!",
+    "tuples[key] = *tuples[key][1:], replace(tuples[key][0], count=2)": "-c-!",
+    "tuples[key] = *tuples[key][1:], replace(tuples[key][0], count=2)  # one letter": "-c-!",
     # It is copied.
     "history[key] = [deepcopy(order)]": "a-co----",
     "archive[key] = deepcopy(order)\ndel orders[key]": "----",
@@ -149,6 +149,7 @@ OF_BOTH = {
     "wrapped[key][1]['x'] = form.lines[1]": REFUSED,
     "wrapped[key][1]['x'] = form.lines[0]": REFUSED,
     "nested[key]['x'] = [nested[key]['x'][0][1:], form.lines[:1]]": REFUSED,
+    "nested[key]['x'] = [form.lines[:2], [nested[key]['x'][0][2], line('kiwi')]]": REFUSED,
     # A new item equals the one that it pushes aside.
     "order.lines.insert(2, line('plum'))": "a--co",
     "order.lines[:0] = form.lines": "---a-co",
@@ -156,6 +157,7 @@ OF_BOTH = {
     "order.lines = []": "o",
     "del orders[key]": "",
     "order.lines = [*order.lines, line('kiwi')][-3:]": "-c-o!",
+    "order.lines = [*order.lines, line(min(each.sku for each in order.lines))][-3:]": "-c-o!",
     "order.lines = [*order.lines, *form.lines[:2]][-3:]": "c--o!",
     "order.lines.append(form.lines[0]); del order.lines[0]": "-c-o!",
     "order.lines = [line('kiwi'), *order.lines][:3]": "-a-o!",
@@ -164,7 +166,10 @@ OF_BOTH = {
 }
 OF_OLD_CALLER = {
     # The leader's own copies have the field.
-    "order.lines = [replace(each, count=2) for each in order.lines]": "a-co!",
+    "order.lines[0] = replace(order.lines[0], count=2)": "a-co",
+    # A new item with the default may stand for any dropped one, even if another has an equal value.
+    "order.lines[0] = line('fig', 2); order.lines.append(line('kiwi', note='a'))": REFUSED,
+    "order.lines = [replace(each, count=2) for each in order.lines]": REFUSED,
 }
 
 

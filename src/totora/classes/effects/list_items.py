@@ -1,11 +1,11 @@
 """Compares the items of a list, tuple or set with those that it had before a command (docs/design/schemas.md).
 
-They have no keys, so nothing says which former item a new record stands for.
+They have no keys, so nothing says which former item a new record stands for. A list that loses an item with a lacked
+value therefore cannot get a new record without one, unless it is unchanged or only keeps its latest items.
 """
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 
 from ..values.parts import Part
@@ -40,27 +40,20 @@ def lost_values(part: Part, former: Part, unset_in: Callable[[Part], set[str]]) 
     added, dropped = _without(added, dropped), _without(dropped, added)
     if not (added and dropped):
         return
-    if not _is_built_from(added, dropped):
-        dropped = _without(dropped, _records_in(_oldest_items(part, former)))
     unset = {(each.label, name) for each in added for name in unset_in(each)}
-    # If only the caller lacks a field, the copies that the command makes have its values.
-    copied = Counter((each.label, name, value) for each in added for name, value in each.used.items())
-    for record in dropped:
-        for name, value in record.used.items():
-            if copied[record.label, name, value]:
-                copied[record.label, name, value] -= 1
-            elif (record.label, name) in unset:
-                yield record, name
+    for record in _without(dropped, _records_in(_oldest_items(part, former))):
+        yield from ((record, name) for name in record.used if (record.label, name) in unset)
 
 
 def _oldest_items(part: Part, former: Part) -> Iterator[Part]:
-    """Those that a list has dropped to keep its latest items. It may be inside an item that was rebuilt around it."""
-    lists = (_items_of(each) for each in former if each.is_sequence)
-    list_of = {id(each.value): items for items in lists for each in items if each.value is not None}
-    for items in (_items_of(each) for each in part if each.is_sequence):
-        former_items = next((list_of[id(each.value)] for each in items if id(each.value) in list_of), None)
-        if former_items and _keeps_latest(items, former_items):
-            yield from _without(former_items, items)
+    """Those that a list has dropped to keep its latest items. It may be inside an item that was rebuilt at its position."""
+    items, former_items = _items_of(part), _items_of(former)
+    if part.is_sequence and _keeps_latest(items, former_items):
+        yield from _without(former_items, items)
+        return
+    for slot, inner in part.inner.items():
+        if slot in former.inner:
+            yield from _oldest_items(inner, former.inner[slot])
 
 
 def _keeps_latest(items: list[Part], former_items: list[Part]) -> bool:
@@ -69,12 +62,6 @@ def _keeps_latest(items: list[Part], former_items: list[Part]) -> bool:
     new = [id(each.value) for each in items]
     old = [id(each.value) for each in former_items]
     return 0 < count < len(items) and (new[:count] == old[-count:] or new[-count:] == old[:count])
-
-
-def _is_built_from(added: list[Part], dropped: list[Part]) -> bool:
-    """Whether a field was certainly copied, as in `items.append(replace(items.pop(0)))`."""
-    objects = {id(each) for record in dropped for each in record.scalars}
-    return any(id(each) in objects for record in added for each in record.scalars)
 
 
 def _items_of(part: Part) -> list[Part]:

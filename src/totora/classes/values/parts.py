@@ -12,18 +12,14 @@ import msgspec
 
 from ...raft.schema.fitting import has_default, member_for, pairs_of
 from ...raft.schema.models import UNSET_KEY
-from ...raft.schema.schema import Compound, Field, Kind, Record, Schema, members_of
+from ...raft.schema.schema import Compound, Field, Kind, Record, Schema
 from ...raft.schema.translation import ARRAYS, MAPS, Rewriter, ToStored, array_of, keys_and_values
 from ...raft.schema.type_info import set_field, types_in
 from .watched_dict import WatchedDict
 from .written.check import encode_written
 
 _ITEMS: Final = msgspec.msgpack.Decoder(list[msgspec.Raw]).decode
-_DECODE: Final = msgspec.msgpack.decode
 _FIELDS: Final = msgspec.msgpack.Decoder(dict[str, msgspec.Raw]).decode
-
-_CACHED_BYTES_MAX: Final = 3
-"""Python has only one object for each small number and single character. Their encodings have at most this size."""
 
 
 class Part:
@@ -36,7 +32,6 @@ class Part:
     lacked: the fields that a release lacks. hidden: the names of those that this program lacks.
     removed: the hidden ones whose removal this program declares.
     used: the values of the lacked fields, except for defaults.
-    scalars: the strings, numbers and the like in its fields whose objects no other decoded record has.
     is_deleted: a command has deleted its key.
     is_shared: its object is the default of a field, so unrelated records have it too.
     """
@@ -51,7 +46,6 @@ class Part:
         self.hidden: Final[set[str]] = set()
         self.removed: Final[set[str]] = set()
         self.used: Final[dict[str, bytes]] = {}
-        self.scalars: Final[list[object]] = []
 
     def __iter__(self) -> Iterator[Part]:
         """This part and all inside it."""
@@ -97,7 +91,7 @@ class Part:
             values = [items.get(each.name) or self.parts.default(each) for each in record.fields[:end]]
             return array_of(values if record.tag is None else [items[""], *values])
         if UNSET_KEY in items:
-            unset = _DECODE(items[UNSET_KEY])
+            unset = msgspec.msgpack.decode(items[UNSET_KEY])
             items[UNSET_KEY] = encode_written([name for name in unset if name not in self.used])
         return encode_written({name: msgspec.Raw(each) for name, each in items.items()})
 
@@ -177,8 +171,6 @@ class Parts(Rewriter):
             if name in part.items:
                 key = field.attribute
                 item = value.get(key) if isinstance(value, dict) else getattr(value, key, None)
-                if item is not None and _is_own_scalar(field, part.items[name]):
-                    part.scalars.append(item)
                 yield name, key, item, field.kind, wide.kind if wide else "any"
 
     def _items(
@@ -197,16 +189,6 @@ class Parts(Rewriter):
             has_key = is_map and at % 2
             part.items[slot := items[at - 1] if has_key and items[at - 1] not in part.items else at] = data
             yield slot, values[at - 1] if has_key else at, item, kind, wide
-
-
-def _is_own_scalar(field: Field, data: bytes) -> bool:
-    """Whether decoding makes a new object for this value. Records share their defaults, enum members and literals."""
-    if data[0] in ARRAYS or data[0] in MAPS or has_default(field, data):
-        return False
-    if any(isinstance(each, Compound) and each.kind == "values" for each in members_of(field.kind)):
-        return False
-    # Which numbers are small depends on the version of Python.
-    return len(data) > _CACHED_BYTES_MAX or _DECODE(data) is not _DECODE(data)
 
 
 @lru_cache(maxsize=256)
