@@ -59,7 +59,7 @@ class Founding:
     def refused(self, peer: NodeId, refusal: Refusal) -> None:
         if refusal.has_other_cluster is not None:
             self.answered(peer, has_other_cluster=refusal.has_other_cluster)
-        elif refusal.code == "list":
+        elif refusal.code in ("list", "member"):
             # A node of release 0.7.0 or earlier does not say whether it has a cluster, so it may have one.
             self.answered(peer, has_other_cluster=True)
         else:
@@ -92,7 +92,7 @@ class Founding:
     def _why(self, peer: NodeId) -> str:
         id = self._raft.id
         return (
-            f"node {peer} has a cluster that was founded with other members: to join it, start node {id} with an empty "
+            f"node {peer} has a cluster with other members: to join it, start node {id} with an empty "
             f"data directory and join=True (--join), then add it with `totora members add {id} HOST:PORT`"
         )
 

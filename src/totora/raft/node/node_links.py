@@ -95,7 +95,9 @@ class NodeLinks:
             handshake.wall_ns,
             handshake.held_version is not None,
         )
-        self.founding.answered(peer, has_other_cluster=False)
+        # A peer with a cluster will send its log or a refusal. Over UDP, its link may be meant for an earlier directory.
+        if handshake.cluster_id is None:
+            self.founding.answered(peer, has_other_cluster=False)
 
     def unreachable(self, peer: NodeId) -> None:
         self.founding.stop_awaiting(peer)

@@ -162,7 +162,8 @@ class Refusal(msgspec.Struct, frozen=True, array_like=True, tag=66):
     """The acceptor rejects the connection.
 
     text: the reason and the remedy, for users.
-    has_other_cluster: its log has a cluster, which it has not founded with the list of the dialler. None: it does not say.
+    has_other_cluster: its log has a cluster, which it has not founded with the list of the dialler, or of which the dialler is
+        no member. None: it does not say.
     """
 
     code: RefusalCode
@@ -292,9 +293,15 @@ def check_hello(hello: Hello, local: Local, certified: frozenset[str] | None) ->
     if refusal is None and hello.role != "client":
         refusal = _check_peer(hello, local, certified)
     if refusal is not None:
-        has_cluster = local.configuration.cluster_id is not None
-        return Refusal(refusal.code, refusal.text, has_cluster and hello.list_hash != local.list_hash)
+        return Refusal(refusal.code, refusal.text, _has_other_cluster(hello, local))
     return local.welcome(min(VERSION_MAX, hello.version_max), is_for_peer=hello.role != "client")
+
+
+def _has_other_cluster(hello: Hello, local: Local) -> bool:
+    configuration = local.configuration
+    # A node keeps its first list after a recovery, and after the other founders were removed.
+    is_stranger = hello.list_hash != local.list_hash or configuration.member(hello.node_id) is None
+    return configuration.cluster_id is not None and is_stranger
 
 
 def _dialler(hello: Hello) -> str:

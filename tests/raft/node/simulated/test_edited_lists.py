@@ -4,6 +4,7 @@ import pytest
 
 from totora import Settings, Unavailable
 from totora.raft.links import tcp, udp
+from totora.raft.storage.rescue import rescue
 from totora.raft.wire.handshake import Refusal, check_hello
 from totora.sim.checks.edited_list import EditedList
 from totora.sim.world import SEGMENT_BYTES, World
@@ -26,7 +27,12 @@ async def start(world, id, listed):
 async def extend_list(world):
     await (await start(world, 1, [1])).propose("hello")
     await world.hosts[1].stop()
-    for id in 1, 2, 3:
+    await start(world, 1, [1, 2, 3])
+    await check_waiting(world)
+
+
+async def check_waiting(world):
+    for id in 2, 3:
         await start(world, id, [1, 2, 3])
     with pytest.raises(Unavailable, match=r"node 1 has a cluster .* join=True"):
         await world.hosts[2].running.propose("lost")
@@ -47,14 +53,53 @@ def test_nodes_of_a_longer_list_say_how_to_join(settings):
     World(1, settings=settings).run(scenario)
 
 
-def test_refusal_of_an_earlier_release_prevents_a_second_cluster(settings, monkeypatch):
+async def list_later_member(world):
+    first = await start(world, 4, [4])
+    world.hosts[1].joins = True
+    await world.hosts[1].start()
+    await first.members.add(1, world.addresses[1])
+    await check_waiting(world)
+
+
+async def remove_founders(world):
+    first, *_ = [await start(world, id, [1, 2, 3]) for id in (1, 2, 3)]
+    for id in 2, 3:
+        await first.members.remove(id)
+        await world.hosts[id].stop()
+        world.hosts[id].wipe()
+    await check_waiting(world)
+
+
+def test_removed_founders_start_no_second_cluster(settings):
+    World(1, settings=settings).run(remove_founders)
+
+
+def test_lost_founders_start_no_second_cluster_after_a_recovery(settings):
+    async def write(world):
+        await world.start_all()
+        await world.hosts[1].running.propose("hello")
+        await world.stop_all()
+
+    async def restart(world):
+        await world.hosts[1].start()
+        await check_waiting(world)
+
+    original, recovered = World(1, settings=settings), World(2, settings=settings)
+    original.run(write)
+    disk = recovered.hosts[1].disk = original.hosts[1]._undamaged_copy()
+    rescue(disk, recovered.fork(), SEGMENT_BYTES, 0)
+    recovered.run(restart)
+
+
+@pytest.mark.parametrize("scenario", [extend_list, list_later_member])
+def test_refusal_of_an_earlier_release_prevents_a_second_cluster(settings, scenario, monkeypatch):
     def earlier(*arguments):
         answer = check_hello(*arguments)
         return Refusal(answer.code, answer.text) if isinstance(answer, Refusal) else answer
 
     monkeypatch.setattr(tcp, "check_hello", earlier)
     monkeypatch.setattr(udp, "check_hello", earlier)
-    World(1, settings=settings).run(extend_list)
+    World(1, size=4, settings=settings).run(scenario)
 
 
 def test_cluster_begins_when_the_other_one_is_deleted(settings):
