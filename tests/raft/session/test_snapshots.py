@@ -245,12 +245,19 @@ def test_stalled_transfer_retries_with_same_ids() -> None:
 
 
 def test_missing_chunk_is_requested_again() -> None:
-    """If messages can be lost, the request is soon repeated with the same number. A response of the wrong size is ignored."""
+    """If messages can be lost, the request is soon repeated with the same number. A response of the wrong size is ignored.
+
+    Only the first loss leads to new requests, which are for smaller chunks.
+    """
     settings = Settings(transport="udp")
     node = Node(settings)
     node.transfers.fetch(2, FILE)
-    asked = node.handler.calls()
+    assert {call.size_bytes for _, call in node.handler.calls()} == {32 << 10}
     assert node.transfers.deadline() == settings.retransmit_ns
+    node.clock.now = node.transfers.deadline()
+    node.transfers.expire(node.clock.now)
+    asked = node.handler.calls()
+    assert {call.size_bytes for _, call in asked} == {8 << 10}
     node.transfers.accepted(asked[0][1].request_id, b"short")
     ((_, again),) = node.handler.calls()
     assert again.offset == 0

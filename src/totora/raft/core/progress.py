@@ -21,6 +21,9 @@ APPEND_BYTES_MAX: Final = 1 << 20
 
 IN_FLIGHT_MESSAGES_MAX: Final = 256
 
+SMALL_MESSAGES_NS: Final = 10_000_000_000
+"""How long a follower gets small messages after a loss. Trying large ones again may cost one retransmission."""
+
 Phase: TypeAlias = Literal["probe", "probed", "stream", "snapshot"]
 """What the leader sends to a follower.
 
@@ -44,6 +47,7 @@ class Progress:
     contact_ns: when the leader last heard from it in this term.
     progress_ns: when `match_index` last increased, the follower last worked on its snapshot, or a message was sent while no other
         was in transit.
+    small_until_ns: until when it gets small messages, because large datagrams may not fit into the queue of its link.
     """
 
     next_index: LogIndex
@@ -55,6 +59,7 @@ class Progress:
     acked_round: int = 0
     contact_ns: int = 0
     progress_ns: int = 0
+    small_until_ns: int = 0
     in_flight_bytes: int = 0
     _in_flight: deque[tuple[LogIndex, int]] = field(default_factory=deque)
 
@@ -101,6 +106,10 @@ class Progress:
     def probe(self, next_index: LogIndex) -> None:
         """Start again at `next_index`, one message at a time, because messages in transit may be lost or did not match."""
         self._begin("probe", max(next_index, self.match_index + 1))
+
+    def lost(self, now: int) -> None:
+        """Record that a message with entries has not arrived."""
+        self.small_until_ns = now + SMALL_MESSAGES_NS
 
     def offer(self, snapshot: Snapshot) -> None:
         """Record that the follower is to install this snapshot. It gets the following entries afterwards."""

@@ -149,11 +149,10 @@ def replicate(state: State, leader: Leader, batches: tuple[Batch, ...]) -> None:
     Followers that lack nothing else get the same message object, so that it is encoded once.
     """
     size_bytes = sum(map(_SIZE_BYTES, batches))
-    is_one_message = len(batches) == 1 or size_bytes <= _append_bytes_max(state)
     message: AppendEntries | None = None
     for peer, progress in leader.progress.items():
         if (
-            is_one_message
+            (len(batches) == 1 or size_bytes <= _append_bytes_max(state, progress))
             and progress.next_index == batches[0].first_index
             and progress.phase == "stream"
             and peer in state.linked
@@ -188,6 +187,7 @@ def heartbeat(state: State, leader: Leader) -> None:
             elif prev_log_index > progress.match_index:  # Otherwise the heartbeat was the probe.
                 send_probe(state, leader, peer, prev_log_index)
         elif timeout_ns and progress.has_in_flight and state.now - progress.progress_ns > timeout_ns:
+            progress.lost(state.now)
             progress.probe(progress.match_index + 1)
         _send_entries(state, leader, peer, progress)
 
@@ -222,7 +222,7 @@ def _send_entries(state: State, leader: Leader, peer: NodeId, progress: Progress
     """Send the entries that the follower is missing, as far as its window allows (section 5.3)."""
     if progress.next_index > state.log.last_index or peer not in state.linked:
         return
-    append_bytes_max = _append_bytes_max(state)
+    append_bytes_max = _append_bytes_max(state, progress)
     while progress.next_index <= state.log.last_index and progress.may_send(state.in_flight_limit_bytes):
         if progress.next_index <= state.log.base_index:
             offer_snapshot(state, peer, progress)
@@ -235,8 +235,11 @@ def _send_entries(state: State, leader: Leader, peer: NodeId, progress: Progress
         _send_batches(state, leader, peer, progress, tuple(batches))
 
 
-def _append_bytes_max(state: State) -> int:
-    return min(state.settings.threshold(APPEND_BYTES_MAX), state.settings.join_limit_bytes)
+def _append_bytes_max(state: State, progress: Progress) -> int:
+    settings = state.settings
+    is_small = state.now < progress.small_until_ns
+    limit_bytes = settings.join_limit_bytes if is_small else settings.batch_limit_bytes
+    return min(settings.threshold(APPEND_BYTES_MAX), limit_bytes)
 
 
 def _send_batches(
@@ -343,6 +346,8 @@ def on_append_rejected(state: State, sender: NodeId, response: AppendRejected) -
         progress.match_index = 0
     elif progress.phase != "stream" and response.prev_log_index != progress.next_index - 1:
         return  # This is the response to an earlier probe.
+    if progress.phase == "stream":  # The logs have matched before, so an earlier message is missing.
+        progress.lost(state.now)
     index, _ = state.log.last_at_or_before(response.hint_index, response.hint_term)
     progress.probe(min(index + 1, response.prev_log_index))
     _send_entries(state, leader, sender, progress)

@@ -129,6 +129,8 @@ class Engine:
         self._sessions: Final = self.proposals, self.renewals, self.timers
         for session in self._sessions:
             session.limit_joining(settings.join_limit_bytes)
+        self._own_proposals: list[ev.Proposed] = []
+        """`_flush_to` appends these in one step, so that the small batches of UDP share datagrams."""
         self._reads = ReadIndexes(self._next_request_id, retransmit_ns=retransmit_ns)
         self._transfers = TransferRequests(retransmit_ns=retransmit_ns)
         self._changes = ChangeRequests(retransmit_ns=retransmit_ns)
@@ -599,6 +601,9 @@ class Engine:
                 send = self._propose if target == self._id else self._forward_own
                 for call in session.outgoing(now, self._state.commit_index):
                     send(target, call)
+                if own := self._own_proposals:
+                    self._own_proposals = []
+                    self._append(own)
         if self._arrivals.held and not self._arrivals_wait(now):
             self._append_arrivals()
         if reads.waiting or reads.again:
@@ -767,7 +772,7 @@ class Engine:
         elif self.admission is not None and not self.admission.admit(call, proposal):
             self._responses.refuse(key, "transfer")  # The sender tries again in a moment.
         elif origin == self._id:
-            self._append([proposal])  # `Proposals` has grouped the requests of this node already.
+            self._own_proposals.append(proposal)  # `Proposals` has grouped them, so they wait for no write.
         elif self._arrivals.add(proposal, is_writing=not self._scheduler.idle):
             self._append_arrivals()
 

@@ -14,7 +14,7 @@ from collections.abc import Callable, Set
 from dataclasses import dataclass
 from typing import Final, Protocol
 
-from ...config import Settings
+from ...config import UDP_MESSAGE_BYTES, Settings
 from ...ports import Clock
 from ...types import FAR_NS, NodeId
 from ..core.messages import ChunkAccepted, ChunkRejected, Message, RequestChunk
@@ -42,7 +42,7 @@ class _RequestedChunk:
 class Download:
     """The download of one file from a peer.
 
-    chunk_bytes: size of a chunk. stuck_ns: the transfer is stuck if nothing arrives for this time.
+    chunk_bytes: size of a chunk, until one is lost. stuck_ns: the transfer is stuck if nothing arrives for this time.
     retransmit_ns: an unanswered request is sent again after this time, on networks that lose messages; 0: the network loses none.
     kept_bytes: how much of the file is written, from its beginning.
     """
@@ -56,7 +56,7 @@ class Download:
         retransmit_ns: int = 0,
     ) -> None:
         self._next_request_id = next_request_id
-        self._chunk_bytes = chunk_bytes
+        self._chunk_bytes = self._full_chunk_bytes = chunk_bytes
         self._stuck_ns = stuck_ns
         self._retransmit_ns = retransmit_ns
         self.snapshot: Snapshot | None = None
@@ -94,6 +94,7 @@ class Download:
     def end(self) -> None:
         """The download has ended, successfully or not."""
         self.snapshot = self.peer = None
+        self._chunk_bytes = self._full_chunk_bytes
         self.kept_bytes = 0
         self._asked.clear()
         self._arrived.clear()
@@ -119,6 +120,7 @@ class Download:
         snapshot = self.snapshot
         if snapshot is None:
             return []
+        self._shrink_after_loss(now)
         in_flight = {asked.offset for asked in self._asked.values()} | self._arrived.keys()
         if self._keeping:
             in_flight.add(self.kept_bytes)
@@ -133,6 +135,14 @@ class Download:
                 size_bytes = min(self._chunk_bytes, snapshot.size_bytes - asked.offset)
                 calls.append(RequestChunk(request_id, snapshot, asked.offset, size_bytes))
         return calls
+
+    def _shrink_after_loss(self, now: int) -> None:
+        """Request the rest of the file in small chunks, because large datagrams may not fit into the queue of the link."""
+        # The offsets of the small chunks count from `kept_bytes`, which a write in progress would change.
+        if self._chunk_bytes > UDP_MESSAGE_BYTES and not self._keeping and now >= self.deadline():
+            self._chunk_bytes = UDP_MESSAGE_BYTES
+            self._asked.clear()
+            self._arrived.clear()
 
     def accepted(self, request_id: int, data: bytes, now: int) -> None:
         """A chunk has arrived."""

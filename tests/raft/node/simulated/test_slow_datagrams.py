@@ -49,33 +49,82 @@ def slow_down(world, host):
     world.network.send_datagram = send_slowly
 
 
+async def write(caller):
+    rng = random.Random(1)  # Snapshots are compressed.
+    await asyncio.gather(*(caller.propose(rng.randbytes(1_000)) for _ in range(200)))
+
+
+async def leave_behind(world, source):
+    await world.start_all()
+    leader = await world.elected()
+    node, follower = leader.running, world.hosts[leader.id % 3 + 1]
+    await follower.stop()
+    if source == "client":
+        ports = world.client_ports(world.fork())
+        async with Client(world.nodes, entry_type=bytes, ports=lambda: ports) as client:
+            await write(client)
+    elif source == "single entries":
+        for _ in range(50):
+            await node.propose(bytes(4_000))
+    else:
+        await write(node)
+    if source == "snapshot":
+        for _ in range(4):
+            await node.propose(b"")
+            await node.snapshot()
+    return follower
+
+
+async def catch_up(world, follower, source):
+    await follower.start()
+    await world.until(lambda: len(follower.machine.data) == 200_000, within_s=10)
+    assert any(event == "snapshot_installed" for _, _, event, _ in world.log) == (source == "snapshot")
+
+
+def record_sizes(world):
+    send, sizes = world.network.send_datagram, []
+
+    def record(sender, to, data):
+        sizes.append(len(data))
+        send(sender, to, data)
+
+    world.network.send_datagram = record
+    return sizes
+
+
+def run(scenario):
+    World(1, settings=Settings(transport="udp", segment_bytes=SEGMENT_BYTES), machine=Blobs).run(scenario)
+
+
 @pytest.mark.parametrize("source", ["node", "client", "single entries", "snapshot"])
 def test_follower_catches_up_on_a_slow_link(source):
-    async def write(caller):
-        rng = random.Random(1)  # Snapshots are compressed.
-        await asyncio.gather(*(caller.propose(rng.randbytes(1_000)) for _ in range(200)))
+    async def scenario(world):
+        follower = await leave_behind(world, source)
+        slow_down(world, follower)
+        await catch_up(world, follower, source)
 
+    run(scenario)
+
+
+@pytest.mark.parametrize("source", ["node", "snapshot"])
+def test_datagrams_are_large_on_a_good_link(source):
+    async def scenario(world):
+        follower = await leave_behind(world, source)
+        sizes = record_sizes(world)
+        await catch_up(world, follower, source)
+        assert sum(size for size in sizes if size > 32_000) > 200_000
+
+    run(scenario)
+
+
+def test_batches_of_the_leader_share_a_datagram():
     async def scenario(world):
         await world.start_all()
-        leader = await world.elected()
-        node, follower = leader.running, world.hosts[leader.id % 3 + 1]
-        await follower.stop()
-        if source == "client":
-            ports = world.client_ports(world.fork())
-            async with Client(world.nodes, entry_type=bytes, ports=lambda: ports) as client:
-                await write(client)
-        elif source == "single entries":
-            for _ in range(50):
-                await node.propose(bytes(4_000))
-        else:
-            await write(node)
-        if source == "snapshot":
-            for _ in range(4):
-                await node.propose(b"")
-                await node.snapshot()
-        slow_down(world, follower)
-        await follower.start()
-        await world.until(lambda: len(follower.machine.data) == 200_000, within_s=10)
-        assert any(event == "snapshot_installed" for _, _, event, _ in world.log) == (source == "snapshot")
+        node = (await world.elected()).running
+        await node.propose(b"")
+        await world.sleep(1)
+        sizes = record_sizes(world)
+        await asyncio.gather(*(node.propose(bytes(1_000)) for _ in range(30)))
+        assert max(sizes) > 30_000
 
-    World(1, settings=Settings(transport="udp", segment_bytes=SEGMENT_BYTES), machine=Blobs).run(scenario)
+    run(scenario)
