@@ -1,17 +1,20 @@
 """What the table of values cannot express: annotations, sizes, earlier nodes, and defaults in a class."""
 
 import ast
+from collections import UserDict, deque
 from collections.abc import Callable, Iterable
 from contextlib import ExitStack
+from dataclasses import make_dataclass
 from datetime import date
 from typing import Any, TypeVar
 
+import msgspec
 import pytest
 
-from tests.raft.entrances.entrances import simulated
+from tests.raft.entrances.entrances import as_coroutine, awaited, simulated
 from tests.raft.entrances.states import in_memory
-from tests.raft.entrances.values import Add, Move, Remove, Start, nested
-from totora import Client, EntryTooLarge, InvalidRequest, Node, RangeTooLarge, Unavailable
+from tests.raft.entrances.values import Add, Move, Point, Remove, Start, nested
+from totora import Client, EntryTooLarge, InvalidRequest, Node, RangeTooLarge, Unavailable, append_request
 from totora.raft.core.rules import Rule
 from totora.raft.machine.signature import signature_of
 from totora.sim import Cluster, Divergence
@@ -19,6 +22,8 @@ from totora.sim import Cluster, Divergence
 NODES = {1: "127.0.0.1:7001"}
 UNUSABLE = [
     "Missing",
+    "ast.Missing",
+    "a number",
     Add | Remove,
     list[Start] | list[Move],
     str | date,
@@ -63,6 +68,48 @@ def test_unusable_annotation_is_reported_and_spares_the_others(hint, place, text
 @pytest.mark.parametrize("hint", [Any, object, None, Iterable[int], list[tuple], Start | Move])
 def test_usable_result_type_gives_no_warning(hint):
     Client(NODES, machine=annotated(result=hint, answer=hint))
+
+
+def test_type_variable_of_commands_is_reported_unless_entry_type_replaces_it():
+    class Stack(annotated()):
+        def apply(self, command: list[TypeVar("T")]) -> None: ...
+
+    Node(1, NODES, machine=Stack(), entry_type=list[int])
+    with pytest.warns(RuntimeWarning, match="argument of Stack.apply.*T is a type variable"):
+        Node(1, NODES, machine=Stack())
+
+
+@pytest.mark.parametrize("hint", [object, str | date])
+def test_client_of_a_query_without_usable_annotations_is_not_refused(hint):
+    with pytest.warns(RuntimeWarning, match="Shop.query"):
+        Client(NODES, machine=annotated(query=hint, answer="Missing"))
+
+
+@pytest.mark.parametrize("way", [awaited, as_coroutine])
+def test_node_copies_only_queries_that_can_change(way):
+    frozen = make_dataclass("Frozen", ["value"], frozen=True)
+    with Cluster(1, entry_type=int, machine=in_memory(Any)) as cluster:
+
+        def arrived(query, after=lambda: None):
+            return cluster.call(lambda node: way(node, "query", query, after))[1]
+
+        cluster.start()
+        for constant in Point(1), frozen((date.min, Point(1))), Move(()):
+            assert arrived(constant) is constant
+        for kind in list, deque, bytearray:
+            items = kind([1])
+            assert arrived(frozen((items,)), items.clear) == frozen((kind([1]),))
+
+
+def test_no_mapping_is_a_list_of_entries():
+    with pytest.raises(InvalidRequest, match="to append a single one"):
+        append_request(UserDict(a=1))
+
+
+def test_encoded_field_has_the_same_limit_of_depth():
+    kind = msgspec.defstruct("Envelope", [("body", msgspec.Raw)])
+    with Cluster(1, entry_type=kind) as cluster, pytest.raises(InvalidRequest, match="200 levels"):
+        cluster.start().propose(kind(msgspec.Raw(msgspec.msgpack.encode(nested(200)))))
 
 
 @pytest.mark.parametrize("entry", ["x" * 500_000, bytes(500_000), ["x" * 500_000]], ids=type)

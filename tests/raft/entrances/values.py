@@ -77,6 +77,23 @@ class Level(enum.IntEnum):
     OFF = 0
 
 
+class Door(enum.IntEnum):
+    OPEN = 0
+
+
+class Dim(msgspec.Struct):
+    level: Level = Level.OFF
+
+
+class Reset(msgspec.Struct):
+    pass
+
+
+@dataclasses.dataclass
+class Clear:
+    pass
+
+
 def nested(depth):
     value = {}
     for _ in range(depth - 1):
@@ -122,6 +139,11 @@ VALUES = {
     "dataclass": (Order, [*kept(Order([1])), converted(Refund([1], "late"), Order([1]))]),
     "named tuple": (set[Point], [*kept(set(), {Point(0)}), converted({Size(1)}, {Point(1)}, Size, Point)]),
     "model": (User, [*kept(User(), User(roles=["a"])), converted(Admin(), User())]),
+    "enum": (Level, [*kept(Level.OFF), converted(Door.OPEN, Level.OFF)]),
+    "defaults": (
+        Dim,
+        [converted(Reset(), Dim()), converted(Clear(), Dim()), converted(Dim(Door.OPEN), Dim(), Door, Level)],
+    ),
     "scalars": (
         tuple[date, datetime, Decimal, Level, bytearray],
         kept((date.min, datetime(1970, 1, 1, tzinfo=UTC), Decimal("0.00"), Level.OFF, bytearray(b"a"))),

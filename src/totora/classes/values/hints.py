@@ -10,10 +10,10 @@ from itertools import repeat
 from types import NoneType, UnionType
 from typing import Annotated, Any, Final, Literal, Union, get_args, get_origin
 
-import msgspec
 from msgspec import inspect as mi
 
 from ...errors import ConfigurationError
+from ...raft.schema.copies import is_frozen
 from ...raft.schema.field_types import as_text
 from ...raft.schema.hints import resolved
 from ...raft.schema.models import encode
@@ -100,12 +100,7 @@ _FIXED: Final = frozenset(
 
 
 def _is_frozen(kind: Any) -> bool:
-    if not isinstance(kind, type):
-        return False
-    if issubclass(kind, msgspec.Struct):
-        return kind.__struct_config__.frozen
-    dataclass = getattr(kind, "__dataclass_params__", None)
-    return issubclass(kind, enum.Enum) or (dataclass is not None and dataclass.frozen)
+    return isinstance(kind, type) and (issubclass(kind, enum.Enum) or is_frozen(kind))
 
 
 def in_order(value: Any, encoder: Callable[[Any], bytes] = encode, assign: SetField = set_field) -> Any:

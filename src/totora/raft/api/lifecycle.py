@@ -9,7 +9,7 @@ from types import TracebackType
 from typing import Any, Final, ParamSpec, Self, TypeVar, overload
 
 from ...errors import ConfigurationError
-from ..schema.copies import copied_if_finite
+from ..schema.copies import copied_if_mutable
 from .cleanups import finish_cleanups
 from .pending import Arguments, must_be_awaited
 from .portal import Portal
@@ -110,7 +110,8 @@ class Lifecycle(ABC):
     def _fixed_arguments(self, ask: Callable[..., object], /, *args: Any, **kwargs: Any) -> Arguments:
         """Only those of requests are copied, because a function of the user may want to change its arguments."""
         if getattr(ask, "__self__", None) is self and getattr(ask, "__name__", None) in _TAKING_VALUES:
-            args, kwargs = copied_if_finite((args, kwargs))
+            args = tuple(map(copied_if_mutable, args))
+            kwargs = {name: copied_if_mutable(value) for name, value in kwargs.items()}
         return (ask, *args), kwargs
 
     @must_be_awaited(at_call=_fixed_arguments)

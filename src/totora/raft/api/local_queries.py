@@ -11,7 +11,7 @@ import msgspec
 from ...errors import ConfigurationError, InvalidRequest
 from ..machine.lines import warn_at_users_line
 from ..schema.conversions import flat_classes
-from ..schema.copies import CONSTANT, copied_if_finite
+from ..schema.copies import CONSTANT, copied_if_mutable, is_frozen
 from ..wire.entries import EntryCodec
 
 
@@ -24,7 +24,7 @@ class LocalQueries:
         if hint is not Any:  # Such a machine may never be meant for clients.
             with suppress(ConfigurationError):  # The start has reported the annotation.
                 self._try_encoding = EntryCodec(hint, warn=_warn).encode
-                self._frozen = set(filter(_is_frozen, flat_classes(hint)))
+                self._frozen = set(filter(is_frozen, flat_classes(hint)))
 
     def fixed(self, query: Any) -> Any:
         """A query that its caller cannot change. Warns if a client would send it as another class."""
@@ -35,11 +35,7 @@ class LocalQueries:
         if self._try_encoding is not None:
             with suppress(InvalidRequest):
                 self._try_encoding(query)
-        return copied_if_finite(query)
-
-
-def _is_frozen(kind: type) -> bool:
-    return issubclass(kind, msgspec.Struct) and kind.__struct_config__.frozen
+        return copied_if_mutable(query)
 
 
 def _warn(text: str) -> None:

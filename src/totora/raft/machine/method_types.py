@@ -33,11 +33,23 @@ class MachineAnnotations(NamedTuple):
     query: Annotation
     answer: Annotation
 
-    def warn_of_unusable(self) -> None:
+    @property
+    def query_type(self) -> Any:
+        """A client refuses an unusable one. But up to 0.7.0, an unresolved result made it Any, so such programs have clients."""
+        if self.answer.problem is not None and _encoding_problem(self.query.hint) is not None:
+            return Any
+        return self.query.hint
+
+    def warn_of_unusable(self, *, has_entry_type: bool) -> None:
         """They are no errors, because a node needs none of these types for its own callers.
 
-        The type of the commands is required, unless `entry_type` replaces it, so the codec checks that.
+        The type of the commands is required, unless `entry_type` replaces it, so the codec refuses its other problems.
         """
+        if not has_entry_type and (variable := _variable_problem(self.command.hint)):
+            warn_at_users_line(
+                f"the annotation of the argument of {self.name}.apply cannot be used, so a command may "
+                f"lose its class. Correct it, or pass entry_type=: {variable}"
+            )
         places = (
             ("result", "apply", self.result.problem or _result_problem(self.result.hint)),
             ("result", "query", self.answer.problem or _result_problem(self.answer.hint)),
@@ -53,7 +65,7 @@ class MachineAnnotations(NamedTuple):
 
 def annotations_of(method: Any) -> dict[str, Annotation]:
     """Those of the parameters and of "return". One that cannot be resolved does not affect the others."""
-    with suppress(NameError, TypeError):
+    with suppress(AttributeError, NameError, SyntaxError, TypeError):
         return {name: Annotation(hint) for name, hint in get_type_hints(method, include_extras=True).items()}
     scope = getattr(inspect.unwrap(method), "__globals__", {})
     return {name: _resolved(written, scope) for name, written in _as_written(method).items()}
@@ -80,11 +92,15 @@ def _resolved(written: Any, scope: dict[str, Any]) -> Annotation:
 def _query_problem(hint: Any) -> str | None:
     if hint in (object, Never, NoReturn):  # They name no class that a value could lose.
         return None
+    return _encoding_problem(hint) or _variable_problem(hint)
+
+
+def _encoding_problem(hint: Any) -> str | None:
     try:
         schema_of(hint)
     except ConfigurationError as error:
         return str(error)
-    return _variable_problem(hint)
+    return None
 
 
 def _result_problem(hint: Any) -> str | None:

@@ -95,7 +95,7 @@ def signature_of(machine: object) -> Signature:
         kind.__name__, *_annotated(kind, "apply", without=index), *_annotated(kind, "query")
     )
     command, result = declared.command.hint, declared.result.hint
-    query, answer = declared.query.hint, declared.answer.hint
+    query, answer = declared.query_type, declared.answer.hint
     since, changed = versions_of(command, "since"), versions_of(command, "changed")
     # The migrations of a `SqliteMachine` can add a version without a command.
     own_version: int = getattr(kind, "__totora_version__", 1)

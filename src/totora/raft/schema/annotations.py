@@ -101,7 +101,7 @@ def _require_safe(hint: Any, seen: list[Any]) -> None:
             "use a NamedTuple, or check the limits in your code"
         )
     for each, kind, _ in members:
-        is_record = _is_record(kind)
+        is_record = is_msgspec_record(kind)
         if kind in (Literal, ClassVar) or not (is_record or get_args(each)) or each in seen:
             continue
         seen.append(each)
@@ -118,7 +118,7 @@ def _is_fixed_tuple(member: Member) -> bool:
     return member.kind is tuple and ... not in getattr(member.hint, "__args__", (...,))
 
 
-def _is_record(kind: Any) -> bool:
+def is_msgspec_record(kind: Any) -> bool:
     if not isinstance(kind, type) or is_model(kind):
         return False
     is_named = hasattr(kind, "_fields") or hasattr(kind, "__total__")

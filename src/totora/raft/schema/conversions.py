@@ -1,19 +1,25 @@
 """Finds records that are decoded as another class.
 
 The encoding of a record has no class. So any record whose fields fit becomes the class that the annotation names there.
+The same holds for the member of an enum, if another enum has its value.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable
+from enum import Enum
 from typing import Any, Final
 
 from msgspec import inspect as mi
 
+from .annotations import is_msgspec_record
 from .copies import CONSTANT
+from .models import is_model
 from .type_info import RecordInfo, class_of, fields_of, type_info, types_in, walk
 
-_MAY_TAKE_RECORD: Final = RecordInfo | mi.AnyType | mi.DictType | mi.CollectionType | mi.TupleType
+_NEEDS_SEARCH: Final = (
+    RecordInfo | mi.EnumType | mi.AnyType | mi.RawType | mi.DictType | mi.CollectionType | mi.TupleType
+)
 _COLLECTIONS: Final = (list, tuple, set, frozenset)
 
 
@@ -27,12 +33,14 @@ def flat_classes(hint: Any) -> frozenset[type]:
 
 
 def _is_flat(info: mi.StructType) -> bool:
-    return not any(isinstance(inner, _MAY_TAKE_RECORD) for field in info.fields for inner in walk(field.type))
+    return not any(isinstance(inner, _NEEDS_SEARCH) for field in info.fields for inner in walk(field.type))
 
 
 def is_plain_data(hint: Any) -> bool:
-    """Whether a value that equals its decoded copy has no records. A tuple does not prove that, because it equals a named one."""
-    return not any(isinstance(info, RecordInfo | mi.TupleType | mi.VarTupleType) for info in types_in(hint))
+    """Whether a value that equals its decoded copy has kept its classes. Tuples and enums of different classes can be equal."""
+    return not any(
+        isinstance(info, RecordInfo | mi.EnumType | mi.TupleType | mi.VarTupleType) for info in types_in(hint)
+    )
 
 
 def first_conversion(sent: Any, decoded: Any) -> tuple[type, type] | None:
@@ -40,10 +48,17 @@ def first_conversion(sent: Any, decoded: Any) -> tuple[type, type] | None:
     waiting: list[tuple[Any, Any]] = [(sent, decoded)]
     while waiting:
         one, other = waiting.pop()
-        if type(one) is not type(other) and fields_of(type(one)):
+        if type(one) is not type(other) and _loses_meaning(type(one), type(other)):
             return type(one), type(other)
         waiting += [pair for pair in _pairs(one, other) if type(pair[0]) not in CONSTANT]
     return None
+
+
+def _loses_meaning(sent: type, decoded: type) -> bool:
+    """A record without fields counts too, because its class is all that it says. An enum may stand for its plain value."""
+    if issubclass(sent, Enum):
+        return issubclass(decoded, Enum)
+    return is_msgspec_record(sent) or is_model(sent)
 
 
 def _pairs(one: Any, other: Any) -> Iterable[tuple[Any, Any]]:

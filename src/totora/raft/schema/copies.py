@@ -6,7 +6,7 @@ A copy has the same classes and the same encoding, and no constructor or validat
 
 from __future__ import annotations
 
-from collections import OrderedDict, defaultdict
+from collections import OrderedDict, defaultdict, deque
 from collections.abc import Callable, Mapping, Sequence
 from copy import copy
 from enum import Enum
@@ -51,12 +51,32 @@ def copied(value: T) -> T:
     return result
 
 
-def copied_if_finite(value: T) -> T:
-    """Like `copied`, but a value that does not end is returned as it is."""
+def copied_if_mutable(value: T) -> T:
+    """Like `copied`, but a constant stays the same object, for a test with `is`. So does a value that does not end."""
     try:
-        return copied(value)
-    except InvalidRequest:
+        return copied(value) if _is_mutable(value) else value
+    except (InvalidRequest, RecursionError):
         return value
+
+
+def _is_mutable(value: Any) -> bool:
+    """Whether a part that `_copy` copies can change."""
+    kind: Any = type(value)
+    if kind in CONSTANT or issubclass(kind, Enum):
+        return False
+    if issubclass(kind, tuple | frozenset):
+        return any(map(_is_mutable, value))
+    if issubclass(kind, (*_BASES, deque, bytearray, memoryview)):
+        return True
+    if is_frozen(kind):
+        return any(_is_mutable(getattr(value, name, None)) for name in fields_of(kind))
+    return bool(fields_of(kind)) or is_model(kind)
+
+
+def is_frozen(kind: type) -> bool:
+    """Whether this is a frozen struct or dataclass."""
+    options = getattr(kind, "__struct_config__", None) or getattr(kind, "__dataclass_params__", None)
+    return options is not None and bool(options.frozen)
 
 
 def _copy(value: Any) -> Any:
@@ -72,6 +92,8 @@ def _copy(value: Any) -> Any:
         return duplicate
     if kind in (list, tuple, set, frozenset):
         return kind(value) if _are_constant(map(type, value)) else kind(map(_copy, value))
+    if kind is deque:
+        return deque(map(_copy, value), value.maxlen)
     if issubclass(kind, Enum):
         return value
     if issubclass(kind, _BASES):

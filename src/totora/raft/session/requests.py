@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any, Final, Generic, NamedTuple, NoReturn, TypeAlias, TypeVar, overload
 
 import msgspec
@@ -15,7 +15,7 @@ from ...types import NUMBER_MAX, Entry, LogIndex, Term
 T = TypeVar("T")
 V = TypeVar("V")
 
-_SINGLE_VALUES: Final = (str, bytes, bytearray, memoryview, dict)
+_SINGLE_VALUES: Final = (str, bytes, bytearray, memoryview, Mapping)
 """These are iterable, but their characters or keys are not meant as entries."""
 
 
@@ -127,7 +127,7 @@ class AppendRequest(msgspec.Struct, Generic[T], frozen=True):
     def __post_init__(self) -> None:
         if not self.entries:
             raise InvalidRequest("a request to append needs at least one entry")
-        if isinstance(self.entries, _SINGLE_VALUES):
+        if type(self.entries) is not list and isinstance(self.entries, _SINGLE_VALUES):
             raise InvalidRequest("entries is a sequence of entries: write [entry] to append a single one")
         if (self.prev_log_index is None) != (self.prev_log_term is None):
             raise InvalidRequest("give both prev_log_index and prev_log_term, or neither")

@@ -224,7 +224,7 @@ class EntryCodec(EntryReader[T]):
             if found is not None:
                 sent, arriving = (kind.__name__ for kind in found)
                 warn(
-                    f"a record of class {sent} arrives as {arriving}, because the annotation does not name {sent} in "
+                    f"a value of class {sent} arrives as {arriving}, because the annotation does not name {sent} in "
                     "that place: name it there, for example in a union of structs with tag=True"
                 )
 
