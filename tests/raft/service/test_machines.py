@@ -167,6 +167,7 @@ def test_call_without_a_loop_names_wait():
 MISTAKES = {
     "`machine=` to Service": lambda: Service(InMemory()),
     "neither machine=": lambda: Service(Locks(), machine=InMemory()),
+    "every node executes": lambda: Service(machine=InMemory(), execute_on="leader"),
     "without machine=": lambda: Service(machine=Locks()),
     "not a state machine": lambda: Service(machine=5),
     "pass entry_type=": lambda: Service(machine=Unannotated()),

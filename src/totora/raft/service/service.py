@@ -142,6 +142,11 @@ class Service(Generic[CommandT, ResultT, QueryT, AnswerT]):
             )
         if plugin is not None and (machine is not None or entry_type is not None):
             raise ConfigurationError("a service with objects takes neither machine= nor entry_type=")
+        if machine is not None and self.settings.execute_on == "leader":
+            raise ConfigurationError(
+                'execute_on="leader" is only for transactional classes: every node executes the commands of a '
+                "state machine, so they must be deterministic"
+            )
         self._machine: Final = None if machine is None else ServiceMachine(machine, entry_type)
         self._plugin: Final = plugin
         # These sides are imported now, because a signal handler or a forked child may make the first call.
