@@ -1,6 +1,8 @@
 """The `leader_task` of a service under `totora run`."""
 
+import asyncio
 from contextlib import ExitStack
+from queue import SimpleQueue
 
 import pytest
 
@@ -8,6 +10,8 @@ from support.ports import free_addresses
 from support.waiting import HANG_S, eventually_in_thread
 from tests.cli.shell import totora
 from tests.examples.process import Process
+from totora import Node
+from totora.cli.support.leader_task import LeaderTask
 
 pytestmark = pytest.mark.ci
 
@@ -91,3 +95,72 @@ def test_task_is_started_again_and_follows_the_leader(tmp_path, service):
         assert second.program.wait(HANG_S) == 0
         assert "task has ended" in second.lines
         assert sum("failed leader task" in line for line in first.lines + second.lines) == 1
+
+
+def second_run(prepare, check):
+    """The result of `check` in the run after one that has called `prepare`, and then failed."""
+    prepared, results = [], SimpleQueue()
+
+    async def task(lead):
+        if not prepared:
+            prepared.append(prepare(lead))
+            await asyncio.sleep(0)
+            raise ValueError("no pears")
+        results.put(check(*prepared))
+
+    runner = LeaderTask(task, connect=lambda node: None)
+    try:
+        with Node(1, "1=127.0.0.1:1", bind=("127.0.0.1", 0), entry_type=str) as node:
+            runner.start(node)
+            return results.get(timeout=HANG_S)
+    finally:
+        asyncio.run(runner.finish())
+
+
+def test_runs_share_an_event_loop():
+    """The queues and connection pools of a module work only on the event loop that has used them first."""
+    assert second_run(
+        lambda lead: asyncio.get_running_loop(), lambda loop: loop is asyncio.get_running_loop()
+    )
+
+
+def test_workers_of_a_failed_run_are_stopped():
+    def start_worker(lead):
+        return lead, asyncio.create_task(asyncio.to_thread(lead.lost.wait))
+
+    assert second_run(start_worker, lambda first: first[0].lost.is_set() and first[1].cancelled())
+
+
+BLOCKED = """
+import asyncio, os, signal, threading
+from totora import LocalFailure, Service
+
+class Broken:
+    def apply(self, number: int) -> None:
+        raise LocalFailure("the disk is gone")
+
+    def query(self, _: None) -> None:
+        pass
+
+async def task(lead):
+    blocked = asyncio.get_running_loop().run_in_executor(None, threading.Event().wait)
+    {end}
+    await blocked
+
+service = Service(machine=Broken(), leader_task=task)
+"""
+
+
+@pytest.mark.parametrize(
+    ("end", "code"),
+    [("await service.apply(1)", 1), ("os.kill(os.getpid(), signal.SIGTERM)", 0)],
+    ids=["failure", "signal"],
+)
+def test_blocked_thread_does_not_keep_the_process(tmp_path, end, code):
+    (tmp_path / "state.py").write_text(BLOCKED.format(end=end))
+    nodes = "--nodes=1={}:{}".format(*free_addresses(1)[1])
+    ended = totora(
+        "run", "state:service", "--id=1", nodes, "--data", tmp_path / "data", PYTHONPATH=str(tmp_path)
+    )
+    assert ended.code == code, ended.err
+    assert "threads that still run" in ended.err

@@ -19,6 +19,7 @@ from ...raft.node.node import Node
 from ...raft.service.machine import ServiceMachine
 from ...raft.system.descriptors import raise_limit
 from .. import extensions
+from ..support import blocked_exit
 from ..support.children import first_of
 from ..support.exits import Failed
 from ..support.listeners import ListenerOptions, require_separate_ports
@@ -114,6 +115,7 @@ def run_node(
             async with etcd_server:
                 note_start()
                 if leader_task is not None:
+                    blocked_exit.is_limited.set()
                     leader_task.start(node)
                     after_node.push_async_callback(leader_task.finish)
                 try:

@@ -1,6 +1,7 @@
 """What the commands are built from: options, input, output and exit codes.
 
 - `append_view`: shows the progress of `totora append`.
+- `blocked_exit`: ends the process although threads of the user still run.
 - `blocked_loop`: ends the process after a repeated signal, if its event loop is blocked.
 - `callee`: a command or query that `totora call` can run, and its arguments from the command line.
 - `certificates`: creates and renews the certificates in a directory.

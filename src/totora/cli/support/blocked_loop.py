@@ -37,19 +37,19 @@ def _leave_if_blocked(loop: asyncio.AbstractEventLoop, number: int) -> None:
         while True:
             loop.call_soon_threadsafe(answer.release)
             if not answer.acquire(True, BLOCKED_S) and loop.is_running():
-                _print_message()
+                print_last_message(_MESSAGE)
                 os._exit(128 + number)
             unpatched("time", "sleep")(BLOCKED_S / 10)
 
 
-def _print_message() -> None:
+def print_last_message(message: bytes) -> None:
     """The reader of stderr may be stalled, and Windows cannot tell that in advance. So another thread writes."""
     written = new_lock()
     written.acquire()
 
     def write() -> None:
         with suppress(OSError):
-            os.write(2, _MESSAGE)
+            os.write(2, message)
         written.release()
 
     with suppress(RuntimeError):  # No further thread can start.

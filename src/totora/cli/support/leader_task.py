@@ -8,7 +8,7 @@ import time
 import traceback
 from collections.abc import Awaitable, Callable
 from concurrent.futures import Future
-from contextlib import suppress
+from contextlib import closing, suppress
 from functools import partial
 from inspect import isawaitable
 from typing import Any, Final
@@ -35,6 +35,8 @@ class LeaderTask:
     def __init__(self, task: Callable[[Leading], object], connect: Callable[[Node[Any]], None]) -> None:
         self._task: Final = task
         self._connect: Final = connect
+        self._runner: Final = asyncio.Runner()
+        """All runs share it, because the queues and connection pools of a module work on only one event loop."""
         self._pause_s = PAUSE_S_MIN
         self._ended: Future[None] | None = None
 
@@ -43,17 +45,25 @@ class LeaderTask:
         start_thread(partial(self._run, node, self._ended), "totora-leader-task")
 
     async def finish(self) -> None:
-        """After the node has stopped, give the task time for its cleanup. Its thread does not keep the process alive."""
+        """After the node has stopped, give the task time for its cleanup."""
         if self._ended is not None:
             await asyncio.wait([asyncio.wrap_future(self._ended)], timeout=CANCEL_AGAIN_S)
 
     def _run(self, node: Node[Any], ended: Future[None]) -> None:
-        with suppress(NodeStopped):
+        with closing(self._runner), suppress(NodeStopped):
             while True:
-                # Each run has its own block, whose end also tells the threads of a failed run to stop.
-                with suppress(LeaseLost), node.leading() as lead:
-                    lead.lost.wait(self._run_once(node, lead))
+                with suppress(LeaseLost):
+                    self._run_and_pause(node)
         ended.set_result(None)
+
+    def _run_and_pause(self, node: Node[Any]) -> None:
+        """Raises LeaseLost when the leadership ends, and NodeStopped."""
+        with node.leading() as lead:
+            if (pause_s := self._run_once(node, lead)) is None:
+                lead.lost.wait()
+        # The end of that block has told the threads of the failed run to stop, so they can end during the pause.
+        with node.leading() as paused:
+            paused.lost.wait(pause_s)
 
     def _run_once(self, node: Node[Any], lead: Leading) -> float | None:
         """Returns the pause before the next run; None: that needs a new leadership."""
@@ -62,7 +72,10 @@ class LeaderTask:
             self._connect(node)
             result = self._task(lead)
             if isawaitable(result):
-                result = asyncio.run(_while_leading(node, lead, result))
+                try:
+                    result = self._runner.run(_while_leading(node, lead, result))
+                finally:
+                    self._runner.run(_end_other_tasks())
             require_finished("leader_task", result)
         except BaseException as error:  # SystemExit or a stray cancellation would end this thread silently.
             if isinstance(error, RaftError) and (lead.lost.is_set() or node._faults.why_stopping):
@@ -80,6 +93,14 @@ async def _while_leading(node: Node[Any], lead: Leading, body: Awaitable[object]
     async with node.leading():
         lead.check()  # Otherwise this block could belong to a later term than the task's token.
         return await body
+
+
+async def _end_other_tasks() -> None:
+    """The tasks that a run has left would otherwise continue beside the next run, with their old token."""
+    while others := asyncio.all_tasks() - {asyncio.current_task()}:
+        for task in others:
+            task.cancel()
+        await asyncio.wait(others, timeout=CANCEL_AGAIN_S)
 
 
 def _report(node: Node[Any], error: BaseException, pause_s: float) -> None:

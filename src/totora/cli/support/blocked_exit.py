@@ -1,0 +1,40 @@
+"""Ends the process although threads of the user still run, so that a service manager can start its node again.
+
+Python waits at exit for the workers of each thread pool, such as that of `asyncio.to_thread`, even if they are daemons.
+"""
+
+from __future__ import annotations
+
+import atexit
+import os
+import sys
+import threading
+from contextlib import suppress
+from typing import Final
+
+THREADS_S: Final = 2.0
+"""The time in which idle workers end, also on a busy host."""
+
+_MESSAGE: Final = b"totora: ends without waiting for the threads that still run\n"
+
+is_limited: Final = threading.Event()
+"""Set by a command that itself gives the threads of the user time to end."""
+
+
+def note_exit(code: int) -> None:
+    """The main thread is about to end with this exit code."""
+    if not is_limited.is_set():
+        return
+    from .blocked_loop import print_last_message  # It imports asyncio, which `totora --help` does not need.
+
+    def leave() -> None:
+        print_last_message(_MESSAGE)
+        os._exit(code)
+
+    timer = threading.Timer(THREADS_S, leave)
+    timer.daemon = True
+    timer.start()
+    # This runs after the threads have ended, and before the exit handlers of the user, which have no limit.
+    atexit.register(timer.cancel)
+    with suppress(OSError):
+        sys.stdout.flush()
