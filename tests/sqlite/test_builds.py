@@ -103,6 +103,16 @@ def test_failure_of_a_file_without_a_version_is_only_reported(start, use_build, 
     assert start(kind).__totora_problem__() is None
 
 
+def test_failed_check_frees_the_space_that_it_has_used(start, use_build, tmp_path):
+    kind = machine_with(f"{REFUSED_BY_NEW_BUILD['check']}; {INDEXED}; {FILL}")
+    use_build("old")
+    start(kind).close()
+    remove_version(tmp_path / "a/state.sqlite")
+    use_build("new")
+    assert start(kind).__totora_problem__()
+    assert not (tmp_path / "a/state.sqlite-wal").stat().st_size
+
+
 def test_problem_of_the_file_is_in_the_status(monkeypatch):
     monkeypatch.setattr("totora.sqlite.store.check_file", lambda _: "it is wrong")
     with Cluster(1, machine=Ledger) as cluster:
@@ -173,10 +183,10 @@ def error_of(name):
     return error
 
 
-SHORTAGES = "FULL", "IOERR_GETTEMPPATH", "IOERR_WRITE", "IOERR_NOMEM"
+SHORTAGES = "FULL", "CANTOPEN", "IOERR_GETTEMPPATH", "IOERR_WRITE", "IOERR_NOMEM"
 
 
-@pytest.mark.parametrize("name", [*SHORTAGES, "CANTOPEN", "CORRUPT_VTAB", "CORRUPT", "IOERR_READ"])
+@pytest.mark.parametrize("name", [*SHORTAGES, "CORRUPT_VTAB", "CORRUPT", "IOERR_READ"])
 def test_sql_of_a_query_stops_the_node_only_for_damage(start, name):
     data = StoredData(start())
     error = error_of(name)

@@ -65,6 +65,8 @@ class Store:
             if max(self.version, 1) < scripts.latest_version:
                 try_without_rows(scripts)
             self.problem = check_file(file)
+            if self.problem is not None:
+                self._shorten_wal()
             self.migrate(1)
             self._check_virtual_tables()
             # It is closed first, because only a last connection that can write removes the WAL.
