@@ -59,6 +59,15 @@ class Account:
         self.cents = int(b"".join(parts))
 """
 
+VARYING_SNAPSHOTS = """
+    def snapshot(self):
+        return iter([b"%d %d" % (self.cents, id(self))])
+
+    def restore(self, parts):
+        self.cents = int(b"".join(parts).split()[0])
+"""
+"""Further lines for `MEMORY`. Equal states then have different snapshots, as with a pickled set."""
+
 STORED = """
 class Account:
     def open(self, directory):

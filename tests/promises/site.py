@@ -193,18 +193,20 @@ class Site:
         await self.start(id)
         await self.node(1).members.add(id, self.hosts[id].address)
 
-    async def back_up(self):
+    async def back_up(self, **options):
         folder, ports = MemoryDisk(), self.world.client_ports(self.world.fork())
-        await back_up(list(self.world.nodes.values()), ports, partial(BackupWriter, folder, "backup"), 30)
+        await back_up(
+            list(self.world.nodes.values()), ports, partial(BackupWriter, folder, "backup"), 30, **options
+        )
         return folder
 
-    async def restore(self, folder):
+    async def restore(self, folder, index=None):
         """Lose all nodes, and follow the page on backups."""
         for id in self.running:
             await self.hosts[id].stop()
             self.hosts[id].wipe()
         with open_backup(folder, "backup") as backup:
-            plan = restoring.plan(backup, 1, self.hosts[1].address)
+            plan = restoring.plan(backup, 1, self.hosts[1].address, index)
             restoring.restore(backup, plan, self.hosts[1].disk, self.world.fork(), SEGMENT_BYTES, EPOCH_NS)
         await self.start(1)
         await self.join(2)

@@ -6,10 +6,12 @@ from dataclasses import replace
 import pytest
 
 from tests.machinery import probe
-from tests.promises.site import SEGMENT_BYTES, promise
+from tests.promises.kinds import KINDS, MEMORY, VARYING_SNAPSHOTS, Kind
+from tests.promises.site import SEGMENT_BYTES, Site, on_call, promise
 from totora import CommandFailed, Leased, NotYet, OutcomeUnknown, QueryFailed, Stale, Unavailable
 from totora.raft.storage.rescue import rescue
 from totora.sim.env.clock import EPOCH_NS
+from totora.sqlite import store
 
 pytestmark = pytest.mark.ci
 
@@ -70,6 +72,27 @@ async def test_failed_disk_stops_only_its_node(site):
     await site.until(lambda: site.running == [1, 2])
     assert [each["node"] for each in site.logged("failed")] == [3]
     await site.start(3)
+    await site.expect_total(11)
+
+
+@promise()
+async def test_leader_whose_disk_does_not_respond_is_replaced(site):
+    site.hosts[1].writer.stall()
+    assert await site.caller.add(1, timeout_s=30) == 11
+    await site.until(lambda: site.world.leader() not in (None, site.hosts[1]))
+    site.hosts[1].writer.resume()
+    await site.expect_total(11)
+
+
+@promise()
+async def test_call_waits_until_a_majority_is_back(site):
+    for id in 2, 3:
+        site.hosts[id].kill()
+    call = site.world.task(site.caller.add(1, timeout_s=30))
+    await asyncio.sleep(3)
+    assert not call.done()
+    await site.start(2)
+    assert await call == 11
     await site.expect_total(11)
 
 
@@ -327,6 +350,42 @@ async def test_backup_has_every_acknowledged_write(site):
     await site.expect_total(11)
     assert site.node(1).status().cluster_id != former.cluster_id
     assert site.node(1).status().last_index > former.last_index + 1_000
+    await asyncio.sleep(3)
+    assert not site.problems()
+
+
+def test_restore_reports_no_difference_if_equal_states_have_different_snapshots(tmp_path, monkeypatch):
+    async def scenario(site):
+        await site.restore(await site.back_up())
+        await site.expect_total(10)
+        await site.at[1].add(1)
+        await site.join(4)
+        await asyncio.sleep(8)
+        await site.expect_total(11)
+        assert not site.problems()
+        assert not site.logged("diverged")
+
+    Site(Kind(MEMORY + VARYING_SNAPSHOTS), tmp_path, monkeypatch).run(scenario)
+
+
+@promise()
+async def test_restore_can_go_back_to_an_earlier_entry(site):
+    index = site.node(1).status().commit_index
+    await site.caller.add(100)
+    await site.restore(await site.back_up(history=True), index)
+    await site.expect_total(10)
+
+
+@promise()
+async def test_lost_node_is_replaced_without_a_backup(site):
+    site.hosts[3].kill()
+    for _ in range(2):
+        await site.at[1].add(1)
+        await site.node(1).snapshot()
+    await site.node(1).members.remove(3)
+    await site.join(4)
+    await site.expect_total(12)
+    await site.until(lambda: not site.problems())
 
 
 @promise()
@@ -409,6 +468,30 @@ async def test_failed_migration_changes_nothing(site):
     site.edit()
     await site.deploy()
     await site.expect_total(11)
+
+
+def test_long_migration_of_sqlite_is_reported_and_comes_into_force(tmp_path, monkeypatch):
+    """Release 0.7.0 had no limit for it."""
+    try_with_rows = store.try_with_rows
+
+    def try_slowly(file, scripts, version, rules, is_abandoned):
+        on_call("trial")
+        return "interrupted" if is_abandoned() else try_with_rows(file, scripts, version, rules, is_abandoned)
+
+    async def scenario(site):
+        site.durations_s["trial"] = site.world.settings.migration_timeout_s + 5
+        site.edit(more='    migrations = {2: "UPDATE payments SET cents = 2 * cents"}')
+        for id in 1, 2, 3:
+            await site.hosts[id].stop()
+        await site.start(1, 2, 3)
+        await asyncio.sleep(15)
+        problems = site.problems()
+        assert await site.caller.total(timeout_s=120) == 20
+        assert "is still executing a trial of the migrations to version 2" in problems
+        await site.until(lambda: not site.problems())
+
+    monkeypatch.setattr(store, "try_with_rows", try_slowly)
+    Site(KINDS["sqlite"], tmp_path, monkeypatch).run(scenario)
 
 
 # -- edited programs

@@ -167,7 +167,8 @@ def node_options(command: Callable[..., None]) -> Callable[..., None]:
                 metavar="SECONDS",
                 envvar=variable_of("--migration-timeout"),
                 show_envvar=True,
-                help="Time for the migrations of a version, after which the previous one stays in force. Default: 50.",
+                help="Time for the migrations of a version, after which the previous one stays in force. "
+                "Default: 50, which means no limit for a SqliteMachine.",
             ),
             click.option(
                 "--join",

@@ -24,7 +24,7 @@ class Finding(NamedTuple):
     """The outcome of a comparison with a checksum entry.
 
     difference: a description; None: there is no difference.
-    may_differ: after the replay of a changed program, only strict checksums differ.
+    may_differ: after the replay of a changed program, checksums differ that may also do so between correct replicas.
     lost_difference: a description of that, if the state allows no checkpoints, here or where the checksum entry was written.
     is_identical: the states were compared, and all checksums agree, also the strict ones.
     """
@@ -64,6 +64,8 @@ class Comparer:
         self._found, self._is_repairing = found, is_repairing
         self.is_changed = is_changed
         self._has_seen_program = False
+        self._is_change_assumed = False
+        """Whether `is_changed` is set only because the program of a backup is unknown."""
         self.on_changed: Callable[[], None] = lambda: None
         """Called when there are new `checksums`, or `point_index` is reset."""
         self.point_index: LogIndex = 0
@@ -111,12 +113,14 @@ class Comparer:
 
     def passed_restore(self) -> None:
         """The entries so far are those of a backup. If none of them names their program, it may be another one."""
-        self.is_changed |= self.is_replayed and not self._has_seen_program
+        if self.is_replayed and not (self._has_seen_program or self.is_changed):
+            self.is_changed = self._is_change_assumed = True
 
     def compare(self, index: LogIndex, entry: ChecksumEntry) -> None:
         """The applier has reached this checksum entry."""
         self._has_seen_program = True
-        self.is_changed |= self.is_replayed and self.is_foreign(entry)
+        if self.is_replayed and self.is_foreign(entry):
+            self.is_changed, self._is_change_assumed = True, False
         if entry.is_point:
             self._reach_point(index)
         elif entry.digests:
@@ -190,7 +194,8 @@ class Comparer:
         is_comparable = self._local.state.is_canonical or (self.is_replayed and self.is_changed)
         differing = differing_names(mine, entry.checksums) if is_comparable else []
         names = [name for name in differing if not name.startswith(STRICT)]
-        if names:
+        # A program that may be unchanged gets no alarm. It takes the state of a member, which is right in both cases.
+        if names and not self._is_change_assumed:
             self._differs(
                 index, entry, pack({name: mine.get(name, 0) for name in names}), self._described(entry, names)
             )

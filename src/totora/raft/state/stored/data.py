@@ -82,7 +82,7 @@ class StoredData:
     current_index: the command that was begun last, for messages.
     was_restored: a saved state has replaced the data since this start.
     is_stopping: the node has stopped, so an open transaction is given up. The event loop sets this.
-    running: the current command, query or name of a method, in a new tuple for each call. Any thread may read it.
+    running: the current command, query, tried version or name of a method, in a new tuple for each call. Any thread may read it.
     thread_id: the thread that makes the calls.
     engine: see `stored.DescribesEngine`; empty: the machine does not say.
     problem: what a `SqliteMachine` has found in the check of its file; None: nothing.
@@ -182,7 +182,11 @@ class StoredData:
 
     def try_version(self, version: int, rules: int, is_abandoned: Callable[[], bool]) -> str | None:
         """Run the `scripts` up to this version, and undo them. Returns their error."""
-        failure: str | None = self._call("__totora_try_version__", version, rules, is_abandoned)
+        self.running = "stored trial", version
+        try:
+            failure: str | None = self._machine.__totora_try_version__(version, rules, is_abandoned)
+        finally:
+            self.running = None
         return failure
 
     def use_version(self, version: int) -> None:

@@ -48,17 +48,19 @@ class StoredLongCalls:
         return self._progress.applied_index + 1
 
     def problem(self) -> str | None:
-        """The end of a sentence about a long call for which entries wait. It may be called from any thread."""
-        call = self._call
+        """The end of a sentence about a long call for which commands wait. It may be called from any thread."""
+        if (call := self._call) is None:
+            return None
         do_entries_wait = self._progress.applied_index < self._raft.commit_index
-        return call.problem if call is not None and do_entries_wait else None
+        # During a trial, commands wait before they become entries.
+        return call.problem if do_entries_wait or call.activity.kind == "stored trial" else None
 
     def tick(self) -> None:
         running, call, now_ns = self._data.running, self._call, self._clock.awake_ns()
         if call is not None and call.running is running:
             self._review(call)
             return
-        if call is not None and call.checks and call.activity.kind != "stored hook":
+        if call is not None and call.checks and call.activity.kind in ("stored command", "stored query"):
             self._on_slow(call.activity.name, now_ns - call.seen_ns)
         self._call = None
         if running is not None:
@@ -74,5 +76,7 @@ class StoredLongCalls:
     def _activity(self, kind: Kind, subject: object) -> Activity:
         if kind == "stored query":
             return Activity(kind, type(subject).__name__, self._progress.applied_index)
+        if kind == "stored trial":
+            return Activity(kind, f"a trial of the migrations to version {subject}", self.next_index())
         name = self._local.name_of_command(subject) if kind == "stored command" else f"{subject}()"
         return Activity(kind, name, self.next_index())

@@ -9,6 +9,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import NoReturn
 
+from ....config import Settings
 from ...core.batch import Batch
 from ...core.version_numbers import program_of
 from ...machine.migration_failed import MigrationFailed
@@ -55,6 +56,8 @@ class Trial:
         self._is_wanted = is_wanted
         self._restore_count = context.progress.restore_count
         self._deadline_ns = context.clock.now_ns() + context.settings.migration_timeout_ns
+        # Release 0.7.0 gave scripts any time, and a large table needs it. So the default is no limit for them.
+        self._has_limit = context.settings.migration_timeout_s != Settings().migration_timeout_s
         self._is_late = False
         self._is_void = False
         self.is_over = False
@@ -67,7 +70,7 @@ class Trial:
     def review(self) -> None:
         is_replaced = self._context.progress.restore_count != self._restore_count
         self._is_void |= is_replaced or self._is_stopped() or not self._is_wanted()
-        self._is_late = self._context.clock.now_ns() >= self._deadline_ns
+        self._is_late = self._has_limit and self._context.clock.now_ns() >= self._deadline_ns
 
     def _is_abandoned(self) -> bool:
         """Runs in another thread."""

@@ -30,6 +30,7 @@ Kind = Literal[
     "stored command",
     "stored query",
     "stored hook",
+    "stored trial",
 ]
 
 _REMEDIES: Final[dict[Kind, str]] = {
@@ -63,6 +64,8 @@ _REMEDIES: Final[dict[Kind, str]] = {
     "stored command": "Other calls wait meanwhile. If the command never ends, stop all nodes, if necessary with two "
     "signals, and start them with --skip-entry {index}, or Settings(skip_entries=({index},))",
     "stored query": "Other calls wait at this node meanwhile. If that is not intended, let the query read less",
+    "stored trial": "Calls wait meanwhile, and nothing has changed yet. To give up, stop this node, and start it with the "
+    "former release",
     "stored hook": "Calls wait at this node meanwhile. A restore or a migration of much data takes long. If it never "
     "ends, stop the node, if necessary with two signals, and start it with corrected code",
 }
