@@ -183,6 +183,7 @@ def test_edit_of_tables_is_a_remedy(script, removed, query, file):
     ("script", "tables", "words"),
     [
         (SIMPLE, "", "does not create the table t"),
+        (SIMPLE, "CREATE INDEX t ON t (a)", "no such table"),
         (SIMPLE, "CREATE TABLE t (a); CREATE TABLE u (a)", "lacks the table u"),
         (SIMPLE, "CREATE TABLE t (b)", "other columns in the file (a, b)"),
         (SIMPLE, "CREATE TABLE t (a TEXT)", "other columns in the file (a)"),
@@ -230,6 +231,55 @@ def test_warnings_agree_with_commands(script, expression, file, start):
     report = report_of(execute(file, script.format(expression)))
     (outcome,) = run(start(machine_of(schema_of(file))), "INSERT INTO changes DEFAULT VALUES")
     assert (report["problems"], bool(report["warnings"])) == ([], isinstance(outcome, Exception))
+
+
+@pytest.mark.parametrize(
+    ("column", "words"),
+    [
+        ('CHECK (c != "text")', "single quotes"),
+        ("COLLATE backwards", "no such collation"),
+        ("CHECK (own(c))", "no such function"),
+    ],
+)
+def test_refused_table_lists_its_causes_and_no_consequences(column, words, file):
+    script = (
+        "CREATE TABLE t (a PRIMARY KEY ON CONFLICT ROLLBACK,"
+        f" b REFERENCES t DEFERRABLE INITIALLY DEFERRED, c {column});"
+        "CREATE INDEX i ON t (b); CREATE TRIGGER r AFTER INSERT ON t BEGIN SELECT 1; END;"
+        "CREATE VIEW v AS SELECT * FROM t; CREATE TABLE child (a REFERENCES t);"
+        "INSERT INTO t VALUES (1, 1, 1); INSERT INTO child VALUES (1)"
+    )
+    report = report_of(execute(file, script))
+    for expected, problem in zip(("use ABORT", "remove INITIALLY", words), report["problems"], strict=True):
+        assert expected in problem
+    assert report["warnings"] == []
+
+
+@pytest.mark.parametrize("value", ["NULL", "1"])
+def test_foreign_key_without_its_table_is_refused(value, file):
+    execute(file, f"CREATE TABLE t (a REFERENCES gone (id)); INSERT INTO t VALUES ({value})")
+    (problem,) = report_of(file)["problems"]
+    assert "the table gone, which does not exist" in problem
+
+
+@pytest.mark.parametrize(("call", "count"), [("own(1)", 1), ("abs(1)", 0)])
+def test_triggers_of_a_view_are_tried(call, count, file):
+    execute(
+        file, f"CREATE VIEW v AS SELECT 1; CREATE TRIGGER r INSTEAD OF UPDATE ON v BEGIN SELECT {call}; END"
+    )
+    assert len(report_of(file)["warnings"]) == count
+
+
+@pytest.mark.parametrize("option", ["content=", "content=[]", "CONTENT = ``", "cont=''"])
+def test_index_without_text_is_refused_in_each_spelling(option, file):
+    execute(file, f"CREATE VIRTUAL TABLE t USING fts5(a, {option}); {WORDS}")
+    (problem,) = report_of(file, "CREATE VIRTUAL TABLE t USING fts5(a)")["problems"]
+    assert "has no text" in problem
+
+
+def test_index_of_another_table_warns_that_it_gets_all_rows(file):
+    execute(file, SIMPLE + "CREATE VIRTUAL TABLE f USING fts5(a, content=t)")
+    assert "gets all rows of t" in report_of(file, schema_of(file).replace(", content=t", ""))["warnings"][-1]
 
 
 def test_migrations_run_once_on_the_rows(file):

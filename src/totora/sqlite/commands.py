@@ -92,10 +92,15 @@ class CommandConnection(CheckedConnection):
         self._require_no_late_refusal()
         return cursor
 
-    def define_unchecked(self, sql: str) -> None:
-        """Execute a refused statement between two calls, in a trial that continues to find all refusals."""
+    def define_anyway(self, sql: str) -> str | None:
+        """Execute a refused statement between two calls, in a trial that continues to find all refusals.
+
+        Returns why the resulting definition is refused. Raises sqlite3.Error.
+        """
+        before = definitions_of(self._connection)
         self._connection.execute(OWN + sql)
         self._follow_schema()
+        return refusal_of_definitions(self._connection, before)
 
     def close(self) -> None:
         self._functions.close()

@@ -140,25 +140,25 @@ def _read(sql: str) -> Statement:
     names = frozenset(map(unquoted, tokens))
     only_reads = first_word in ("select", "values", "with") and _CHANGING_WORDS.isdisjoint(tokens)
     refusal = _REFUSED_BEGINNINGS.get(first_word)
-    return Statement(first_word, names, not only_reads, refusal, refusal or _refusal_in_command(tokens))
+    refusal_in_command = refusal or next(refusals_in_command(tokens), None)
+    return Statement(first_word, names, not only_reads, refusal, refusal_in_command)
 
 
 _read_and_remember: Final = lru_cache(CHECKED_STATEMENTS_MAX)(_read)
 
 
-def _refusal_in_command(tokens: list[str]) -> str | None:
+def refusals_in_command(tokens: list[str]) -> Iterator[str]:
     if tokens[:1] == ["explain"]:
-        return REFUSAL_OF_FILE_DETAIL.format("EXPLAIN")
+        yield REFUSAL_OF_FILE_DETAIL.format("EXPLAIN")
     is_virtual_table = tokens[:2] == ["create", "virtual"]
     for token, following in pairwise(tokens):
         if (token, following) in _REFUSED_PAIRS:
-            return _REFUSED_PAIRS[token, following]
+            yield _REFUSED_PAIRS[token, following]
         if is_virtual_table and following == "=" and token not in _OPTIONS:
-            return (
+            yield (
                 f"the option {token} is refused, because an index that disagrees with its text looks like a damaged "
                 "file: let the full-text table keep its own copy of the text"
             )
-    return None
 
 
 def unquoted(token: str) -> str:

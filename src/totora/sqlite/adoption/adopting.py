@@ -93,7 +93,8 @@ def _fill(
     report: Report,
     on_progress: OnProgress,
 ) -> None:
-    definitions = try_tables(scripts, report)
+    trial = try_tables(scripts, report)
+    definitions = trial.definitions
     tables = [each for each in definitions if each.kind == "table"]
     # The checks continue after a statement has failed, so it must be undone. The copy need not survive a crash.
     target.executescript("PRAGMA journal_mode = DELETE; PRAGMA synchronous = OFF; PRAGMA foreign_keys = OFF")
@@ -102,7 +103,7 @@ def _fill(
     OwnTables(target).create(Position(FIRST_INDEX, 1, scripts.checksum(1)), owner=None)
     for table in tables:
         target.execute(table.sql)
-    matching = matching_tables(source, target, definitions, report)
+    matching = matching_tables(source, target, trial, report)
     copier = RowCopier(source, target, report, on_progress)
     copier.copy(matching)
     # Triggers come after the rows, so that they do not run.

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sqlite3
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Sequence, Set
 from typing import Final
 
 from ..functions import refusal_of_call
@@ -13,18 +13,30 @@ from ..sql_text import quoted, tokens_of, unquoted
 _CALLS_WITHOUT_PARENTHESES: Final = ("current_date", "current_time", "current_timestamp")
 
 
-def later_failures(connection: sqlite3.Connection, definitions: Sequence[Definition]) -> Iterator[str]:
-    """A sentence for each. connection: has these definitions."""
+def later_failures(
+    connection: sqlite3.Connection, definitions: Sequence[Definition], failed: Set[str]
+) -> Iterator[str]:
+    """A sentence for each. connection: has these definitions. failed: see `is_consequence`."""
     virtual_tables = {each.name.lower() for each in definitions if each.is_virtual}
     for each in definitions:
         tokens = list(tokens_of(each.sql))
-        reasons = [*_refused_calls(tokens), *_compile_errors(connection, each)]
+        reasons = list(_refused_calls(tokens))
+        reasons += [
+            f"{error}: remove that from its definition and its triggers"
+            for error in _compile_errors(connection, each)
+            if not is_consequence(error, failed)
+        ]
         if "'delete'" in tokens and not virtual_tables.isdisjoint(map(unquoted, tokens)):
             reasons.append(
                 "the command 'delete' of FTS5 needs content=: use DELETE FROM ... WHERE rowid = ..."
             )
         for reason in dict.fromkeys(reasons):
             yield f"a command that uses the {each.kind} {each.name} can fail: {reason}"
+
+
+def is_consequence(error: str, failed: Set[str]) -> bool:
+    """Whether SQLite only misses one of these tables, whose own statements have failed."""
+    return error.lower().removeprefix("no such table: main.") in failed
 
 
 def _refused_calls(tokens: list[str]) -> Iterator[str]:
@@ -61,21 +73,24 @@ def _arguments(tokens: list[str], start: int) -> list[str]:
 
 def _compile_errors(connection: sqlite3.Connection, definition: Definition) -> Iterator[str]:
     """SQLite looks up the functions and tables of a default, a view or a trigger only when a statement needs them."""
-    name = quoted(definition.name)
-    if definition.kind == "view":
-        statements = [f"SELECT * FROM {name}"]
-    elif definition.has_rows:
-        columns = connection.execute("SELECT name FROM pragma_table_info(?)", (definition.name,))
-        assignments = ", ".join(f"{quoted(column)} = NULL" for (column,) in columns)
-        statements = [
-            f"INSERT INTO {name} DEFAULT VALUES",
-            f"UPDATE {name} SET {assignments}",
-            f"DELETE FROM {name}",
-        ]
-    else:
+    if definition.kind != "view" and not definition.has_rows:
         return
-    for statement in statements:
+    name = quoted(definition.name)
+    try:
+        columns = connection.execute("SELECT name FROM pragma_table_info(?)", (definition.name,)).fetchall()
+    except sqlite3.OperationalError as error:
+        yield str(error)
+        return
+    assignments = ", ".join(f"{quoted(column)} = NULL" for (column,) in columns)
+    for statement in (
+        f"SELECT * FROM {name}",
+        f"INSERT INTO {name} DEFAULT VALUES",
+        f"UPDATE {name} SET {assignments}",
+        f"DELETE FROM {name}",
+    ):
         try:
             connection.execute(f"EXPLAIN {statement}").close()
         except sqlite3.OperationalError as error:
-            yield f"{error}: remove that from its definition and its triggers"
+            # A view need not have a trigger for each kind of change.
+            if str(error) != f"cannot modify {definition.name} because it is a view":
+                yield str(error)

@@ -92,10 +92,11 @@ class RowCopier:
     def finish(self, tables: Sequence[Definition]) -> None:
         """Check the foreign keys, which need the indexes, and report the refused rows. tables: all of the target."""
         # Rows may refer to those that were not copied, which is no second problem.
-        incomplete = {each.name.lower() for each in tables if each.name not in self._report.rows}
-        incomplete |= {table.lower() for table, why in self._refused if why != REFUSAL_OF_ROWID}
+        complete = {name.lower() for name in self._report.rows}
+        complete -= {table.lower() for table, why in self._refused if why != REFUSAL_OF_ROWID}
         for table in tables:
-            self._find_orphans(table.name, incomplete)
+            self._find_missing_parents(table.name)
+            self._find_orphans(table.name, complete)
         for (name, reason), count in self._refused.items():
             examples = self._examples[name, reason]
             more = "; ..." if count > len(examples) else ""
@@ -204,10 +205,21 @@ class RowCopier:
             for row in self._target.execute(select):
                 self._refuse(table.name, REFUSAL_OF_ROWID, [rowid], row)
 
-    def _find_orphans(self, table: str, incomplete: set[str]) -> None:
+    def _find_missing_parents(self, table: str) -> None:
+        """The former program did not notice them if it left foreign keys off, as SQLite does by default."""
+        parents = 'SELECT DISTINCT "table" FROM pragma_foreign_key_list(?)'
+        exists = "SELECT 1 FROM sqlite_master WHERE type = 'table' AND name = ? COLLATE NOCASE"
+        for (parent,) in self._target.execute(parents, (table,)):
+            if not self._source.execute(exists, (parent,)).fetchall():
+                self._report.problems.append(
+                    f"a foreign key of {table} refers to the table {parent}, which does not exist in the file, "
+                    "so every insert would fail: correct or remove that foreign key in `tables`"
+                )
+
+    def _find_orphans(self, table: str, complete: set[str]) -> None:
         try:
             for _, rowid, parent, _ in self._target.execute(f"PRAGMA foreign_key_check({quoted(table)})"):
-                if parent.lower() not in incomplete:
+                if parent.lower() in complete:
                     reason = f"a foreign key refers to a row that {parent} lacks: {_REMEDY}"
                     self._refuse(table, reason, [] if rowid is None else ["rowid"], (rowid,))
         except sqlite3.Error as error:

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import sqlite3
-from contextlib import closing, suppress
+from contextlib import closing
 from pathlib import Path
+from typing import NamedTuple
 
 from ..commands import CommandConnection
 from ..database import Database
@@ -14,10 +15,20 @@ from ..migrations import advice_for
 from ..own_tables import OWN_TABLES, OwnTables, Position
 from ..reading import Definition, definitions_in
 from ..scripts import Scripts
-from ..sql_text import first_line_of, normalized, statements_of, tokens_of, unquoted
+from ..sql_text import first_line_of, normalized, refusals_in_command, statements_of, tokens_of, unquoted
 from ..virtual_tables import MODULES
-from .later_failures import later_failures
+from .later_failures import is_consequence, later_failures
 from .report import Report
+
+
+class Trial(NamedTuple):
+    """definitions: what SQLite can create of `tables`.
+
+    failed: the names of the rest, in lower case. Their absence is no further problem.
+    """
+
+    definitions: list[Definition]
+    failed: set[str]
 
 
 def explicit_definitions(connection: sqlite3.Connection) -> list[Definition]:
@@ -27,18 +38,19 @@ def explicit_definitions(connection: sqlite3.Connection) -> list[Definition]:
     return [each for each in definitions if each.sql not in implicit]
 
 
-def try_tables(scripts: Scripts, report: Report) -> list[Definition]:
-    """Run `tables` as a node would, but continue after each refusal. Returns what SQLite can create of it."""
+def try_tables(scripts: Scripts, report: Report) -> Trial:
+    """Run `tables` as a node would, but continue after each refusal."""
     ((_, script),) = scripts.between(0, 1)
     try:
         statements = list(statements_of(script))
     except ValueError as error:
         report.problems.append(f"{scripts.name_of(1)} is no SQL ({error}): save it as UTF-8")
-        return []
+        return Trial([], set())
     connection, database = connect_to_memory(), Database()
     with closing(connection), closing(CommandConnection(connection, Path(":memory:"))) as commands:
         connection.execute("BEGIN")
         OwnTables(connection).create(Position(), owner=None)
+        refusals = _Refusals(commands)
         line = 1
         for statement in statements:
             skipped_lines, beginning = first_line_of(statement, 0)
@@ -47,41 +59,69 @@ def try_tables(scripts: Scripts, report: Report) -> list[Definition]:
             try:
                 database._call(commands, database.executescript, statement)
             except (sqlite3.Error, ValueError) as error:
-                report.problems.append(f"{place}: {advice_for(statement) or _with_remedy(error)}")
-                _define_anyway(commands, statement)
+                for reason in refusals.reasons_for(statement, error):
+                    report.problems.append(f"{place}: {advice_for(statement) or _with_remedy(reason)}")
         definitions = explicit_definitions(connection)
-        report.warnings += later_failures(connection, definitions)
+        report.warnings += later_failures(connection, definitions, refusals.failed)
     if any(next(tokens_of(each), "") in ("insert", "replace") for each in statements):
         report.warnings.append("`tables` inserts rows, but the cluster gets only those of the file")
-    return definitions
+    return Trial(definitions, refusals.failed)
 
 
-def _with_remedy(error: Exception) -> str:
-    if "no such collation" in str(error) or "no such function" in str(error):
+def _with_remedy(error: str) -> str:
+    if "no such collation" in error or "no such function" in error:
         return f"{error}: a node has only those of SQLite, so remove it from this statement"
     return f"{error}; edit or remove this statement"
 
 
-def _define_anyway(commands: CommandConnection, statement: str) -> None:
-    """Otherwise the indexes of a refused table would fail too, and its rows could not be checked."""
-    match [unquoted(token) for token in tokens_of(statement)]:
-        case ["create", "virtual", "table", _, "using", module, *_] if module in MODULES:
-            pass
-        case ["create", "table" | "view" | "index" | "unique" | "trigger", *_]:
-            pass
-        case _:
-            return
-    with suppress(sqlite3.Error, ValueError):
-        commands.define_unchecked(statement)
+class _Refusals:
+    """Finds all reasons against a refused statement. failed: see `Trial`."""
+
+    def __init__(self, commands: CommandConnection) -> None:
+        self._commands = commands
+        self.failed: set[str] = set()
+        self._of_tables: set[str] = set()
+        """Refusals that name their table. Each of its indexes would repeat them."""
+
+    def reasons_for(self, statement: str, error: Exception) -> list[str]:
+        """Without those that follow from earlier statements."""
+        failed_before, reported = self.failed.copy(), self._of_tables.copy()
+        reasons = [str(error), *refusals_in_command(list(tokens_of(statement)))]
+        if further := self._define_anyway(statement):
+            reasons.append(further)
+        return [
+            each
+            for each in dict.fromkeys(reasons)
+            if each not in reported and not is_consequence(each, failed_before)
+        ]
+
+    def _define_anyway(self, statement: str) -> str | None:
+        """Otherwise the indexes and rows of a refused table could not be checked. Returns a further reason."""
+        optional = ("unique", "if", "not", "exists")
+        match [unquoted(token) for token in tokens_of(statement) if token not in optional]:
+            case ["create", "virtual", "table", name, "using", module, *_] if module in MODULES:
+                pass
+            case ["create", "table" | "view" | "index" | "trigger", name, *_]:
+                pass
+            case _:
+                return None
+        try:
+            refusal = self._commands.define_anyway(statement)
+        except (sqlite3.Error, ValueError) as error:
+            self.failed.add(name)
+            return str(error)
+        if refusal is not None:
+            self._of_tables.add(refusal)
+        return refusal
 
 
 def matching_tables(
-    source: sqlite3.Connection, target: sqlite3.Connection, wanted: list[Definition], report: Report
+    source: sqlite3.Connection, target: sqlite3.Connection, wanted: Trial, report: Report
 ) -> list[Definition]:
     """The tables of the file whose rows fit into the target, with the names that they have there."""
     found = {_label(each).lower(): each for each in explicit_definitions(source)}
     matching: list[Definition] = []
-    for new in wanted:
+    for new in wanted.definitions:
         old = found.pop(_label(new).lower(), None)
         if old is None and new.kind == "table":
             report.problems.append(f"the file lacks {_label(new)}: move it from `tables` to a migration")
@@ -96,7 +136,14 @@ def matching_tables(
                 report.warnings.append(
                     f"{_label(new)} differs in the file: the cluster gets that of `tables`"
                 )
+            if content := _content_option(old):
+                report.warnings.append(
+                    f"{_label(new)} gets all rows of {content}: if a search must not find some of them, "
+                    f"delete those from {new.name} in a migration"
+                )
     for old in found.values():
+        if old.name.lower() in wanted.failed:
+            continue
         if old.kind == "table":
             report.problems.append(
                 f"`tables` does not create {_label(old)}: add it there, or drop it in a copy of the file"
@@ -115,9 +162,19 @@ def _label(definition: Definition) -> str:
     return f"the {'virtual ' if definition.is_virtual else ''}{definition.kind} {definition.name}"
 
 
+def _content_option(definition: Definition) -> str | None:
+    """The table that has the text of a full-text table. Empty: the text is not stored. None: it has no such option."""
+    if not definition.is_virtual:
+        return None
+    tokens = list(tokens_of(definition.sql))
+    for option, sign, value in zip(tokens, tokens[1:], tokens[2:], strict=False):
+        if sign == "=" and "content".startswith(option):  # FTS5 accepts abbreviations.
+            return "" if value in (",", ")") else unquoted(value)
+    return None
+
+
 def _why_not_copied(source: sqlite3.Connection, target: sqlite3.Connection, old: Definition) -> str | None:
-    text = normalized(old.sql)
-    if old.is_virtual and ("content = ''" in text or 'content = ""' in text):
+    if _content_option(old) == "":
         return (
             f"{_label(old)} has no text from which its index could be built: drop it in a copy of the file, "
             "and create and fill it in a migration"
