@@ -46,12 +46,9 @@ def test_settings_are_no_dictionary() -> None:
             kind(*arguments, entry_type=str, settings={"priority": 1})
 
 
-def test_only_an_existing_directory_named_tilde_is_used(tmp_path, monkeypatch) -> None:
+def test_directory_named_tilde_is_used_with_a_warning(tmp_path, monkeypatch) -> None:
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("HOME", str(tmp_path / "home"))
-    with pytest.raises(ConfigurationError, match="only a shell expands"):
-        Node(1, free_addresses(1), entry_type=str, data_dir="~/raft")
-    (tmp_path / "~").mkdir()
     with pytest.warns(RuntimeWarning, match="only a shell expands"):
         node = Node(1, free_addresses(1), entry_type=str, data_dir="~/raft")
     with node:

@@ -1,7 +1,8 @@
 """What the table of values cannot express: annotations, sizes, earlier nodes, and defaults in a class."""
 
 import ast
-from collections import UserDict, deque
+import tracemalloc
+from collections import UserDict, UserList, deque
 from collections.abc import Callable, Iterable
 from contextlib import ExitStack
 from dataclasses import make_dataclass
@@ -13,10 +14,12 @@ import pytest
 
 from tests.raft.entrances.entrances import as_coroutine, awaited, simulated
 from tests.raft.entrances.states import in_memory
-from tests.raft.entrances.values import Add, Move, Point, Remove, Start, nested
+from tests.raft.entrances.values import Add, Move, Point, Remove, Start, User, nested
 from totora import Client, EntryTooLarge, InvalidRequest, Node, RangeTooLarge, Unavailable, append_request
 from totora.raft.core.rules import Rule
 from totora.raft.machine.signature import signature_of
+from totora.raft.wire.client import QUERY_BYTES_MAX
+from totora.raft.wire.entries import EntryCodec
 from totora.sim import Cluster, Divergence
 
 NODES = {1: "127.0.0.1:7001"}
@@ -113,13 +116,79 @@ def test_encoded_field_has_the_same_limit_of_depth():
 
 
 @pytest.mark.parametrize("entry", ["x" * 500_000, bytes(500_000), ["x" * 500_000]], ids=type)
-def test_endless_append_is_refused_early(entry):
+@pytest.mark.parametrize("way", [awaited, as_coroutine])
+def test_endless_append_is_refused_early(way, entry):
     def endless():
-        yield from [entry] * 30
+        yield from [entry] * 40
         pytest.fail("it reads far beyond the limit")
 
     with Cluster(1, entry_type=type(entry)) as cluster, pytest.raises(EntryTooLarge):
-        cluster.start().call(lambda node: node.append(endless()))
+        cluster.start().call(lambda node: way(node, "append", endless(), lambda: None))
+
+
+Upload = msgspec.defstruct("Upload", [("body", bytes)])
+HUGE = {
+    str: lambda: "x" * 20_000_000,
+    Upload: lambda: Upload(bytes(20_000_000)),
+    list[bytearray]: lambda: [bytearray(500_000)] * 40,
+    list[dict]: lambda: [{"x" * 500_000: 1}] * 40,
+    User: lambda: User(roles=["x" * 500_000] * 40),
+}
+
+
+@pytest.mark.parametrize("hint", HUGE, ids=str)
+def test_huge_entry_is_neither_encoded_nor_copied(hint):
+    entry = HUGE[hint]()
+
+    async def peak_bytes(node):
+        tracemalloc.start()
+        try:
+            for way in awaited, as_coroutine:
+                for method, argument in ("append", [entry]), ("propose", entry):
+                    with pytest.raises(EntryTooLarge):
+                        await way(node, method, argument, lambda: None)
+            return tracemalloc.get_traced_memory()[1]
+        finally:
+            tracemalloc.stop()
+
+    with Cluster(1, entry_type=hint) as cluster:
+        assert cluster.start().call(peak_bytes) < 5_000_000
+
+
+def test_query_keeps_its_higher_limit():
+    assert EntryCodec(str, warn=pytest.fail).encode("x" * QUERY_BYTES_MAX)
+    with ExitStack() as stack:
+        for entrance in simulated(stack, str, in_memory(str), "tcp", None):
+            if not entrance.is_local:
+                with pytest.raises(EntryTooLarge, match=f"a query .* limit of {QUERY_BYTES_MAX:,}"):
+                    entrance.call("query", HUGE[str](), lambda: None)
+
+
+def test_omitted_defaults_make_no_entry_too_large():
+    kind = msgspec.defstruct("Letter", [("text", str, "x" * 40_000)], omit_defaults=True)
+    with Cluster(1, entry_type=list[kind]) as cluster:
+        assert len(cluster.start().propose([kind()] * 600).value) == 600
+
+
+@pytest.mark.parametrize("kind", [iter, UserList, lambda entries: dict(enumerate(entries)).values()])
+def test_run_fixes_the_entries_of_any_iterable(kind):
+    async def append(node):
+        entry = [1]
+        calls = node.run(node.append, kind([entry])), node.run(node.append, entries=kind([entry]))
+        entry.clear()
+        return [(await call)[0].value for call in calls]
+
+    with Cluster(1, entry_type=list[int]) as cluster:
+        assert cluster.start().call(append) == [[1], [1]]
+
+
+@pytest.mark.parametrize("query", ["a", b"a"])
+def test_query_with_an_unresolved_result_keeps_its_released_encoding(query):
+    codec = EntryCodec(signature_of(annotated(query=type(query), answer="Missing")).query)
+    released = msgspec.msgpack.encode(query)
+    assert (codec.encode(query), codec.decode(released)) == (released, query)
+    with pytest.raises(InvalidRequest):
+        codec.encode(1)
 
 
 def test_value_beyond_the_stack_is_refused_like_any_deep_one():

@@ -32,8 +32,12 @@ def rows():
 
 
 def with_exceptions(case, entrance, method):
-    """The documented difference: a node does not encode its own queries, so it neither converts nor refuses them."""
-    return Case(case.value, case.value, case.warning) if entrance.is_local and method == "query" else case
+    """The differences that "Values and annotations" in the manual names."""
+    if entrance.is_local and method == "query":  # A node does not encode its own queries.
+        return Case(case.value, case.value, case.warning)
+    if case.plain is not None:  # In place of `Any`, only a record is reported.
+        return Case(case.value, case.plain)
+    return case
 
 
 def arrived_and_returned(entrance, method, value):
@@ -57,7 +61,7 @@ def fault_of(entrance, method, case):
         return "not refused"
     if [case.warning in text for text in said] != ([True] if case.warning else []):
         return f"warnings: {said}"
-    expected = repr(case.becomes if case.warning else case.value)
+    expected = repr(case.value if case.becomes is None else case.becomes)
     return None if found == (expected, expected) else f"arrived and returned: {found}"
 
 

@@ -14,12 +14,14 @@ class Case(NamedTuple):
     """A value. By default it arrives as it is, without a warning.
 
     becomes: it arrives as this, with a warning that contains `warning`. refusal: a part of the error.
+    plain: it has parts without a type, and arrives as this plain data.
     """
 
     value: Any
     becomes: Any = None
     warning: str = ""
     refusal: str = ""
+    plain: Any = None
 
 
 class Add(msgspec.Struct):
@@ -120,6 +122,10 @@ VALUES = {
         [
             *kept({}, {"": None, 0: b"", "__unset__": ["a"]}, nested(200)),
             Case(nested(201), refusal="200 levels"),
+            Case(
+                {"a": ({1}, date.min, Decimal("0.0"), Level.OFF, bytearray(b"a"))},
+                plain={"a": [[1], "0001-01-01", "0.0", 0, b"a"]},
+            ),
             converted({"a": [Order([1])]}, {"a": [{"items": [1]}]}, Order, dict),
         ],
     ),

@@ -95,6 +95,9 @@ def test_timeout_is_limited_to_what_a_message_can_contain() -> None:
 def test_condition_may_come_first() -> None:
     assert append_request(7, 2, ["a"]) == append_request(["a"], prev_log_index=7, prev_log_term=2)
     assert append_request(0, 0, ["a"]).condition == (0, 0)
-    for arguments in (["a"], 7, 2), (7, ["a"]):
+    assert append_request(7, 2, entries=["a"]) == append_request(7, 2, ["a"])
+    assert append_request(7, prev_log_term=2, entries=["a"]) == append_request(7, 2, ["a"])
+    assert append_request(entries=["a"]) == append_request(["a"])
+    for arguments in (["a"], 7, 2), (7, ["a"]), ():
         with pytest.raises(TypeError, match="write append_request"):
             append_request(*arguments)

@@ -7,18 +7,18 @@ from typing import Any, Final, Generic, TypeVar
 
 import msgspec
 
-from ...config import BATCH_BYTES_MAX, ENTRY_BYTES_MAX, Settings
+from ...config import BATCH_BYTES_MAX, Settings
 from ...errors import EntryTooLarge, InvalidRequest
 from ...types import LogIndex, Term
 from ..core.batch import HEADER_BYTES
+from ..schema.copies import copied
+from ..schema.depth import TOO_DEEP
+from ..schema.sizes import ENCODED_BYTES_MAX, checked_size
 from ..session.groups import LENGTH_BYTES
 from ..session.requests import AppendRequest
 from ..wire.entries import EntryCodec
 
 T = TypeVar("T")
-
-ENCODED_BYTES_MAX: Final = BATCH_BYTES_MAX + 2 * ENTRY_BYTES_MAX
-"""The encoding of a request ends here. It is above all limits, so that the error for a small excess has the exact size."""
 
 
 class EncodedAppend(msgspec.Struct, Generic[T], frozen=True):
@@ -41,6 +41,25 @@ def entries_in(request: AppendRequest[T]) -> Iterable[T]:
         raise InvalidRequest(
             f"entries is a sequence of entries, not {type(request.entries).__name__}"
         ) from error
+
+
+def copied_entries(entries: Sequence[T]) -> list[T]:
+    """For a request that is encoded after its call. Raises InvalidRequest and EntryTooLarge."""
+    copies: list[T] = []
+    size_bytes = HEADER_BYTES
+    for entry in entries_in(AppendRequest(entries)):
+        try:
+            size_bytes += LENGTH_BYTES + checked_size(entry)
+        except RecursionError:
+            raise InvalidRequest(f"a value {TOO_DEEP}") from None
+        if size_bytes > ENCODED_BYTES_MAX:
+            raise EntryTooLarge(size_bytes, BATCH_BYTES_MAX, "a request with a beginning")
+        copies.append(copied(entry))
+    return copies
+
+
+def copied_entry(entry: T) -> T:
+    return copied_entries([entry])[0]
 
 
 def _no_entries() -> InvalidRequest:

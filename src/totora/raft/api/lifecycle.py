@@ -8,16 +8,24 @@ from collections.abc import Awaitable, Callable
 from types import TracebackType
 from typing import Any, Final, ParamSpec, Self, TypeVar, overload
 
-from ...errors import ConfigurationError
+from ...errors import ConfigurationError, InvalidRequest
 from ..schema.copies import copied_if_mutable
+from .appends import copied_entries, copied_entry
 from .cleanups import finish_cleanups
+from .futures import failed
 from .pending import Arguments, must_be_awaited
 from .portal import Portal
 
 P = ParamSpec("P")
 R = TypeVar("R")
 
-_TAKING_VALUES: Final = ("append", "propose", "apply", "query")
+_COPIERS: Final[dict[str, tuple[str, Callable[[Any], Any]]]] = {
+    "append": ("entries", copied_entries),
+    "propose": ("entry", copied_entry),
+    "apply": ("command", copied_entry),
+    "query": ("query", copied_if_mutable),
+}
+"""The requests that take a value: the name of their first parameter, and the function that copies it."""
 
 
 class Lifecycle(ABC):
@@ -109,9 +117,15 @@ class Lifecycle(ABC):
 
     def _fixed_arguments(self, ask: Callable[..., object], /, *args: Any, **kwargs: Any) -> Arguments:
         """Only those of requests are copied, because a function of the user may want to change its arguments."""
-        if getattr(ask, "__self__", None) is self and getattr(ask, "__name__", None) in _TAKING_VALUES:
-            args = tuple(map(copied_if_mutable, args))
-            kwargs = {name: copied_if_mutable(value) for name, value in kwargs.items()}
+        if getattr(ask, "__self__", None) is self and (found := _COPIERS.get(getattr(ask, "__name__", ""))):
+            name, copy = found
+            try:
+                if args:
+                    args = (copy(args[0]), *args[1:])
+                elif name in kwargs:
+                    kwargs[name] = copy(kwargs[name])
+            except InvalidRequest as error:  # Like other errors, it is raised when the call is awaited.
+                return (failed, error), {}
         return (ask, *args), kwargs
 
     @must_be_awaited(at_call=_fixed_arguments)

@@ -384,7 +384,10 @@ class MachineApi(LogApi[T], Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         backend.admit()
         message: object = query
         if self._queries is not None:
-            message = encoded = self._queries.encode(query)
+            try:
+                message = encoded = self._queries.encode(query)
+            except EntryTooLarge as error:  # The codec names the limit of an entry.
+                raise EntryTooLarge(error.size_bytes, QUERY_BYTES_MAX, "a query with a beginning") from None
             if len(encoded) > CALL_DEPTH_MAX:
                 self._check_query(query, encoded)
         elif not self._has_objects:

@@ -7,7 +7,18 @@ import sys
 from collections.abc import Iterator
 from contextlib import suppress
 from types import SimpleNamespace
-from typing import Any, NamedTuple, Never, NoReturn, TypeVar, get_args, get_origin, get_type_hints
+from typing import (
+    Annotated,
+    Any,
+    Final,
+    NamedTuple,
+    Never,
+    NoReturn,
+    TypeVar,
+    get_args,
+    get_origin,
+    get_type_hints,
+)
 
 from ...errors import ConfigurationError
 from ..schema.copies import CONSTANT
@@ -15,6 +26,9 @@ from ..schema.decoding import reader_of
 from ..schema.hints import custom_types, refused, unsupported
 from ..schema.schema_reader import schema_of
 from .lines import warn_at_users_line
+
+_AS_MESSAGEPACK: Final[dict[type, Any]] = {str: Annotated[str, "packed"], bytes: Annotated[bytes, "packed"]}
+"""The codec sends only the bare types without MessagePack."""
 
 
 class Annotation(NamedTuple):
@@ -35,10 +49,13 @@ class MachineAnnotations(NamedTuple):
 
     @property
     def query_type(self) -> Any:
-        """A client refuses an unusable one. But up to 0.7.0, an unresolved result made it Any, so such programs have clients."""
-        if self.answer.problem is not None and _encoding_problem(self.query.hint) is not None:
-            return Any
-        return self.query.hint
+        """Up to 0.7.0, an unresolved result made it Any. The nodes and clients of such programs must keep working."""
+        hint = self.query.hint
+        if self.answer.problem is None:
+            return hint
+        if hint is str or hint is bytes:
+            return _AS_MESSAGEPACK[hint]
+        return hint if _encoding_problem(hint) is None else Any  # A client refuses an unusable type.
 
     def warn_of_unusable(self, *, has_entry_type: bool) -> None:
         """They are no errors, because a node needs none of these types for its own callers.

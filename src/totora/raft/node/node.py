@@ -6,8 +6,8 @@ import asyncio
 import ssl
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
-from os import PathLike, fsdecode, sep
-from os.path import abspath, expanduser, isdir
+from os import PathLike, fsdecode
+from os.path import abspath, expanduser
 from types import TracebackType, UnionType
 from typing import TYPE_CHECKING, Final, Literal, Self, TypeVar
 
@@ -146,7 +146,7 @@ class Node(MachineApi[T, ResultT_co, QueryT_contra, AnswerT_co]):
         # Discovery writes the list of members to the directory before the node starts, or joins a cluster.
         self._join = join or self._discovery is not None
         if ports is None:
-            _check_tilde(data_dir)
+            _warn_of_tilde(data_dir)
             addresses += self._bind, *self._nodes.values()
             require_safety(addresses, self._settings, encrypted=tls is not None, allowed=insecure_plaintext)
         self._has_real_network = ports is None
@@ -447,15 +447,14 @@ def _never_started() -> NodeStopped:
     return NodeStopped(ConfigurationError("it was never started: use `async with`, or await start()"))
 
 
-def _check_tilde(data_dir: str | PathLike[str] | None) -> None:
-    """Raises ConfigurationError. Expanding `~` would abandon the data that an earlier release has stored under that name."""
+def _warn_of_tilde(data_dir: str | PathLike[str] | None) -> None:
+    """Expanding `~` would abandon the data under that name, and an error would stop released programs."""
     path = fsdecode(data_dir or "")
-    if expanduser(path) == path:
-        return
-    text = f"the data directory {path!r} means {abspath(path)!r}, because only a shell expands `~`"
-    if not isdir(path.replace(sep, "/").partition("/")[0]):
-        raise ConfigurationError(f"{text}: pass the full path, for example from os.path.expanduser")
-    warn_at_users_line(f"{text}: pass that full path to keep using it")
+    if expanduser(path) != path:
+        warn_at_users_line(
+            f"the data directory {path!r} means {abspath(path)!r}, because only a shell expands `~`: pass "
+            "that full path to keep using it, or stop the node, move the directory, and pass its new path"
+        )
 
 
 def _check_discovery(settings: Settings, *, join: bool, volatile: bool) -> None:

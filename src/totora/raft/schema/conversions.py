@@ -10,12 +10,14 @@ from collections.abc import Iterable
 from enum import Enum
 from typing import Any, Final
 
+from msgspec import Struct
 from msgspec import inspect as mi
+from msgspec.structs import astuple
 
 from .annotations import is_msgspec_record
 from .copies import CONSTANT
 from .models import is_model
-from .type_info import RecordInfo, class_of, fields_of, type_info, types_in, walk
+from .type_info import RecordInfo, class_of, field_values_of, type_info, types_in, walk
 
 _NEEDS_SEARCH: Final = (
     RecordInfo | mi.EnumType | mi.AnyType | mi.RawType | mi.DictType | mi.CollectionType | mi.TupleType
@@ -50,8 +52,18 @@ def first_conversion(sent: Any, decoded: Any) -> tuple[type, type] | None:
         one, other = waiting.pop()
         if type(one) is not type(other) and _loses_meaning(type(one), type(other)):
             return type(one), type(other)
-        waiting += [pair for pair in _pairs(one, other) if type(pair[0]) not in CONSTANT]
+        if not _has_only_scalars(one):
+            waiting += [pair for pair in _pairs(one, other) if type(pair[0]) not in CONSTANT]
     return None
+
+
+def _has_only_scalars(value: Any) -> bool:
+    """Recognizes the usual innermost values, several times faster than a search of their pairs."""
+    if type(value) is list:
+        return CONSTANT.issuperset(map(type, value))
+    if type(value) is dict:
+        return CONSTANT.issuperset(map(type, (*value, *value.values())))
+    return isinstance(value, Struct) and CONSTANT.issuperset(map(type, astuple(value)))
 
 
 def _loses_meaning(sent: type, decoded: type) -> bool:
@@ -63,6 +75,8 @@ def _loses_meaning(sent: type, decoded: type) -> bool:
 
 def _pairs(one: Any, other: Any) -> Iterable[tuple[Any, Any]]:
     """The parts of a value, each with its decoded copy."""
+    if type(one) is type(other) and isinstance(one, Struct):
+        return zip(astuple(one), astuple(other), strict=True)
     if isinstance(one, _COLLECTIONS) and isinstance(other, list | tuple):
         return zip(one, other, strict=False)
     if isinstance(one, _COLLECTIONS) and isinstance(other, set | frozenset):
@@ -76,7 +90,4 @@ def _pairs(one: Any, other: Any) -> Iterable[tuple[Any, Any]]:
 
 
 def _by_name(value: Any) -> dict[Any, Any]:
-    if isinstance(value, dict):
-        return value
-    own = getattr(value, "__dict__", {})  # The attribute of a deprecated field warns when it is read.
-    return {name: own[name] if name in own else getattr(value, name, None) for name in fields_of(type(value))}
+    return value if isinstance(value, dict) else field_values_of(value)

@@ -217,6 +217,14 @@ def fields_of(kind: Any) -> tuple[str, ...]:
     return tuple(field.name for field in getattr(kind, "__attrs_attrs__", ()))
 
 
+def field_values_of(record: Any) -> dict[str, Any]:
+    """The fields of a record by their names; empty for other values."""
+    own = getattr(record, "__dict__", {})  # The attribute of a deprecated field warns when it is read.
+    return {
+        name: own[name] if name in own else getattr(record, name, None) for name in fields_of(type(record))
+    }
+
+
 SetField: TypeAlias = Callable[[Any, str, Any], None]
 """`set_field` or `set_any_field`."""
 

@@ -160,29 +160,24 @@ def append_request(
 
 @overload
 def append_request(
-    prev_log_index: LogIndex, prev_log_term: Term, entries: Sequence[T], /
+    prev_log_index: LogIndex, prev_log_term: Term, entries: Sequence[T]
 ) -> AppendRequest[T]: ...
 
 
-def append_request(
-    entries: Any,
-    _second: Any = None,
-    _third: Any = None,
-    *,
-    prev_log_index: LogIndex | None = None,
-    prev_log_term: Term | None = None,
-) -> AppendRequest[Any]:
+def append_request(*args: Any, **kwargs: Any) -> AppendRequest[Any]:
     """A request to append `entries`, all or none. See `AppendRequest` for the parameters. Raises InvalidRequest.
 
     The condition may also come first, as in the Raft paper: `append_request(prev_log_index, prev_log_term, entries)`.
     """
-    if _second is None and _third is None:
-        return AppendRequest(entries, prev_log_index, prev_log_term)
-    if isinstance(_third, int | None) or (prev_log_index, prev_log_term) != (None, None):
+    is_condition_first = len(args) > 1 or "entries" in kwargs
+    names = ("prev_log_index", "prev_log_term", "entries") if is_condition_first else ("entries",)
+    given = dict(zip(names, args, strict=False))
+    has_entries = "entries" in given or "entries" in kwargs
+    if not has_entries or len(args) > len(names) or (len(args) > 1 and isinstance(args[0], Sequence)):
         raise TypeError(
             "write append_request(entries), or append_request(prev_log_index, prev_log_term, entries)"
         )
-    return AppendRequest(_third, entries, _second)
+    return AppendRequest(**given, **kwargs)
 
 
 @encoded_as("totora.session.requests:Ok")

@@ -13,7 +13,7 @@ from typing import Any, Final, Generic, TypeVar, cast, get_args
 
 import msgspec
 
-from ...errors import ConfigurationError, InvalidRequest, VersionTooNew
+from ...errors import ConfigurationError, EntryTooLarge, InvalidRequest, VersionTooNew
 from ..core.version_numbers import includes, joined, library_of, program_of
 from ..schema import models
 from ..schema.catalog import Catalog
@@ -25,6 +25,7 @@ from ..schema.exact import exact_test, never
 from ..schema.lossless import LossCheck, Losses, losses_of
 from ..schema.schema import Schema
 from ..schema.schema_reader import schema_of, unsupported
+from ..schema.sizes import ENCODED_BYTES_MAX, checked_size
 from ..schema.translation import FromStored, ToStored
 from ..schema.type_info import has_models
 
@@ -72,7 +73,7 @@ class EntryCodec(EntryReader[T]):
     is_partial: these may be only some of the commands of the cluster, and none of version 1.
     name: the name of the type in error messages.
     warn: is given for the new values of a log or a custom state machine. It gets a sentence about a record that would change
-        its class. Such values also have a limited depth.
+        its class. Such values also have a limited depth and size.
     must_read_back: a caller may change its entry, so the response must have the result of `read_back`.
     schema: the schema of the whole type.
     stored: the catalog of the data directory, once a node has opened one that has a catalog.
@@ -115,7 +116,10 @@ class EntryCodec(EntryReader[T]):
             self._to_stored = ToStored(self.schema, 1, is_strict=version > 0)
             super().__init__(entry_type, FromStored(self.schema))
             if entry_type is str or entry_type is bytes:
-                self.encode = cast(Any, (_text_encoder if entry_type is str else _bytes_encoder)(self._what))
+                if entry_type is str:
+                    self.encode = cast(Any, _text_encoder(self._what, is_limited=warn is not None))
+                else:
+                    self.encode = cast(Any, _bytes_encoder(self._what))
                 self.types = plain_types(entry_type)
                 # Only migrations of tables give such a machine a later version. Version 1 stays stored as 0.
                 if version > 1:
@@ -186,6 +190,8 @@ class EntryCodec(EntryReader[T]):
             if unavailable and type(entry) in unavailable:
                 raise self._refusal(type(entry))
             try:
+                if check_new is not None:
+                    checked_size(entry)
                 loss_check = checks.get(type(entry), rest) if must_check else None
                 new_check = None if type(entry) in flat else check_new
                 # Without any of these checks, a trial decoding is faster.
@@ -195,6 +201,8 @@ class EntryCodec(EntryReader[T]):
                     loss_check(entry)
                 encoded = encode(entry)
                 decoded = check(encoded) if check_models is None else check_models(entry)
+            except EntryTooLarge:
+                raise
             except Exception as error:  # The `__post_init__` of a user's type may raise anything.
                 raise InvalidRequest(self._explain(entry, error, losses.whole)) from error
             if new_check is not None:
@@ -327,10 +335,12 @@ def _bytes_encoder(what: str) -> Callable[[object], bytes]:
     return encode
 
 
-def _text_encoder(what: str) -> Callable[[object], bytes]:
+def _text_encoder(what: str, *, is_limited: bool) -> Callable[[object], bytes]:
     def encode(entry: object) -> bytes:
         if not isinstance(entry, str):
             raise InvalidRequest(f"{what} is of type {type(entry).__name__}, not str")
+        if is_limited and len(entry) > ENCODED_BYTES_MAX:
+            checked_size(entry)
         try:
             return entry.encode()
         except UnicodeEncodeError as error:
