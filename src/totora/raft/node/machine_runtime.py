@@ -47,8 +47,8 @@ class MachineRuntime:
     """
 
     applier_kind: type[Applier] = Applier
-    auditor_kind: type[Auditor] = Auditor
     """Applies the log to a state in memory, also in a replay before the start."""
+    auditor_kind: type[Auditor] = Auditor
 
     def __init__(
         self, local: LocalMachine, around: Surroundings, node: NodeContext, links: NodeLinks

@@ -5,28 +5,34 @@ from __future__ import annotations
 import sqlite3
 from contextlib import closing
 from dataclasses import make_dataclass, replace
+from functools import partial
 from typing import Any
 
 import pytest
 
 from tests.machinery.levels import by_level
 from totora import Client, ReplayMismatch, Settings, SqliteMachine
+from totora.raft.client.backup import back_up
+from totora.raft.storage import restoring
+from totora.raft.storage.backup import BackupWriter, open_backup
 from totora.sim import World
-from totora.sim.env.clock import MS
+from totora.sim.env.clock import EPOCH_NS, MS
+from totora.sim.env.disk import MemoryDisk
 from totora.sim.workloads.stored_edits import LOGGED_S, EditedCluster, Stamps, release_of
 
 
-def play(machine=None, size=3, **settings):
+def play(machine=None, size=3, joiners=0, **settings):
     """Run the decorated scenario with the world, its leader and the other hosts."""
 
     def run(scenario):
         async def main(world):
-            await world.start_all()
+            for id in world.nodes:
+                await world.hosts[id].start()
             leader = await world.elected()
             await scenario(world, leader, *(host for host in world.hosts.values() if host is not leader))
 
         own = Settings(segment_bytes=1 << 16, heartbeat_s=0.3, request_timeout_s=30, **settings)
-        World(1, size=size, machine=machine or release_of(1), settings=own).run(main)
+        World(1, size=size, joiners=joiners, machine=machine or release_of(1), settings=own).run(main)
 
     return run
 
@@ -114,6 +120,81 @@ def test_empty_node_takes_the_state_of_a_member():
         assert await (await follower.start()).query(None) == [1, 1]
         assert not follower.machine.executed
         assert not follower.running.status().unacknowledged
+
+
+def lazy_content(self):
+    yield from Stamps.content(self)
+
+
+@pytest.mark.parametrize("content", [Stamps.content, lazy_content])
+@pytest.mark.parametrize("has_snapshot", [False, True])
+def test_backup_has_no_unconfirmed_replay(content, has_snapshot):
+    @play()
+    async def _(world, leader, follower, other):
+        await miss_command(world, leader, follower, has_result=False, is_logged=False)
+        world.machine = edited(Stamps, release=2, content=content)
+        await follower.start()
+        if has_snapshot:
+            await follower.running.query(None)
+            await follower.running.snapshot()
+        folder, rng = MemoryDisk(), world.fork()
+        await back_up([follower.address], world.client_ports(rng), partial(BackupWriter, folder, "b"), 30)
+        await world.stop_all()
+        leader.wipe()
+        with open_backup(folder, "b") as backup:
+            plan = restoring.plan(backup, leader.id, leader.address)
+            restoring.restore(backup, plan, leader.disk, rng, 1 << 16, EPOCH_NS)
+        assert await (await leader.start()).query(None) == [1, 1]
+
+
+def test_replay_that_waits_for_a_requested_comparison_is_reported():
+    @play()
+    async def _(world, leader, follower, other):
+        await miss_command(world, leader, follower, has_result=False, is_logged=False)
+        world.machine = edited(Stamps, release=1, content=lazy_content)
+        await (await follower.start()).query(None)
+        assert "totora compare" in str(follower.running.status().why)
+        await world.until(lambda: not follower.running.status().why)  # This leader compares regularly.
+
+
+@pytest.mark.ci
+def test_snapshot_gives_a_replay_no_vote():
+    @play(joiners=1)
+    async def _(world, leader, follower, other, joiner):
+        for _ in range(2):  # A new member needs a snapshot then.
+            await leader.running.apply(False)
+            for host in (follower, other):
+                await host.running.query(None)
+                await host.running.snapshot()
+        await miss_command(world, leader, follower, other, has_result=False)
+        leader.kill()
+        for host in (follower, other):
+            await host.start()
+        for host in (follower, other):
+            await host.running.query(None)
+            await host.running.snapshot()
+        joiner.joins = True
+        await joiner.start()
+        await follower.running.members.add(joiner.id, joiner.address)
+        await world.sleep(10)
+        assert events(world, "snapshot_installed")
+        await leader.start()
+        await follower.running.apply(False)
+        await world.sleep(15)
+        assert [host.machine.query(None) for host in world.hosts.values()] == [[1, 1, 1, 1, 2]] * 4
+
+
+@pytest.mark.parametrize("release", [1, 2])
+def test_other_annotation_hides_no_other_result(release):
+    def apply(self, has_result: bool, index: int) -> int | str | None:
+        return Stamps.apply(self, has_result, index)
+
+    @play()
+    async def _(world, leader, follower, other):
+        await miss_command(world, leader, follower, is_logged=False)
+        world.machine = edited(Stamps, release=release, apply=apply)
+        assert await (await follower.start()).query(None) == [1, 1]
+        assert bool(events(world, "repaired")) == (release == 2)
 
 
 async def lose_data(world, host, *, has_result):
@@ -251,6 +332,23 @@ def test_slow_comparisons_take_at_most_3_percent_of_the_time():
             assert 2 <= host.machine.reads <= 0.03 * total_s / read_s
 
 
+@pytest.mark.ci
+def test_slow_comparison_of_a_replay_is_not_repeated():
+    class Large(Counted):
+        def content(self):
+            return iter([*super().content(), *[("filler", bytes(1 << 20))] * 20])
+
+    @play(Large)
+    async def _(world, leader, follower, other):
+        await miss_command(world, leader, follower)
+        world.machine = edited(Large)
+        follower.machine_delay_ns = (400 * MS,) * 2
+        before = leader.machine.reads
+        await follower.start()
+        await world.sleep(30)
+        assert leader.machine.reads - before == follower.machine.reads == 1
+
+
 Other = make_dataclass("Other", ["name"])
 ANNOTATIONS = {
     "record": lambda record: record,
@@ -263,6 +361,7 @@ ANNOTATIONS = {
 }
 
 
+@pytest.mark.filterwarnings("ignore:the annotation of the result")  # A client cannot decode the unions.
 @pytest.mark.parametrize("annotation", ANNOTATIONS)
 def test_new_field_in_a_result_is_no_difference(annotation):
     def returning(*fields):

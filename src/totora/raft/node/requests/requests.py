@@ -452,12 +452,15 @@ class Requests:
 
         on_progress: see `Checkpoints.request`. history: see `BeginBackup`.
         """
+        deadline_ns = self.deadline_ns(timeout_s)
 
         def confirmed(outcome: LogIndex | RaftError) -> None:
             if isinstance(outcome, RaftError):
                 resolve(outcome)
             elif self._replica is None:
                 self.describe_backup(resolve)
+            elif not self._replica.auditor.prepare_backup():
+                try_later(outcome)
             elif self._replica.auditor.is_wrong:
                 resolve(Unavailable(str(self._replica.auditor.difference)))
             elif self._replica.auditor.audit.lacks_snapshot:
@@ -470,10 +473,21 @@ class Requests:
                     partial(saved, self._engine.raft.commit_index), on_progress
                 )
 
+        def try_later(index: LogIndex) -> None:
+            retry_ns = self.clock.now_ns() + STEP_NS
+            if retry_ns < deadline_ns and self._lifecycle.is_open:
+                self.clock.call_at(retry_ns, partial(self._lifecycle.guard, confirmed, index))
+            else:
+                resolve(Unavailable("still compares its data after an edit: try again, or ask another node"))
+
         def replaced(index: LogIndex, outcome: Snapshot | RaftError) -> None:
             confirmed(outcome if isinstance(outcome, RaftError) else index)
 
         def saved(commit_index: LogIndex, checkpoint: Snapshot | None) -> None:
+            # The replay may have come after the request.
+            if self._replica is not None and not self._replica.auditor.prepare_backup():
+                try_later(commit_index)
+                return
             # Later commands are left out, because the program that restores the backup would execute them.
             self.describe_backup(
                 resolve, checkpoint, max(commit_index, index_of(checkpoint)), history=history

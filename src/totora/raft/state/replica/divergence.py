@@ -194,6 +194,10 @@ class Auditor:
         """Whether the replay does not begin before other members run."""
         return False
 
+    def prepare_backup(self) -> bool:
+        """Returns whether a backup may have the present state. Otherwise call it again, because a comparison comes first."""
+        return True
+
     def _best_source(self, without: Container[NodeId] = ()) -> NodeId | None:
         """The member whose state should replace a replay."""
         return self._reports.best_source(without)

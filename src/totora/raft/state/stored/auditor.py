@@ -4,7 +4,7 @@ Such data may be too large to read at a start, and it keeps the effect of a repl
 
 1. `AUDIT` names the replay of a changed program before the machine gets it, so that no restart takes it for original data.
 2. Calls wait while a replayed command is unchecked or unknown (`history`).
-3. Data that is not known to be original has no vote.
+3. Data that is not known to be original has no vote, nor has a copy of it.
 4. A node takes only the state of a member whose original data reaches further. So no two nodes wait for each other.
 """
 
@@ -21,13 +21,13 @@ from ....types import FAR_NS, LogIndex, NodeId, RepairStatus
 from ...core.batch import Batch
 from ...core.messages import DataReport, Message, StateReport
 from ...storage.audit import Contradiction, Found
-from ..replica.checkpoints import Checkpoints
+from ..replica.checkpoints import INTERVAL_NS, Checkpoints
 from ..replica.checksum_writer import QUIET_NS
 from ..replica.comparing import Finding
 from ..replica.context import Context
 from ..replica.divergence import RETRY_NS, Auditor, Mismatch
 from ..replica.opening import Opened
-from .comparing import StoredComparer
+from .comparing import PAUSE_FACTOR, StoredComparer
 from .history import History
 from .local import LocalStored
 
@@ -39,7 +39,7 @@ ABSENT_TIMEOUTS: Final = 2
 
 
 class StoredAuditor(Auditor):
-    """warning: a sentence about a replay that nothing could be compared with. None: there was none since the start."""
+    """The judgement of one node about the data of its stored machine."""
 
     def __init__(
         self,
@@ -54,7 +54,8 @@ class StoredAuditor(Auditor):
         self._history = History(
             context.program, opened.audit.stored.history, data.passed_index, is_empty=is_empty
         )
-        self.warning: str | None = None
+        self._unverified: str | None = None
+        """A sentence about a replay since the start that nothing could be compared with."""
         self._new_index: LogIndex = 0
         """The first entry that is younger than this start. 0: the applier has not reached it."""
         self._blocked_index: LogIndex = 0
@@ -65,8 +66,12 @@ class StoredAuditor(Auditor):
         """The leader has logged its results of the replayed commands before this entry. 0: that is not known."""
         self._source_index: LogIndex = 0
         """The first unconfirmed command in the state that is being taken."""
+        self._installed_index: LogIndex = 0
+        """The last entry of an installed snapshot, until the leader has reported whether its data is original."""
         self._results_ns = self._absent_ns = self._compare_ns = FAR_NS
         self._download_ns = self._download_pause_ns = 0
+        self._asked_ns: int | None = None
+        """When the node last asked for a comparison of its unconfirmed data."""
         super().__init__(context, checkpoints, opened, send)
 
     def _new_comparer(self, *, is_changed: bool) -> StoredComparer:
@@ -107,6 +112,32 @@ class StoredAuditor(Auditor):
 
     def may_save(self) -> bool:
         return super().may_save() and self._history.record.may_serve
+
+    @property
+    def _may_be_edited(self) -> bool:
+        """Whether the data has the replay of a changed program, which only a comparison of the states can confirm."""
+        history = self._history
+        return history.unconfirmed_index > 0 and (self._comparer.is_changed or history.is_inherited)
+
+    @property
+    def warning(self) -> str | None:
+        """A sentence about a replay that no comparison is going to confirm without an operator."""
+        comparer = self._comparer
+        needs_request = comparer.can_compare and not comparer.can_compare_beside_commands
+        if self._unverified or not (self._may_be_edited and needs_request):
+            return self._unverified
+        index = self._history.unconfirmed_index
+        return f"edited code has executed the commands from entry {index:,} on: check their effect with `totora compare`"
+
+    def prepare_backup(self) -> bool:
+        """A restore would make a replay the original. But a member that is absent must not prevent all backups."""
+        if not self._may_be_edited or self._is_outvoted or self._checkpoints.is_disputed:
+            return True
+        if not self._knows_members:
+            return False
+        if self._sees_original:
+            self._ask_for_comparison()
+        return not self._sees_original
 
     def _update(self) -> None:
         """The history may have changed."""
@@ -170,6 +201,7 @@ class StoredAuditor(Auditor):
             history.mark_unknown(history.take_unchecked(self._context.raft.commit_index))
         elif self._mismatch is None:
             history.confirm()
+            self._installed_index = progress.restored_index
         if history.own_index is not None:
             history.own_index = max(history.own_index, progress.restored_index)
         # If this is a repair, its end must be noted first.
@@ -195,6 +227,13 @@ class StoredAuditor(Auditor):
             data=data,
         )
 
+    def received(self, peer: NodeId, report: StateReport) -> None:
+        if self._installed_index and peer == self._context.raft.leader_id:
+            if _replayed_index(report) <= self._installed_index:
+                self._history.inherit(_replayed_index(report))
+            self._installed_index = 0
+        super().received(peer, report)
+
     @property
     def _first_index(self) -> LogIndex:
         """The first command whose original effect this node lacks."""
@@ -207,6 +246,11 @@ class StoredAuditor(Auditor):
             for id, report in self._reports.in_service.items()
             if _original_index(report) >= self._first_index and (report.is_trusted or not report.diverged)
         }
+
+    @property
+    def _sees_original(self) -> bool:
+        """Whether one of these members has no replay in its data, so that a comparison with it decides."""
+        return not all(map(_replayed_index, self._better_members().values()))
 
     def _best_source(self, without: Container[NodeId] = ()) -> NodeId | None:
         better = self._better_members()
@@ -322,14 +366,14 @@ class StoredAuditor(Auditor):
 
     def _report_unverified(self) -> None:
         index = self._history.unknown_index
-        self.warning = (
+        self._unverified = (
             f"the commands from entry {index:,} on were executed after a start with code that may have changed, "
             "and no member could confirm their effect: check the data that they have written"
         )
-        self._context.log("warning", "replay_unverified", index=index, why=self.warning)
+        self._context.log("warning", "replay_unverified", index=index, why=self._unverified)
         # Otherwise these are the last commands before a stop, which have seldom been acknowledged.
         if self._history.is_empty and self._comparer.is_changed and index > self._accepted_index:
-            self.audit.remember(Found(self.warning))
+            self.audit.remember(Found(self._unverified))
 
     def _review_unconfirmed(self) -> None:
         """The node serves. It gets its vote back if it has the state of an original, or if there is none."""
@@ -343,12 +387,19 @@ class StoredAuditor(Auditor):
             history.confirm()
         elif any(map(self._has_same_state, better)) or (better and not self._comparer.can_compare):
             history.confirm()
-        elif self._comparer.can_compare_beside_commands and not all(map(_replayed_index, better.values())):
+        elif self._comparer.can_compare_beside_commands and self._sees_original:
             if self._compare_ns == FAR_NS:  # The calls that have waited come first.
                 self._compare_ns = self._after(1)
-            if now >= self._compare_ns:  # A member that is busy skips a comparison, so it is repeated.
-                self._compare_ns = now + self._comparer.interval_ns
-                self.compare_after(self._context.raft.commit_index + 1)
+            if now >= self._compare_ns:
+                self._ask_for_comparison()
+
+    def _ask_for_comparison(self) -> None:
+        """A member that is busy skips a comparison, so it is repeated after a pause."""
+        context, now = self._context, self._context.clock.now_ns()
+        pause_ns = max(INTERVAL_NS, PAUSE_FACTOR * self._comparer.duration_ns)
+        if not context.saver.is_busy and (self._asked_ns is None or now >= self._asked_ns + pause_ns):
+            self._asked_ns = now
+            self.compare_after(context.raft.commit_index + 1)
 
     def _has_same_state(self, peer: NodeId) -> bool:
         view = self._state_view
@@ -358,7 +409,8 @@ class StoredAuditor(Auditor):
 
     def tick(self) -> None:
         super().tick()
-        if self._history.unconfirmed_index and not self.is_busy:
+        awaits_leader = self._installed_index > 0 and self._context.raft.leader_id in self._reports.peers
+        if (self._history.unconfirmed_index or awaits_leader) and not self.is_busy:
             self.ask_members()
 
     # -- differences
@@ -409,11 +461,11 @@ class StoredAuditor(Auditor):
             self._download_pause_ns = min(pause_ns, RETRY_NS)
             self._download_ns = self._context.clock.now_ns() + self._download_pause_ns
         else:
-            self.warning = None
+            self._unverified = None
             self._history.confirm()
-            if self._request is None:  # A copy must not have the vote that its source lacks.
-                self._history.mark_unconfirmed(self._source_index)
-                self._history.is_inherited = self._source_index > 0
+            self._installed_index = 0
+            if self._request is None:
+                self._history.inherit(self._source_index)
         self._source_index = 0
         self.audit.history = self._history.record
         super()._repaired(outcome)

@@ -39,9 +39,8 @@ class StoredComparer(Comparer):
         self.can_compare: Final = data.is_comparable and self._local.takes_snapshots
         self.can_compare_beside_commands: Final = self.can_compare and not data.reads_lazily("content")
         self.derived_difference = ""
-        if (
-            saved := context.raft.snapshot
-        ) is not None:  # The interval depends on the size, and a start reads no data.
+        # The interval depends on the size, and a start reads no data.
+        if (saved := context.raft.snapshot) is not None:
             self._local.state.size_bytes = max(self._local.state.size_bytes, saved.size_bytes)
 
     @property
@@ -82,10 +81,13 @@ class StoredComparer(Comparer):
         if replayed_index and self.is_foreign(entry):
             self._replayed_foreign(replayed_index)
         if differing_names(self._local.signature.result_types, entry.result_types):
+            # A new field explains no other number, text or error. The new type may, so this is no contradiction.
+            if 0 < wrong <= self._progress.replayed_index and not self._may_have_fields(wrong):
+                history.mark_unknown(replayed_index)
             return
         if wrong and self.is_foreign(entry):
             history.mark_unknown(replayed_index)
-            if self._may_have_new_field(wrong):
+            if self._hides_fields and self._may_have_fields(wrong):
                 return
         if 0 < wrong <= self._progress.replayed_index and not entry.is_replayed:
             history.mark_unconfirmed(replayed_index or wrong)
@@ -99,10 +101,8 @@ class StoredComparer(Comparer):
         if self.can_compare:
             self._history.mark_unconfirmed(index)
 
-    def _may_have_new_field(self, index: LogIndex) -> bool:
-        """Whether this result may have fields that its annotation does not show. Then only the states can be compared."""
-        if not self._hides_fields:
-            return False
+    def _may_have_fields(self, index: LogIndex) -> bool:
+        """Whether this result may be structured, so that a new field could explain its difference."""
         kept = self._local.state.kept.find(index, 1, None)
         if kept is None:
             return True

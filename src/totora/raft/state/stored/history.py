@@ -102,6 +102,11 @@ class History:
         if not self.is_own(index):
             self.unknown_index = _earliest(self.unknown_index, index)
 
+    def inherit(self, index: LogIndex) -> None:
+        """The data comes from a member whose replay begins here. A copy must not have the vote that its source lacks."""
+        self.mark_unconfirmed(index)
+        self.is_inherited |= index > 0
+
     def confirm(self) -> None:
         """All data counts as original."""
         self._unchecked.clear()
