@@ -13,8 +13,8 @@ from .runtime import ObjectsRuntime
 
 
 class _ObjectsSide:
-    local_kind: Final = LocalObjects
-    runtime_kind: Final = ObjectsRuntime
+    local_kind = LocalObjects
+    runtime_kind = ObjectsRuntime
 
     def check(self, machine: object, objects: object | None, settings: Settings) -> None:
         require_runnable_objects(machine)

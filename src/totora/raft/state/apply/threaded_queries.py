@@ -70,7 +70,7 @@ class ThreadedQuery:
 
 def _threaded(query: Query) -> ThreadedQuery:
     ask = query.ask
-    assert type(ask) is ThreadedQuery, "only such queries are taken"
+    assert isinstance(ask, ThreadedQuery), "only such queries are taken"
     return ask
 
 
