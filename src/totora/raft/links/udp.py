@@ -288,12 +288,16 @@ class UdpLinks(Links):
             self._datagrams.send(source, answer)
 
     def _refused(self, source: Address, datagram: Datagram, refusal: Refusal) -> None:
-        """A peer rejects this node. This is only reported, because the sender may belong to another cluster."""
+        """A peer rejects this node. A member only reports that, because the sender may belong to another cluster."""
         member = self._members.get(datagram.sender)
         if member is None or source != _plain(member.address):
             self.counters.refused += 1
             self._log_limited(("refusal", source[0]), format_address(source), "refuses, but is no peer")
-        elif not member.up:
+            return
+        if self._observer.local().configuration.cluster_id is None:
+            # This node is empty, so the peer may have heard an earlier directory. `Founding` needs the refusal at once.
+            self._mark_down(member)
+        if not member.up:
             self._observer.refused(member.id, refusal)
             self._log_limited(
                 (refusal.code, member.id), f"node {member.id}", f"refused this node: {refusal.text}"

@@ -162,8 +162,8 @@ class Refusal(msgspec.Struct, frozen=True, array_like=True, tag=66):
     """The acceptor rejects the connection.
 
     text: the reason and the remedy, for users.
-    has_other_cluster: its log has a cluster, which it has not founded with the list of the dialler, or of which the dialler is
-        no member. None: it does not say.
+    has_other_cluster: its log has a cluster, and the list of the dialler differs from its first list or from the current voters.
+        None: it does not say.
     """
 
     code: RefusalCode
@@ -299,9 +299,9 @@ def check_hello(hello: Hello, local: Local, certified: frozenset[str] | None) ->
 
 def _has_other_cluster(hello: Hello, local: Local) -> bool:
     configuration = local.configuration
-    # A node keeps its first list after a recovery, and after the other founders were removed.
-    is_stranger = hello.list_hash != local.list_hash or configuration.member(hello.node_id) is None
-    return configuration.cluster_id is not None and is_stranger
+    # A node keeps its first list after a recovery and after a change of members, so the current voters count too.
+    is_same_list = hello.list_hash == local.list_hash == hash_of_list(configuration.voters)
+    return configuration.cluster_id is not None and not is_same_list
 
 
 def _dialler(hello: Hello) -> str:

@@ -34,6 +34,7 @@ async def extend_list(world):
 async def check_waiting(world):
     for id in 2, 3:
         await start(world, id, [1, 2, 3])
+    await world.sleep(3 * world.settings.election_max_s)
     with pytest.raises(Unavailable, match=r"node 1 has a cluster .* join=True"):
         await world.hosts[2].running.propose("lost")
 
@@ -70,8 +71,27 @@ async def remove_founders(world):
     await check_waiting(world)
 
 
-def test_removed_founders_start_no_second_cluster(settings):
-    World(1, settings=settings).run(remove_founders)
+async def wipe_minority(world):
+    """Nodes 2 and 3 are a majority of the first list, but the grown cluster works without them."""
+    first, *_ = [await start(world, id, [1, 2, 3]) for id in (1, 2, 3)]
+    for id in 4, 5:
+        world.hosts[id].joins = True
+        await world.hosts[id].start()
+        await first.members.add(id, world.addresses[id])
+    await first.transfer(2)
+    # Datagrams for the earlier directories then arrive before the first refusal.
+    for id in 2, 3:
+        world.network.set_distance(world.hosts[1].name, world.hosts[id].name, 3 * world.settings.heartbeat_ns)
+    await world.sleep(1)
+    for id in 2, 3:
+        world.hosts[id].kill()
+        world.hosts[id].wipe()
+    await check_waiting(world)
+
+
+@pytest.mark.parametrize("scenario", [remove_founders, wipe_minority])
+def test_founders_start_no_second_cluster_after_a_change_of_members(settings, scenario):
+    World(1, size=5, settings=settings).run(scenario)
 
 
 def test_lost_founders_start_no_second_cluster_after_a_recovery(settings):
