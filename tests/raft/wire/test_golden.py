@@ -177,6 +177,14 @@ GREETINGS: Final = {
         "90c00000c00000c000000000c200"
     ),
     "Welcome": (
+        "2b0000002b000000e6b25a6ddc00174101c001c4107474747474747474747474747474747404090605020100"
+        "00c000000000c0c0000000"
+    ),
+    "Refusal": "2100000021000000743265979442a66d656d626572b66e6f64652032206973206e6f742061206d656d626572c0",
+}
+
+ANSWERS_OF_0E73440: Final = {
+    "Welcome": (
         "2a0000002a00000074ef7827dc00164101c001c4107474747474747474747474747474747404090605020100"
         "00c000000000c0c00000"
     ),
@@ -435,6 +443,13 @@ def test_query_of_3341ce1_has_no_timeout() -> None:
     (sample,) = (sample for sample in SAMPLES if named(sample) == "AskMachine")
     earlier = "19000000190000004e673beb963555cf000000012a05f200c4057175657279ce3b9aca00c3"
     assert receive(bytes.fromhex(earlier)) == [sample]
+
+
+@pytest.mark.parametrize("name", ANSWERS_OF_0E73440)
+def test_answers_of_0e73440_are_understood(name):
+    (sample,) = (sample for sample in HANDSHAKES if named(sample) == name)
+    ((header, _),) = FrameReader(HANDSHAKE_BYTES_MAX).feed(bytes.fromhex(ANSWERS_OF_0E73440[name]))
+    assert decode_answer(header) == sample
 
 
 def test_query_of_0e73440_is_not_marked() -> None:
