@@ -9,7 +9,7 @@ import msgspec
 
 from totora.raft.core.batch import HEADER_BYTES, Batch, Kind, join_payloads
 from totora.raft.core.configuration import Change, Wanted
-from totora.raft.core.messages import Message
+from totora.raft.core.messages import Message, StateReport
 from totora.raft.core.summary import Snapshot
 from totora.types import Number
 
@@ -30,7 +30,7 @@ def example(kind: type[Any], number: int) -> Any:
     }
     others = {
         "snapshot": Snapshot(number, number, number, b"\x00\xff"),
-        "data": b"\x00\xffdata",
+        "data": None if kind is StateReport else b"\x00\xffdata",
         "body": b"\x00\xffbody",
         "batches": (batch(), batch(first_index=2)),
         "reason": "overloaded",
