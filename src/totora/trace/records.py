@@ -200,6 +200,7 @@ EVENTS: Final = frozenset(
         "link_lost",
         "priority_changed",
         "usability_changed",
+        "lag_changed",
     )
 )
 ROLES: Final = frozenset(("follower", "pre-candidate", "candidate", "leader"))
