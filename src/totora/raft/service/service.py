@@ -165,7 +165,12 @@ class Service(Generic[CommandT, ResultT, QueryT, AnswerT]):
 
     @property
     def machine(self) -> Any:
-        """The state machine, for `Node(..., machine=service.machine)`. None: the service has objects."""
+        """The state machine, or None if the service has objects.
+
+        Example::
+
+            node = Node(1, nodes, machine=service.machine, data_dir="data")
+        """
         return None if self._machine is None else self._machine.instance
 
     def apply(self, command: CommandT, /, *, timeout_s: float | None = None) -> asyncio.Future[ResultT]:
