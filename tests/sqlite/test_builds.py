@@ -212,6 +212,16 @@ def test_shortage_in_a_query_stops_no_stored_machine(start, error):
     assert StoredData(start()).ask(Custom().query).error is error
 
 
+@pytest.mark.parametrize("sql", ["SELECT fts5_source_id()", "INSERT INTO builds DEFAULT VALUES"])
+def test_command_cannot_read_the_build_of_fts5_from_rules_10_on(start, sql):
+    machine = start(machine_with("CREATE TABLE builds (id DEFAULT (fts5_source_id()))"))
+    StoredData(machine).use_rules(9)
+    run_all(machine, sql)
+    StoredData(machine).use_rules(10)
+    assert "fts5_source_id() differs between replicas" in str(run(machine, sql)[0])
+    assert machine.query("SELECT fts5_source_id()")
+
+
 def test_sql_cannot_pass_an_address_to_sqlite(start):
     with pytest.raises(sqlite3.Error, match="fts3_tokenizer"):
         start().query("SELECT fts3_tokenizer('simple')")

@@ -52,6 +52,7 @@ class CommandConnection(CheckedConnection):
     def use_rules(self, rules: int) -> None:
         """Those of the next commands and scripts."""
         self._rules = rules
+        self._functions.rules = rules
         set_pragmas_of(rules, self._connection)
 
     def call(self, method: Callable[..., T], *arguments: object) -> T:

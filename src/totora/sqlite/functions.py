@@ -10,6 +10,8 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any, Final, NoReturn
 
+from ..raft.core.rules import RULES, Rule
+
 _PASS_TIME: Final = "pass the time in the command"
 _PASS_VALUE: Final = "pass the value in the command"
 _USE_ROWCOUNT: Final = "use the `rowcount` of the cursor"
@@ -46,16 +48,20 @@ _TIME_POSITIONS: Final = {
 _NOW: Final = frozenset(("now", "subsec", "subsecond"))
 _TIME_ZONES: Final = frozenset(("localtime", "utc"))
 _ANY_ARGUMENTS: Final = -1
+_DETERMINISTIC: Final = 0x800
+"""The flag SQLITE_DETERMINISTIC, which the module sqlite3 lacks."""
 
 
 class Functions:
     """The replaced functions of one connection.
 
     refuse: gets the reason for a refusal, and raises an error.
+    rules: those of the current command.
     """
 
     def __init__(self, connection: sqlite3.Connection, refuse: Callable[[str], NoReturn]) -> None:
         self._refuse = refuse
+        self.rules = RULES
         # A replaced function hides the original, so another connection computes with given times.
         self._original = sqlite3.connect(":memory:")
         for name in _REFUSED:
@@ -63,6 +69,11 @@ class Functions:
         for name in filter(self._exists, _TIME_POSITIONS):
             # Indexes and generated columns accept only deterministic functions.
             connection.create_function(name, _ANY_ARGUMENTS, partial(self._call, name), deterministic=True)
+        # SQLite prefers the function of an extension to a replacement, unless that has the same number of arguments.
+        for name, *_, flags in self._original.execute("PRAGMA function_list"):
+            if name == "fts5_source_id":
+                call = partial(self._call_of_extension, name)
+                connection.create_function(name, 0, call, deterministic=bool(flags & _DETERMINISTIC))
 
     def close(self) -> None:
         self._original.close()
@@ -78,6 +89,9 @@ class Functions:
         if (refusal := refusal_of_call(name, arguments)) is not None:
             self._refuse(refusal)
         return self._call_original(name, arguments)
+
+    def _call_of_extension(self, name: str) -> Any:
+        return self._call(name) if self.rules >= Rule.SQLITE_BUILDS else self._call_original(name, ())
 
     def _call_original(self, name: str, arguments: tuple[object, ...]) -> Any:
         placeholders = ", ".join("?" * len(arguments))

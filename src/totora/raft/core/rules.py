@@ -145,7 +145,7 @@ class Rule(IntEnum):
 
     SQLITE_BUILDS = 10
     """`SqliteMachine` turns `legacy_alter_table` and `reverse_unordered_selects` off, refuses `fts3_tokenizer()`, and checks
-    the constraints of an added column where SQLite does not."""
+    the constraints of an added column where SQLite does not. Its commands cannot call `fts5_source_id()`."""
     EMPTY_QUERIES = 10
     """A node tells the empty query of a client from a request for the version."""
     STORED_COMPARISONS = 10
