@@ -68,6 +68,11 @@ VARYING_SNAPSHOTS = """
 """
 """Further lines for `MEMORY`. Equal states then have different snapshots, as with a pickled set."""
 
+SKIP_NUMBERS = """
+    def skip_numbers(self, next_number: int) -> None:
+        self.cents = max(self.cents, next_number)
+"""
+
 STORED = """
 class Account:
     def open(self, directory):

@@ -15,6 +15,7 @@ from support.waiting import HANG_S
 from tests.promises.kinds import HEAD, KINDS
 from totora import Client, Settings
 from totora.machines import Objects
+from totora.monitoring import Monitor
 from totora.raft.client.backup import back_up
 from totora.raft.client.diagnosis import diagnose
 from totora.raft.storage import restoring
@@ -226,6 +227,9 @@ class Site:
     def problems(self):
         """What makes `totora status --check` fail."""
         return "\n".join(diagnose({id: self.node(id).status() for id in self.running}))
+
+    async def probe(self, id, path="/readyz"):
+        return (await Monitor(self.node(id)).answer("GET", path, {})).status
 
     async def until(self, condition, within_s=15):
         return await self.world.until(condition, within_s=within_s, step_s=0.25)

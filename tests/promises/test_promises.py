@@ -6,16 +6,31 @@ from dataclasses import replace
 import pytest
 
 from tests.machinery import probe
-from tests.promises.kinds import KINDS, MEMORY, VARYING_SNAPSHOTS, Kind
+from tests.promises.kinds import KINDS, MEMORY, SKIP_NUMBERS, VARYING_SNAPSHOTS, Kind
 from tests.promises.site import SEGMENT_BYTES, Site, on_call, promise
-from totora import CommandFailed, Leased, NotYet, OutcomeUnknown, QueryFailed, Stale, Unavailable
+from totora import (
+    CommandFailed,
+    ConfigurationError,
+    Leased,
+    NotYet,
+    OutcomeUnknown,
+    QueryFailed,
+    ReplayMismatch,
+    Stale,
+    StorageError,
+    Unavailable,
+)
+from totora.raft.state.apply.machine_state import MachineState
 from totora.raft.storage.rescue import rescue
 from totora.sim.env.clock import EPOCH_NS
+from totora.sim.world import Host
 from totora.sqlite import store
 
 pytestmark = pytest.mark.ci
 
 AT_LEADER = "Only the leader executes a command, and the others store its changes."
+ONLY_RESULTS = "Equal states may have different snapshots, so only results are compared."
+ON_DISK = "A machine on disk cannot have this method."
 ON_LOOP = "Its calls block the event loop, so the node answers nothing meanwhile, and counts as unreachable."
 
 
@@ -148,6 +163,45 @@ async def test_waiting_query_ends_with_a_change_or_its_timeout(site):
     assert await waiting == 11
 
 
+@promise(classes="Its entries are the changes of the leader, not the commands of callers.")
+async def test_watch_gets_each_entry_once_across_the_loss_of_the_leader(site):
+    first = await site.node(1).read_index() + 1
+    watches = [each.watch(first) for each in (site.caller.client, site.node(3))]
+    for amount in 1, 2, 3:
+        await site.caller.add(amount)
+        if amount == 2:
+            site.hosts[1].kill()
+        assert [(await anext(watch)).value for watch in watches] == [amount] * 2
+
+
+@promise()
+async def test_node_with_a_damaged_log_does_not_start(site):
+    host = site.hosts[3]
+    await host.stop()
+    (name,) = (name for name in host.disk.list() if name.endswith(".log"))
+    host.disk.flip(name, 20)
+    with pytest.raises(StorageError, match=name):
+        await site.start(3)
+    assert await site.caller.add(1) == 11
+
+
+async def leave_behind(site, id):
+    """Stop the node, and add 2. It then needs a snapshot."""
+    await site.hosts[id].stop()
+    for _ in range(2):
+        await site.at[1].add(1)
+        await site.node(1).snapshot()
+
+
+@promise()
+async def test_damaged_snapshot_is_reported_and_replaced(site):
+    await leave_behind(site, 3)
+    site.hosts[1].damage_snapshot(site.world.fork())
+    await site.start(3)
+    await site.expect_total(12)
+    assert {each["node"] for each in site.logged("snapshot_damaged")} == {1}
+
+
 # -- the leadership
 
 
@@ -238,6 +292,17 @@ async def test_leading_begins_after_earlier_entries_are_applied(site):
 # -- monitoring
 
 
+@promise()
+async def test_node_is_ready_only_as_a_member_that_has_caught_up(site):
+    resume = await let_lag(site, 3)
+    assert [await site.probe(id) for id in (1, 2, 3)] == [200, 200, 503]
+    resume()
+    assert await site.probe(3) == 200
+    await site.node(1).members.remove(3)
+    await site.until(lambda: site.node(3).status().member is None)
+    assert (await site.probe(3), await site.probe(3, "/livez")) == (503, 200)
+
+
 async def expect_stall(site, id, work, index, resume):
     await site.until(
         lambda: f"node {id} makes no progress in {work} at entry {index}:" in site.problems(), 10
@@ -265,15 +330,28 @@ async def test_matched_index_that_has_stopped_is_reported(site):
 
 @promise()
 async def test_download_that_has_stopped_is_reported(site):
-    await site.hosts[3].stop()
-    for _ in range(2):
-        await site.at[1].add(1)
-        await site.node(1).snapshot()
+    await leave_behind(site, 3)
     await site.start(3)
     keeper = probe.runtime(site.node(3)).ports.keeper
     keeper.stall()
     index = site.hosts[1].raft.snapshot.last_included_index
     await expect_stall(site, 3, "receiving a snapshot", index, keeper.resume)
+    await site.expect_total(12)
+
+
+@promise()
+async def test_restore_is_reported_only_while_it_reads_nothing(site):
+    """A simulated restore is a single step. So this one is held back, and the test reads parts in its place."""
+    await leave_behind(site, 3)
+    await site.start(3)
+    applier, keeper = probe.applier(site.node(3)), probe.runtime(site.node(3)).ports.keeper
+    suspend = applier.suspend
+    applier.suspend = lambda: (suspend(), keeper.stall())
+    await site.until(lambda: applier.progress.is_restoring)
+    for _ in MachineState._measured(applier.local.state, [b"part"] * 4):
+        await asyncio.sleep(2)
+    assert not site.logged("no_progress")
+    await expect_stall(site, 3, "applying its log", applier.progress.applied_index + 1, keeper.resume)
     await site.expect_total(12)
 
 
@@ -400,7 +478,78 @@ async def test_one_node_can_continue_after_the_loss_of_a_majority(site):
     assert await site.at[4].add(1) == 12
 
 
+@promise(stored=ON_DISK, sqlite=ON_DISK)
+async def test_skip_numbers_prevents_repeated_numbers_after_a_restore(site):
+    site.edit(more=SKIP_NUMBERS)
+    await site.deploy()
+    backup = await site.back_up()
+    assert await site.caller.add(1) == 11
+    await site.restore(backup)
+    number = await site.at[1].add(1)
+    assert number > 1_000
+    await site.expect_total(number)
+
+
+@promise()
+async def test_data_of_deleted_directories_can_be_saved(site):
+    """A simulated disk only reports the deletion. `test_directories` shows that real files stay readable."""
+    deleted = []
+    for host in site.hosts.values():
+        host._ports = lambda gate, host=host: replace(
+            Host._ports(host, gate), missing_file=lambda: next(iter(deleted), None)
+        )
+    await site.deploy()
+    await site.caller.add(1)
+    await site.expect_total(11)
+    deleted.append("a file")
+    for host in site.hosts.values():
+        host._may_fail = True
+    await site.until(lambda: len(site.logged("directory_lost")) == 3)
+    assert (await site.probe(1), await site.probe(1, "/livez")) == (503, 200)
+    backup = await site.back_up(salvage=True)
+    deleted.clear()
+    for id in 1, 2, 3:
+        await site.node(id).stop()
+        site.hosts[id].wipe()
+    await site.restore(backup)
+    await site.expect_total(11)
+
+
 # -- repairs
+
+
+@promise(memory=ONLY_RESULTS)
+async def test_compare_finds_no_difference_between_equal_states(site):
+    assert await site.caller.client.compare(timeout_s=60) is None
+    await site.hosts[3].stop()
+    with pytest.raises(ConfigurationError, match="3"):
+        await site.caller.client.compare(timeout_s=60)
+
+
+@promise(classes=AT_LEADER, memory=ONLY_RESULTS)
+async def test_compare_finds_a_difference_that_no_result_shows(site):
+    site.errors[3] = 100
+    await site.at[1].add(0)
+    assert "node 3" in await site.caller.client.compare(timeout_s=60)
+    assert await site.probe(3) == 503
+
+
+@promise(classes=AT_LEADER)
+async def test_difference_of_a_release_is_reported_until_it_is_acknowledged(site):
+    await site.hosts[3].stop()
+    await site.at[1].add(1)
+    site.edit(rate=2)
+    await site.start(3)
+    await site.expect_total(11)
+    await site.until(lambda: site.node(3).status().unacknowledged)
+    await site.hosts[3].stop()
+    await site.start(3)
+    await asyncio.sleep(2)
+    assert site.node(3).status().unacknowledged
+    assert await site.probe(3) == 503
+    assert await site.caller.client.acknowledge(3)
+    assert not site.problems()
+    assert await site.probe(3) == 200
 
 
 @promise(classes=AT_LEADER)
@@ -470,7 +619,10 @@ async def test_failed_migration_changes_nothing(site):
     await site.expect_total(11)
 
 
-def test_long_migration_of_sqlite_is_reported_and_comes_into_force(tmp_path, monkeypatch):
+@pytest.mark.parametrize(("settings", "total"), [({}, 20), ({"migration_timeout_s": 50.0}, 10)])
+def test_long_migration_of_sqlite_is_reported_and_has_only_a_given_limit(
+    tmp_path, monkeypatch, settings, total
+):
     """Release 0.7.0 had no limit for it."""
     try_with_rows = store.try_with_rows
 
@@ -479,6 +631,7 @@ def test_long_migration_of_sqlite_is_reported_and_comes_into_force(tmp_path, mon
         return "interrupted" if is_abandoned() else try_with_rows(file, scripts, version, rules, is_abandoned)
 
     async def scenario(site):
+        site.world.settings = replace(site.world.settings, **settings)
         site.durations_s["trial"] = site.world.settings.migration_timeout_s + 5
         site.edit(more='    migrations = {2: "UPDATE payments SET cents = 2 * cents"}')
         for id in 1, 2, 3:
@@ -486,15 +639,37 @@ def test_long_migration_of_sqlite_is_reported_and_comes_into_force(tmp_path, mon
         await site.start(1, 2, 3)
         await asyncio.sleep(15)
         problems = site.problems()
-        assert await site.caller.total(timeout_s=120) == 20
+        assert await site.caller.total(timeout_s=120) == total
         assert "is still executing a trial of the migrations to version 2" in problems
-        await site.until(lambda: not site.problems())
+        await site.until(lambda: "after 50 s" in site.problems() if settings else not site.problems())
 
     monkeypatch.setattr(store, "try_with_rows", try_slowly)
     Site(KINDS["sqlite"], tmp_path, monkeypatch).run(scenario)
 
 
 # -- edited programs
+
+
+@promise(classes=AT_LEADER)
+async def test_replay_with_other_results_is_refused_until_it_is_accepted(site):
+    for id in 2, 3:
+        await site.node(1).members.remove(id)
+        await site.hosts[id].stop()
+    host = site.hosts[1]
+    await host.stop()
+    host.machine_files.replace({})
+    for name in host.disk.list():
+        if name.endswith(".checkpoint"):
+            host.disk.remove(name)
+    site.edit(rate=2)
+    for _ in range(2):
+        with pytest.raises(ReplayMismatch) as refusal:
+            await site.start(1)
+    for index in refusal.value.index, 0:
+        site.world.settings = replace(site.world.settings, accept_replay=index)
+        await site.start(1)
+        assert await site.at[1].total() == 20
+        await host.stop()
 
 
 @promise()
@@ -533,7 +708,7 @@ async def test_clean_stop_leaves_no_command_to_the_next_release(site):
     await site.expect_total(15)
 
 
-@promise(classes=AT_LEADER, memory="Equal states may have different snapshots, so only results are compared.")
+@promise(classes=AT_LEADER, memory=ONLY_RESULTS)
 async def test_state_that_differs_is_found_without_a_request(site):
     site.errors[3] = 100
     await site.at[1].add(0)

@@ -109,7 +109,7 @@ class Faults:
         self._refusals = RecentCount(REFUSALS_SHOWN_NS)
         self._leader_changes = RecentCount(REPEATS_NS)
         self._program_failures = RecentCount(REPEATS_NS)
-        self._stalls = Stalls(node, sources.next_index)
+        self._stalls = Stalls(node, sources.next_index, sources.replica)
         self._timer_delay_ns = 0
         self._next_sample_ns = 0
 

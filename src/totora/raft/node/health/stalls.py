@@ -8,6 +8,7 @@ from typing import Final, NamedTuple
 from ....types import LogIndex
 from ...core.roles import Leader
 from ...state.replica.node_context import NodeContext
+from ...state.replica.replica import Replica
 
 SAMPLES_MIN: Final = 5
 """Work is stalled if this many further samples find it unchanged. So a pause of the process counts as one second."""
@@ -30,14 +31,17 @@ class _Work(NamedTuple):
 
 
 class Stalls:
-    """next_index: see `MachineRuntime.next_index`.
+    """next_index: see `MachineRuntime.next_index`. replica: None: the node has no state machine.
 
     found: the end of a sentence about each stall. Any thread may read it.
     """
 
-    def __init__(self, node: NodeContext, next_index: Callable[[], LogIndex]) -> None:
+    def __init__(
+        self, node: NodeContext, next_index: Callable[[], LogIndex], replica: Replica | None
+    ) -> None:
         self._engine, self._log = node.engine, node.log
         self._next_index = next_index
+        self._replica = replica
         self._unchanged: dict[_Work, int] = {}
         self.found: tuple[str, ...] = ()
 
@@ -52,10 +56,16 @@ class Stalls:
             if (self._unchanged[work] - SAMPLES_MIN) % SAMPLES_PER_WARNING == 0:
                 self._log("warning", "no_progress", work=work.what, index=work.entry, remedy=work.remedy)
 
+    def _restored_bytes(self) -> int:
+        """How much the state machine has read in a running restore, during which no index moves."""
+        if self._replica is None or not self._replica.context.progress.is_restoring:
+            return 0
+        return self._replica.context.local.state.size_bytes
+
     def _unfinished(self) -> Iterator[_Work]:
         raft = self._engine.raft
         if (index := self._next_index()) <= raft.commit_index:
-            yield _Work("applying its log", index, _TO_APPLY)
+            yield _Work("applying its log", index, _TO_APPLY, self._restored_bytes())
         # The leader sees only the requests for chunks, and not whether they arrive.
         if (download := self._engine.snapshots.fetching) is not None:
             snapshot, kept_bytes = download

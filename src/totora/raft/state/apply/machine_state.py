@@ -50,7 +50,7 @@ class MachineState:
 
     program: the fingerprint of the program.
     kept: the results of the latest commands. A restore replaces this object.
-    size_bytes: the size of the state in the last snapshot.
+    size_bytes: the size of the state in the last snapshot. During a restore, it grows with each part that is read.
     not_restored: the attributes and fields that differed from their saved values after the last restore.
     values: those that its objects decode later.
     """

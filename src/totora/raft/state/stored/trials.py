@@ -9,7 +9,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import NoReturn
 
-from ....config import Settings
+from ....config import is_given
 from ...core.batch import Batch
 from ...core.version_numbers import program_of
 from ...machine.migration_failed import MigrationFailed
@@ -57,7 +57,7 @@ class Trial:
         self._restore_count = context.progress.restore_count
         self._deadline_ns = context.clock.now_ns() + context.settings.migration_timeout_ns
         # Release 0.7.0 gave scripts any time, and a large table needs it. So the default is no limit for them.
-        self._has_limit = context.settings.migration_timeout_s != Settings().migration_timeout_s
+        self._has_limit = is_given(context.settings.migration_timeout_s)
         self._is_late = False
         self._is_void = False
         self.is_over = False
