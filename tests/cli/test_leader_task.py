@@ -1,7 +1,7 @@
 """The `leader_task` of a service under `totora run`."""
 
 import asyncio
-from contextlib import ExitStack
+from contextlib import ExitStack, contextmanager, suppress
 from queue import SimpleQueue
 
 import pytest
@@ -108,11 +108,17 @@ def second_run(prepare, check):
             raise ValueError("no pears")
         results.put(check(*prepared))
 
+    with running(task):
+        return results.get(timeout=HANG_S)
+
+
+@contextmanager
+def running(task):
     runner = LeaderTask(task, connect=lambda node: None)
     try:
         with Node(1, "1=127.0.0.1:1", bind=("127.0.0.1", 0), entry_type=str) as node:
             runner.start(node)
-            return results.get(timeout=HANG_S)
+            yield
     finally:
         asyncio.run(runner.finish())
 
@@ -129,6 +135,36 @@ def test_workers_of_a_failed_run_are_stopped():
         return lead, asyncio.create_task(asyncio.to_thread(lead.lost.wait))
 
     assert second_run(start_worker, lambda first: first[0].lost.is_set() and first[1].cancelled())
+
+
+def test_cleanup_of_a_failed_run_sees_that_it_has_ended(caplog):
+    """A cleanup that waits for its thread would otherwise hide the failure, and prevent the next run."""
+
+    async def child(lead):
+        with suppress(asyncio.CancelledError):
+            await asyncio.Event().wait()
+        return lead.lost.is_set(), "no pears" in caplog.text
+
+    assert second_run(lambda lead: asyncio.create_task(child(lead)), asyncio.Task.result) == (True, True)
+
+
+def test_tasks_of_a_finished_run_continue_while_the_node_leads():
+    children, steps = [], SimpleQueue()
+
+    async def child():
+        try:
+            await asyncio.sleep(0.05)
+            steps.put("works")
+            await asyncio.Event().wait()
+        finally:
+            steps.put("cancelled")
+
+    async def task(lead):
+        children.append(asyncio.create_task(child()))
+
+    with running(task):
+        assert steps.get(timeout=HANG_S) == "works"
+    assert [each.cancelled() for each in children] == [True]
 
 
 BLOCKED = """

@@ -58,25 +58,28 @@ class LeaderTask:
 
     def _run_and_pause(self, node: Node[Any]) -> None:
         """Raises LeaseLost when the leadership ends, and NodeStopped."""
-        with node.leading() as lead:
-            if (pause_s := self._run_once(node, lead)) is None:
-                lead.lost.wait()
-        # The end of that block has told the threads of the failed run to stop, so they can end during the pause.
-        with node.leading() as paused:
-            paused.lost.wait(pause_s)
+        with node.leading() as leadership:
+            try:
+                with node.leading() as lead:
+                    leadership.check()  # Otherwise the two blocks could belong to different terms.
+                    pause_s = self._run_once(node, lead)
+            finally:
+                # This comes after `lead.lost` is set, because a task may wait for a thread that watches it.
+                with suppress(SystemExit):  # asyncio passes on that of any task.
+                    self._runner.run(_end_other_tasks())
+            leadership.lost.wait(pause_s)
 
-    def _run_once(self, node: Node[Any], lead: Leading) -> float | None:
-        """Returns the pause before the next run; None: that needs a new leadership."""
+    def _run_once(self, node: Node[Any], lead: Leading) -> float:
+        """Returns the pause before the next run, when the task has failed or the leadership has ended."""
         started_s = time.monotonic()
         try:
             self._connect(node)
             result = self._task(lead)
             if isawaitable(result):
-                try:
-                    result = self._runner.run(_while_leading(node, lead, result))
-                finally:
-                    self._runner.run(_end_other_tasks())
-            require_finished("leader_task", result)
+                self._runner.run(_while_leading(node, lead, result))
+            else:
+                require_finished("leader_task", result)
+                lead.lost.wait()
         except BaseException as error:  # SystemExit or a stray cancellation would end this thread silently.
             if isinstance(error, RaftError) and (lead.lost.is_set() or node._faults.why_stopping):
                 return PAUSE_S_MIN  # The end of the leadership has interrupted it.
@@ -85,14 +88,15 @@ class LeaderTask:
             self._pause_s = min(2 * pause_s, PAUSE_S_MAX)
             _report(node, error, pause_s)
             return pause_s
-        return None
+        return PAUSE_S_MIN
 
 
-async def _while_leading(node: Node[Any], lead: Leading, body: Awaitable[object]) -> object:
+async def _while_leading(node: Node[Any], lead: Leading, body: Awaitable[object]) -> None:
     """Only a block of `async with` cancels its body."""
     async with node.leading():
         lead.check()  # Otherwise this block could belong to a later term than the task's token.
-        return await body
+        require_finished("leader_task", await body)
+        await asyncio.Event().wait()  # The tasks that it has started continue, as its threads do.
 
 
 async def _end_other_tasks() -> None:
