@@ -4,6 +4,7 @@ import asyncio
 import configparser
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from functools import wraps
 
 import msgspec
 import pytest
@@ -158,6 +159,27 @@ def test_testing_holds_a_migration():
             assert service.wait(service.query, 0) == Sum(total)
 
 
+def test_each_test_gets_a_copy_of_a_sqlite_machine():
+    class Remembering(InSqlite):
+        def __init__(self, seen):
+            self.seen = seen
+            self.execute = self.db.execute
+
+        def query(self, number: int) -> Sum:
+            self.seen.append(self.execute("SELECT ?", (number,)).fetchone()[0])
+            return Sum(sum(self.seen))
+
+    service = Service(machine=Remembering([5]))
+    for _ in range(2):
+        with service.testing():
+            assert service.wait(service.query, 1) == Sum(6)
+    assert service.machine.seen == [5]
+
+
+def test_decorator_may_supply_arguments_of_a_leader_task():
+    Service(machine=InMemory(), leader_task=wraps(lambda lead, pool: None)(lambda lead: None))
+
+
 def test_call_without_a_loop_names_wait():
     service = Service(machine=InMemory())
     with service.testing(), pytest.raises(ConfigurationError, match=r"service.wait\(service.apply"):
@@ -168,6 +190,8 @@ MISTAKES = {
     "`machine=` to Service": lambda: Service(InMemory()),
     "neither machine=": lambda: Service(Locks(), machine=InMemory()),
     "every node executes": lambda: Service(machine=InMemory(), execute_on="leader"),
+    "with one parameter": lambda: Service(machine=InMemory(), leader_task=lambda: None),
+    "argument: 'pool'": lambda: Service(machine=InMemory(), leader_task=lambda lead, pool: None),
     "without machine=": lambda: Service(machine=Locks()),
     "not a state machine": lambda: Service(machine=5),
     "pass entry_type=": lambda: Service(machine=Unannotated()),

@@ -30,6 +30,7 @@ from ..core.batch import Batch, Kind
 from ..core.version_numbers import program_of
 from ..machine.listing import Listed
 from ..node.node import Node
+from ..service.machine import ServiceMachine
 from ..service.service import Service
 from ..state.apply.checksum_entries import checksum_entry_in
 from ..state.apply.local_machine import LocalMachine
@@ -126,11 +127,8 @@ def check_upgrade(
             settings=replace(_SETTINGS, execute_on=execute_on),
             ports=lambda: _ports(copy),
         )
-        if isinstance(stored := node._local_machine, LocalStored) and not stored.data.takes_directory:
-            raise ConfigurationError(
-                f"{type(machine).__name__} chooses its files itself, so the check could change the data of a node: "
-                "give it open(directory), and keep its files there"
-            )
+        if isinstance(stored := node._local_machine, LocalStored):
+            ServiceMachine(machine, entry_type).require_temporary_files()
         if (checked := objects_of(node._local_machine)) is not None:
             checked.require_migrations()
         with frozen(RealDisk(str(copy), read_only=True), random.SystemRandom()) as found:

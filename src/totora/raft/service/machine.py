@@ -40,8 +40,6 @@ class ServiceMachine:
         self.require_temporary_files()
         if self._is_class:
             return self._create()
-        if getattr(self.given, "__totora_reopens__", False):
-            return self.given
         try:
             return deepcopy(self.given)
         except Exception as error:  # The attributes are those of the user.

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import atexit
+import inspect
 import logging
 import os
 import threading
@@ -411,9 +412,18 @@ class Service(Generic[CommandT, ResultT, QueryT, AnswerT]):
 
 
 def _checked_task(task: object) -> Callable[[Leading], object] | None:
-    if task is None or callable(task):
-        return task
-    raise ConfigurationError(f"leader_task must be a function with one parameter, not {task!r:.100}")
+    if task is None:
+        return None
+    rule = "leader_task must be a function with one parameter"
+    if not callable(task):
+        raise ConfigurationError(f"{rule}, not {task!r:.100}")
+    try:
+        # A decorator may supply arguments. A compiled function may have no signature.
+        with suppress(ValueError):
+            inspect.signature(task, follow_wrapped=False).bind(None)
+    except TypeError as error:
+        raise ConfigurationError(f"{rule}, which gets the `Leading`: {error}") from None
+    return task
 
 
 _Request = tuple[object, bool, dict[str, object]]
