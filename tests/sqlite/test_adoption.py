@@ -5,6 +5,7 @@ import random
 import shutil
 import sqlite3
 import tempfile
+import tracemalloc
 from contextlib import closing
 
 import pytest
@@ -378,3 +379,19 @@ def test_host_with_other_rows_is_refused(file, caplog):
         assert one.wait(one.apply, "SELECT sum(a) FROM t", timeout_s=HANG_S)[0][0] == 3
         eventually_in_thread("they refuse each other", lambda: "node 3 belongs to cluster" in caplog.text)
         assert three.status().last_index == 1
+
+
+@pytest.mark.ci
+def test_few_copies_of_a_large_row_exist_at_once(file):
+    """With more of them, rows of 32 MiB would need over 200 MiB."""
+    row_bytes, machine = 8 << 20, machine_of("CREATE TABLE t (a);")
+    execute(file, machine.tables)
+    restore(file, machine)  # This imports the modules.
+    execute(file, f"INSERT INTO t VALUES (zeroblob({row_bytes}));" * 3)
+    tracemalloc.start()
+    try:
+        assert restore(file, machine, "--write").exit_code == 0
+        _, peak_bytes = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert peak_bytes / row_bytes < 4.5

@@ -98,12 +98,18 @@ class Reader:
             for row in map(_ENCODE, cursor):
                 rows.append(row)
                 size_bytes += len(row)
+                del row  # It may have 32 MiB, so no copy stays while the next is made.
                 if size_bytes >= PART_BYTES:
-                    yield listed(rows)
-                    rows.clear()
+                    yield _take_listed(rows)
                     size_bytes = 0
         if rows:
             yield listed(rows)
+
+
+def _take_listed(rows: list[bytes]) -> bytes:
+    encoded = listed(rows)
+    rows.clear()
+    return encoded
 
 
 class Reading(Generic[T]):

@@ -71,6 +71,7 @@ def parts_of(reader: Reader) -> Generator[bytes]:
             yield _ENCODE(Clear(SEQUENCES))
         for rows in reader.rows(layout):
             yield _ENCODE(Rows(layout.table, layout.columns, msgspec.Raw(rows)))
+            del rows  # A large row is freed before the next is read.
     yield from (_ENCODE(Create(each)) for each in definitions if not each.has_rows)
     yield _ENCODE(End())
 

@@ -121,6 +121,7 @@ class RowCopier:
                     raise
                 reason = _TOO_LARGE if isinstance(error, sqlite3.DataError) else f"{error!s:.200}: {_REMEDY}"
                 self._refuse(table.name, reason, selection.key, row)
+            del row, values  # A large row is freed before the next is read.
         self._report.rows[table.name] = count
         self._find_largest_rowid(table)
         if table.is_virtual and module_of(table.sql) == "fts5":
@@ -155,6 +156,7 @@ class RowCopier:
         try:
             for row in self._source.execute(f"{select} {order}"):
                 yield row
+                del row
                 done += 1
         except sqlite3.DataError:
             # A value is too large, which ends its statement. So each further row gets a statement of its own.
