@@ -1,6 +1,12 @@
 """`TimerTypes`: the schema that wrote the call of each timer, where commands run once (docs/design/schemas.md).
 
 IDs rise, so one record covers all timers that a release sets for a command.
+
+An unknown field of a timer is ignored only if it has its default, which must also be that of the stored rows. A timer that
+the leader has refused because it lacks a field waits for a member with more stored fields. A repeating one skips its runs
+meanwhile. It is tried about once a minute, which costs entries, because its next run may concern other rows. If the timer
+itself lacks the field, no release can run it, so it becomes a failed timer. If a validator rejects a timer, each node
+transfers its leadership at most once while its successor runs.
 """
 
 from __future__ import annotations

@@ -8,6 +8,11 @@ The items of a list have no keys. An update that may have rebuilt one without su
 
 A caller that has such a field sends its default, or the leader would not understand the call. Its record has that default
 wherever it is stored. A copy of it, or a timer, may have lost the default, which is reported too.
+
+Inside a row, several assignments to one place count as one, and two records that are copied into each other's places look
+like two updates. For an old caller, a default in a new record means "unchanged", so a command that must reset such a field
+assigns it in the record that it has read. A job with an old caller's record of a stored class is refused, unless a row gets
+that record too. A new worker gets defaults for the fields that an old `Queue.put` or an earlier job lacks, also with a mark.
 """
 
 from __future__ import annotations

@@ -2,6 +2,8 @@
 
 They have no keys, so nothing says which former item a new record stands for. A list that loses an item with a lacked
 value therefore cannot get a new record without one, unless it is unchanged or only keeps its latest items.
+
+Only positions decide whether a list keeps its latest items, because a new item may equal a changed copy of the dropped one.
 """
 
 from __future__ import annotations

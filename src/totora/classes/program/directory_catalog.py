@@ -1,6 +1,10 @@
 """The catalog of a data directory, where the log has one too. That of the log decides, but lacks the ready-made commands.
 
 The directory records each program that was started on it, also one that joined the cluster and could not use its data.
+
+While the log is empty, `IDENTITY` restricts no program. If the leader executes the commands, the same holds after a new host
+has refused its first snapshot, which `IDENTITY` records. The next program is then checked against that snapshot. The checks
+of commands and migrations are in `raft.schema.upgrade`, because they also apply to logs without a catalog.
 """
 
 from __future__ import annotations

@@ -2,6 +2,10 @@
 
 Every node executes the commands of a queue, and its leases share their numbers with all others. So such a queue cannot be kept
 as bytes. It joins the objects of the program, but not its release, so no caller is served with it.
+
+A node checks its marks whenever it gets a catalog (`judging.conflicts_of_marks`). It stops if `Removed` or a later `Since`
+excludes a queue from a version whose catalog has it, because its snapshots would lack the jobs. The log overrules the mark
+in `IDENTITY`, so the node can go back. Any `Since` up to the version that added the queue is accepted.
 """
 
 from __future__ import annotations

@@ -2,6 +2,9 @@
 
 The leader executes commands with this class, and every node executes queries with it. Subclasses add the other cases:
 `local` has those without a log, and `plain.transaction` those of entries that every node executes.
+
+Reference counts find the records that a program has kept from earlier calls. A change to one that reaches no row is undone,
+so that a retry fails too. Such a record may be outdated, and assigning the value that it has already changes nothing.
 """
 
 from __future__ import annotations

@@ -1,6 +1,10 @@
 """`LaterChanges`: which records the log has assigned or deleted since a point (docs/design/transactions.md#undo).
 
 The present values cannot tell that. A record that is missing may have been added again, and deleted on purpose.
+
+The entries come from a backup, then from the nodes with the longest logs. The replay of an undo supplies what the log lacks:
+the keys that `clear()` has deleted, and the outcome of an undo or import with ready-made objects. An import replays nothing,
+and counts such an entry as a write.
 """
 
 from __future__ import annotations

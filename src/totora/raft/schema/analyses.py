@@ -4,6 +4,10 @@ A result is found by the identity of the classes in a type, never by their names
 classes only weakly, and a result must contain none, so it keeps no class alive.
 
 There is no lock, which a fork could leave locked. Threads that meet may repeat an analysis, with equal results.
+
+A result for a pydantic model is not kept, because `model_rebuild` may change it. Classes can still stay alive elsewhere:
+msgspec and the bounded caches of `typing`, models and defaults keep those of records, and through their methods the
+variables of their modules.
 """
 
 from __future__ import annotations

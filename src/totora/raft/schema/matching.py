@@ -1,4 +1,11 @@
-"""`Matching`: whether one release understands the values of another, by their names and types (docs/design/schemas.md)."""
+"""`Matching`: whether one release understands the values of another, by their names and types (docs/design/schemas.md).
+
+In a command, `added=` on a field of a stored class does not count if its version is in force, or if the catalog has the
+field. A leader that lacks the field would keep a row's value, although the caller has replaced it with the default. Until
+the removal of a field is in force, the new release understands that field only with its default, which must also be that of
+the stored rows, and a new caller counts as lacking it. Classes are identified by name, so a call with two classes of one
+name is not understood if the caller lacks a field in only one of them.
+"""
 
 from __future__ import annotations
 

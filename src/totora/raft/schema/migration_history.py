@@ -2,6 +2,13 @@
 
 A release agrees with a history if, in the versions that are in force, it has exactly the migrations that have run. It may
 lack those up to its `Baseline`. `skipped` and `lacked` name the differences, and `agrees_with` finds them in a handshake.
+
+A new member or an upgrade of totora may begin a history with a `Baseline`. A release with a lower `Baseline` or version is
+then an earlier one, so its migrations up to that `Baseline` are accepted and recorded. `check-upgrade` fails for them, as
+for other unchecked data. In any other release, such a migration cannot be told from a stale one, and is refused.
+
+Release 0.6.0 drops the names of migrations, and no checksum covers them, so they need no rule. Without names, migrations are
+only counted, and the next leader or start records its own as those that have run.
 """
 
 from __future__ import annotations

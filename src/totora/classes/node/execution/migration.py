@@ -3,6 +3,12 @@
     a thread runs them on the leader's state -> pieces, over several turns of the event loop -> the entry with the version
 
 Nothing changes the applied state until that entry is committed. So the attempt can end at any point (docs/design/rules.md).
+
+The log must require `Rule.EFFECTS` before it has effects. If it does not yet, the leader appends an entry for that once the
+migrations have succeeded. If the leader fails just then, the new rules are in force without the version, and
+`totora finalize` completes the upgrade.
+
+The first entry of a new cluster has no version if the program has migrations. These wait for no further member and no hold.
 """
 
 from __future__ import annotations

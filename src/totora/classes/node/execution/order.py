@@ -4,6 +4,10 @@ Clients take turns (docs/design/execution.md). Each client that has waiting prop
 
     in line -> take_group -> chosen -> end_group -> in line, paused, or forgotten
     paused -> resume -> in line;  paused -> take_absent -> forgotten
+
+A client confirms a part of a divided proposal by proposing the rest again, once that is its oldest proposal. It is paused
+after two unconfirmed parts, because it has reserved only two batches in the session table. Clients of 0.5.0 do not know
+parts, so their turns end only between proposals.
 """
 
 from __future__ import annotations

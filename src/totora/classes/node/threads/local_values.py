@@ -1,4 +1,10 @@
-"""`LocalValues`: decodes stored values for callers in the node's process (docs/design/execution.md#slow-calls)."""
+"""`LocalValues`: decodes stored values for callers in the node's process (docs/design/execution.md#slow-calls).
+
+While an object has `THREADS_MAX` threads, its further values wait. A job that is taken does not, because giving it back may
+count as a delivery. Instead, the process takes no job of a queue with that many abandoned threads. A delivery waits up to a
+TTL for a thread of its job, and its decoding may take another TTL, even beyond the timeout of `take`. If it exceeds either
+limit, it counts as a delivery.
+"""
 
 from __future__ import annotations
 

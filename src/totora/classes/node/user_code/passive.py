@@ -2,6 +2,10 @@
 
 To use a value is to create, decode, encode, copy, compare, hash or print it. Every test here lists what it accepts, so
 anything unknown fails the proof. Nothing is executed.
+
+Other values get a thread, also when a node checks timers or the rows for a new release, and when an export begins. If a
+client describes them with another type, such as `dict`, the leader checks only its schema, so validators first run at a
+read.
 """
 
 from __future__ import annotations
