@@ -2,6 +2,9 @@
 
 Most of them get a correction (`corrections`). A node reports the others: losses, which prevent
 checkpoints, and small changes, which do not.
+
+These count only as a change, not as a loss: the zone of a `time`, `fold`, the name of an offset, a slot that is no field,
+and an outdated `cached_property`.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""`EqualRows`: the attributes whose rows have the same bytes on all replicas (docs/design/divergence.md#checksums-of-bytes)."""
+"""`EqualRows`: the attributes whose rows have the same bytes on all replicas (docs/design/divergence.md#checksums-of-bytes).
+
+With a catalog, one more checksum covers the names of all rows and events, so that none can be missing on one side.
+"""
 
 from __future__ import annotations
 

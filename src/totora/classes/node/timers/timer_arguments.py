@@ -1,4 +1,7 @@
-"""`TimerArguments`: finds the due timers whose arguments this release rejects or changes. That runs code of the user."""
+"""`TimerArguments`: finds the due timers whose arguments this release rejects or changes. That runs code of the user.
+
+A timer whose check reaches the time limit is not executed, because that would hang too. Paused timers are not checked.
+"""
 
 from __future__ import annotations
 

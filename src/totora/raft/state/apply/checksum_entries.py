@@ -3,6 +3,9 @@
 results            one byte for each command (`raft.wire.results`)
 comparison point   every replica computes the checksums of its state at this entry
 state              the leader's checksums at a comparison point
+
+A leader that has seen no comparison point since its start writes one, because the members may have stopped before the last
+comparison.
 """
 
 from __future__ import annotations
