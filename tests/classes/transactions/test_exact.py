@@ -52,7 +52,7 @@ def verdicts(hint, values):
             assert sorted(encode(decode(data))) == sorted(data)  # A set may get another order.
             check_losses(value)
             instance_check(hint)(value)
-    return list(map(is_exact, values))
+    return [bool(is_exact(value)) for value in values]
 
 
 @pytest.mark.parametrize("seeds", [60, pytest.param(600, marks=pytest.mark.ci)])
@@ -238,6 +238,14 @@ def test_usual_records_are_recognized_unless_they_are_deep():
         orders.append(Order(previous=orders[-1]))
     assert verdicts(Order, [*orders[:2], orders[-1]]) == [True, True, False]
     assert verdicts(Page[Order], [Page(orders[:2], "a", None)]) == [True]
+
+
+def test_plain_data_in_place_of_any_has_the_same_outcome():
+    parts = [*SINGLE, Point(1), {1: 1}, {UNSET_KEY: ["a"]}]
+    values = [{"a": [{"b": 1}, "c"]}, *({"a": [part, {"b": part}]} for part in parts)]
+    for hint in Any, dict, dict[str, list]:
+        assert verdicts(hint, values)[0]
+    assert verdicts(Order, [Order(labels=value) for value in values])[0]
 
 
 def test_models_that_are_older_than_a_field_get_copies_of_its_default_without_a_search(monkeypatch):

@@ -132,6 +132,9 @@ HUGE = {
     Upload: lambda: Upload(bytes(20_000_000)),
     list[bytearray]: lambda: [bytearray(500_000)] * 40,
     list[dict]: lambda: [{"x" * 500_000: 1}] * 40,
+    tuple[str | None]: lambda: ("x" * 20_000_000,),
+    bytes | None: lambda: bytes(20_000_000),
+    list: lambda: [[[["x" * 500_000] * 1_000] * 1_000] * 1_000] * 1_000,
     User: lambda: User(roles=["x" * 500_000] * 40),
 }
 
@@ -153,6 +156,14 @@ def test_huge_entry_is_neither_encoded_nor_copied(hint):
 
     with Cluster(1, entry_type=hint) as cluster:
         assert cluster.start().call(peak_bytes) < 5_000_000
+
+
+@pytest.mark.parametrize("entry", [Upload(b"a"), {"a": [1, {"b": "c"}]}, User(roles=["a"])], ids=type)
+def test_usual_entry_needs_no_further_walk(entry, monkeypatch):
+    for name in "checked_size", "first_conversion":
+        monkeypatch.delattr(f"totora.raft.wire.entries.{name}")
+    codec = EntryCodec(type(entry), warn=pytest.fail)
+    assert codec.decode(codec.encode(entry)) == entry
 
 
 def test_query_keeps_its_higher_limit():

@@ -1,17 +1,19 @@
 """`exact_test`: recognizes the usual values that are read back as they are, without decoding them.
 
 It only accepts. Whatever it does not recognize is decoded and compared, which remains the definition.
+It also adds up their size, because a second walk would cost as much as the first.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection
 from contextlib import suppress
 from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal
 from functools import lru_cache, partial
 from inspect import getattr_static
+from operator import length_hint
 from types import FunctionType, GenericAlias, MemberDescriptorType, NoneType
 from typing import Any, Final, TypeAlias
 from uuid import UUID
@@ -19,12 +21,14 @@ from uuid import UUID
 import msgspec
 from msgspec import inspect as mi
 
+from .sizes import ENCODED_BYTES_MAX
 from .type_info import EnumValueType, ModelType, class_of, type_info
 
 LEVELS_MAX: Final = 12
 """Deeper values are not recognized, so those that are need no check of their depth."""
 
-Test: TypeAlias = Callable[[Any], bool]
+Test: TypeAlias = Callable[[Any], int]
+"""Returns an estimate of the encoded size in bytes, where True counts as 1. 0 or False: the value is not recognized."""
 
 _Classes: TypeAlias = dict[type, Test | None]
 """The exact classes that one place accepts, each with a further test or None. Any other class ends all tests with KeyError."""
@@ -35,10 +39,10 @@ def _is_exact_datetime(value: Any) -> bool:
     return not value.fold and (value.tzinfo is None or (value.tzinfo is UTC and 1800 < value.year < 2200))
 
 
+_TEXTS: Final = frozenset((str, bytes))
 _JSON: Final[tuple[type, ...]] = (NoneType, bool, int, float, str)
 _SCALARS: Final[list[tuple[mi.Type, _Classes]]] = [
     *((mi.type_info(kind), dict.fromkeys([kind])) for kind in (*_JSON, bytes, UUID)),
-    (mi.AnyType(), dict.fromkeys(_JSON)),
     (mi.DateType(), {date: None}),
     (mi.DateTimeType(), {datetime: _is_exact_datetime}),
     (mi.TimeType(), {time: lambda value: not value.fold and value.tzinfo is None}),
@@ -67,19 +71,20 @@ def never(value: Any) -> bool:
 
 
 def exact_test(hint: Any) -> Test:
-    """True: if the value has an encoding, that decodes to the same classes and data. The test runs no code of a record."""
+    """If a recognized value has an encoding, that decodes to the same classes and data. The test runs no code of a record."""
     try:
         classes = _classes({}, 0, type_info(hint))
     except (TypeError, ValueError, NameError, NotImplementedError, RecursionError):
         return never
 
-    def is_exact(value: Any) -> bool:
+    def exact_size(value: Any) -> int:
         try:
-            return (test := classes[type(value)]) is None or test(value)
+            test = classes[type(value)]
+            return 1 + length_hint(value) if test is None else test(value)
         except (KeyError, AttributeError, TypeError, RecursionError):
-            return False
+            return 0
 
-    return is_exact if classes else never
+    return exact_size if classes else never
 
 
 def _classes(known: dict[tuple[int, int], _Classes], level: int, info: mi.Type) -> _Classes:
@@ -109,8 +114,12 @@ def _accepted(info: mi.Type, inner: Callable[[mi.Type], _Classes]) -> _Classes:
             kinds |= {mi.SetType: set, mi.FrozenSetType: frozenset} if isinstance(item, _KEYS) else {}
             return {kinds[type(info)]: _each(inner(item))} if type(info) in kinds else {}
         case mi.DictType(min_length=None, max_length=None) if isinstance(info.key_type, _KEYS):
-            keys, values = _each(inner(info.key_type)), _each(inner(info.value_type))
-            return {dict: lambda value: keys(value) and values(value.values())}
+            return {dict: _each_pair(inner(info.key_type), inner(info.value_type))}
+        case mi.DictType(key_type=mi.AnyType(), min_length=None, max_length=None):
+            return {dict: _each_pair({str: None}, inner(info.value_type))}
+        case mi.AnyType():
+            items = inner(info)
+            return {**dict.fromkeys(_JSON), list: _each(items), dict: _each_pair({str: None}, items)}
         case mi.TupleType():
             return {tuple: _parts(_ITEMS, dict(enumerate(map(inner, info.item_types))))}
         case mi.StructType() | mi.DataclassType() if _is_only_data(info):
@@ -130,14 +139,36 @@ def _members(kind: Any) -> dict[int, Any]:
 
 
 def _each(classes: _Classes) -> Test:
-    def test_each(items: Iterable[Any]) -> bool:
-        for item in items:  # noqa: SIM110 (a generator is slower)
-            if (test := classes[type(item)]) is not None and not test(item):
-                return False
-        return True
+    def test_each(items: Collection[Any]) -> int:
+        size_bytes = 1
+        for item in items:
+            if (test := classes[kind := type(item)]) is None:
+                size_bytes += 1 + len(item) if kind in _TEXTS else 1
+            # The limit ends the walk early if lists repeat each other many times.
+            elif size_bytes <= ENCODED_BYTES_MAX and (item_bytes := test(item)):
+                size_bytes += item_bytes
+            else:
+                return 0
+        return size_bytes
 
     kinds = frozenset(classes)
-    return test_each if any(classes.values()) else lambda items: kinds.issuperset(map(type, items))
+    if any(classes.values()):
+        return test_each
+    if kinds.isdisjoint(_TEXTS):
+        return lambda items: kinds.issuperset(map(type, items)) and 1 + len(items)
+    length: Callable[[Any], int] = len if kinds <= _TEXTS else length_hint
+    return lambda items: kinds.issuperset(map(type, items)) and sum(map(length, items), 1 + len(items))
+
+
+def _each_pair(key_classes: _Classes, value_classes: _Classes) -> Test:
+    test_keys, test_values = _each(key_classes), _each(value_classes)
+
+    def test_pairs(pairs: dict[Any, Any]) -> int:
+        keys_bytes = test_keys(pairs)
+        values_bytes = keys_bytes and test_values(pairs.values())
+        return values_bytes and keys_bytes + values_bytes
+
+    return test_pairs
 
 
 def _parts(form: tuple[str, str], parts: dict[Any, _Classes]) -> Test:
@@ -145,15 +176,23 @@ def _parts(form: tuple[str, str], parts: dict[Any, _Classes]) -> Test:
 
     Its source has only text of this module and positions. The names of attributes are filled in after the compilation.
     """
-    conditions, scope = [form[0]], dict[str, Any](__name__=__name__, count=len(parts))
+    conditions, sizes = [form[0]], ["1"]
+    scope = dict[str, Any](__name__=__name__, count=len(parts), length_hint=length_hint)
     for at, (key, classes) in enumerate(parts.items()):
         part, (kind, test) = form[1].format(at), next(iter(classes.items()), (None, None))
         scope |= {f"key{at}": key, f"classes{at}": classes, f"kind{at}": kind, f"test{at}": test}
         if len(classes) > 1:
-            conditions.append(f"((test := classes{at}[type({part})]) is None or test({part}))")
+            size = f"test({part}) if (test := classes{at}[type({part})]) else 1 + length_hint({part})"
+            conditions.append(f"(size{at} := {size})")
+            sizes.append(f"size{at}")
+        elif test is not None:
+            conditions.append(f"type({part}) is kind{at} and (size{at} := test{at}({part}))")
+            sizes.append(f"size{at}")
         else:
-            conditions.append(f"type({part}) is kind{at}" + (f" and test{at}({part})" if test else ""))
-    code = _compile(f"lambda value: {' and '.join(conditions)}", __file__, "eval").co_consts[0]
+            conditions.append(f"type({part}) is kind{at}")
+            sizes.append(f"1 + len({part})" if kind in _TEXTS else "1")
+    source = f"lambda value: {' and '.join(conditions)} and {' + '.join(sizes)}"
+    code = _compile(source, __file__, "eval").co_consts[0]
     names = {f"name{at}": key for at, key in enumerate(parts)}
     return FunctionType(code.replace(co_names=tuple(map(names.get, code.co_names, code.co_names))), scope)
 

@@ -182,7 +182,7 @@ class EntryCodec(EntryReader[T]):
         encode = models.encode_member if are_members else models.encode
         check = decoder_of(losses.exact)
         check_models = instance_check(losses.exact) if has_models(self.entry_type) else None
-        is_exact = exact_test(self.entry_type) if must_check or check_models or self._warn else never
+        exact_size = exact_test(self.entry_type) if must_check or check_models or self._warn else never
         check_new = None if self._warn is None else self._make_check_of_new(self._warn)
         flat = flat_classes(self.entry_type) if check_new else frozenset[type]()
 
@@ -190,13 +190,12 @@ class EntryCodec(EntryReader[T]):
             if unavailable and type(entry) in unavailable:
                 raise self._refusal(type(entry))
             try:
+                loss_check = checks.get(type(entry), rest) if must_check else None
+                # Without any of these checks, a trial decoding is faster.
+                if (check_new or loss_check or check_models) and 0 < exact_size(entry) <= ENCODED_BYTES_MAX:
+                    return encode(entry)
                 if check_new is not None:
                     checked_size(entry)
-                loss_check = checks.get(type(entry), rest) if must_check else None
-                new_check = None if type(entry) in flat else check_new
-                # Without any of these checks, a trial decoding is faster.
-                if (loss_check or check_models or new_check) and is_exact(entry):
-                    return encode(entry)
                 if loss_check is not None:
                     loss_check(entry)
                 encoded = encode(entry)
@@ -205,8 +204,8 @@ class EntryCodec(EntryReader[T]):
                 raise
             except Exception as error:  # The `__post_init__` of a user's type may raise anything.
                 raise InvalidRequest(self._explain(entry, error, losses.whole)) from error
-            if new_check is not None:
-                new_check(entry, encoded, decoded)
+            if check_new is not None and type(entry) not in flat:
+                check_new(entry, encoded, decoded)
             return encoded
 
         def encode_stored(entry: T) -> bytes:

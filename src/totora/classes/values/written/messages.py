@@ -60,7 +60,7 @@ class MessageCodec:
 
     def _is_final(self, value: Any) -> bool:
         """`_finish` may set fields only in a copy."""
-        return self._is_exact(value) and not (self._may_be_incomplete and incomplete_records(value))
+        return self._is_exact(value) > 0 and not (self._may_be_incomplete and incomplete_records(value))
 
     def _finish(self, _: bytes, read: Any) -> bytes:
         """The decoded value has 1.0 for both 1 and 1.0. A field may be unset on one replica, and have its default on another."""
