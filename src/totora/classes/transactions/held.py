@@ -1,6 +1,9 @@
 """`Held`: the decoded values that the program still refers to, found by their reference counts.
 
 Weak references cannot do this, because lists, dictionaries and classes with slots have none.
+
+Reference counts find the records that a program has kept from earlier calls. A change to one that reaches no row is undone,
+so that a retry fails too. Such a record may be outdated, and assigning the value that it has already changes nothing.
 """
 
 from __future__ import annotations

@@ -3,8 +3,14 @@
 The leader executes commands with this class, and every node executes queries with it. Subclasses add the other cases:
 `local` has those without a log, and `plain.transaction` those of entries that every node executes.
 
-Reference counts find the records that a program has kept from earlier calls. A change to one that reaches no row is undone,
-so that a retry fails too. Such a record may be outdated, and assigning the value that it has already changes nothing.
+A transaction belongs to its thread (`CurrentCall`), so another context in that thread uses it too, as in a reused
+`asyncio.Runner`. With a `Service`, only the main thread and the event loop of the node can read the local replica. A query
+from another thread would miss the changes of a running command, so it waits for its end, and raises Unavailable after half
+of its timeout. Without a `Service`, any thread can read, unless it has the context of a running call, as with
+`asyncio.to_thread`.
+
+A query that a command calls with `.direct` gets the drafts of that command, because the command may change a record that the
+query returns. Each value is encoded before and after the query, and a difference fails the command.
 """
 
 from __future__ import annotations

@@ -8,6 +8,9 @@ Strict checksums also cover what may differ between equal replicas, such as the 
 
 A name covers the same values in every program that has it: those at one path of fields. A type that contains itself
 has any number of paths, so its deep values share one checksum, whose name only programs with the same type have.
+
+If a release adds a field to a record that is a key, the values are still compared, but not to which key each belongs. In a
+recursive type, paths that repeat fields more than twice share one checksum.
 """
 
 from __future__ import annotations

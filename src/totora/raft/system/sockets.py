@@ -1,4 +1,7 @@
-"""Binds and connects sockets, and sets their options, for all ports of a node."""
+"""Binds and connects sockets, and sets their options, for all ports of a node.
+
+On Windows, `SO_EXCLUSIVEADDRUSE` is not set, because it would refuse a restart while old connections linger.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Reads and writes files, pipes and terminals by their descriptors, such as the standard streams."""
+"""Reads and writes files, pipes and terminals by their descriptors, such as the standard streams.
+
+On Windows, the JSON that commands print is ASCII, because PowerShell decodes it with a code page. That in files is not.
+"""
 
 from __future__ import annotations
 

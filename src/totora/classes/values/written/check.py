@@ -1,4 +1,9 @@
-"""`Check`: encodes a value, decodes it again, and refuses it unless both are the same."""
+"""`Check`: encodes a value, decodes it again, and refuses it unless both are the same.
+
+The usual value skips the decoding, because `raft.schema.exact` sees that each part has exactly its annotated class. That
+test never refuses a value. It leaves records with `__post_init__`, constraints of msgspec and subclasses to the full check.
+Any exception of a record's own code is a refusal, also `RecursionError` and `SystemExit`.
+"""
 
 from __future__ import annotations
 
