@@ -570,6 +570,20 @@ async def test_node_with_other_results_is_quarantined_until_its_repair(site):
 
 
 @promise(classes=AT_LEADER)
+async def test_other_result_directly_after_a_restart_is_reported(site):
+    await site.hosts[3].stop()
+    site.edit(rate=2)
+    await site.start(3)
+    await site.expect_total(10)
+    await site.at[1].add(1)
+    await site.until(lambda: site.node(3).status().unacknowledged)
+    assert "node 3" in site.problems()
+    await site.caller.client.repair(3, source=2, timeout_s=60)
+    await site.expect_total(11)
+    await site.until(lambda: not site.problems())
+
+
+@promise(classes=AT_LEADER)
 async def test_quarantined_leader_hands_over(site):
     site.errors[1] = 100
     await site.at[2].add(1)

@@ -27,6 +27,7 @@ class Finding(NamedTuple):
     may_differ: after the replay of a changed program, checksums differ that may also do so between correct replicas.
     lost_difference: a description of that, if the state allows no checkpoints, here or where the checksum entry was written.
     is_identical: the states were compared, and all checksums agree, also the strict ones.
+    is_partial: the node has only some of the results of the entry, so the difference is reported without a vote.
     """
 
     entry: ChecksumEntry
@@ -35,6 +36,7 @@ class Finding(NamedTuple):
     may_differ: bool = False
     lost_difference: str | None = None
     is_identical: bool = False
+    is_partial: bool = False
 
 
 class Comparer:
@@ -142,6 +144,12 @@ class Comparer:
             self._differs(
                 index, entry, mine, f"entry {wrong:,}{self._commands(wrong, wrong)} has another result"
             )
+        elif wrong and self._local.is_in_memory and not self._local.state.is_canonical:
+            # No comparison of the states would find this later.
+            difference = (
+                f"entry {wrong:,}{self._commands(wrong, wrong)} has another result than at the leader"
+            )
+            self._found(Finding(entry, self._agreeing(index, entry), difference, is_partial=True))
         elif is_complete:
             if not self._local.takes_snapshots:
                 self.confirmed_index = entry.first_index + len(mine) - 1

@@ -496,6 +496,9 @@ class Auditor:
 
     def _found(self, finding: Finding) -> None:
         entry, view, difference = finding.entry, finding.view, finding.difference
+        if finding.is_partial and difference is not None:
+            self.audit.remember(Found(difference, is_dispute=True))
+            return
         if not entry.program:
             if difference is not None and not self._unranked:
                 self._unranked = difference
