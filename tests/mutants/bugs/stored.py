@@ -90,7 +90,7 @@ BUGS: Final = (
     _bug(
         "stored_replay_votes",
         "A replay has no vote, even if its results are the logged ones.",
-        (StoredComparer._replayed_foreign, "if self.can_compare:", "if False:"),
+        (StoredComparer._replayed_foreign, "if self._local.takes_snapshots:", "if False:"),
         [KEPT, SPREADS],
         "test_two_replays_do_not_outvote_the_original_data",
     ),

@@ -99,6 +99,61 @@ def test_two_replays_do_not_outvote_the_original_data():
             assert await host.running.query(None) == [1, 1]
 
 
+@pytest.mark.ci
+def test_comparison_before_a_snapshot_does_not_confirm_it():
+    @play(edited(Counted, release=1), size=5)
+    async def _(world, leader, lagging, *followers):
+        await leader.running.apply(False)
+        await world.until(lambda: lagging.machine.reads)
+        await world.sleep(1)
+        world.isolate(lagging.id)
+        for _ in range(2):  # It needs a snapshot then.
+            await leader.running.apply(False)
+            for host in followers:
+                await host.running.query(None)
+                await host.running.snapshot()
+        await miss_command(world, leader, *followers, has_result=False, is_logged=False)
+        world.network.partition([leader.name], [lagging.name], [host.name for host in followers])
+        for host in followers:
+            await host.start()
+        await world.sleep(12)  # Their regular comparison is older than the snapshot then.
+        for host in followers:
+            await host.running.snapshot()
+        world.isolate(leader.id)
+        await world.until(lambda: events(world, "snapshot_installed"), within_s=10)
+        await world.sleep(2)
+        world.heal()
+        await world.sleep(15)
+        assert [host.machine.query(None) for host in world.hosts.values()] == [[1] * 5] * 5
+
+
+@pytest.mark.parametrize("is_late", [False, True])
+def test_replays_without_content_do_not_outvote_the_original_data(is_late, monkeypatch):
+    def apply(self, has_result: bool, index: int) -> int | None:
+        Stamps.apply(self, has_result, index)
+        return sum(self.query(None)[:2]) if has_result else None
+
+    monkeypatch.delattr(Stamps, "content")
+
+    @play(edited(Stamps, release=1, apply=apply))
+    async def _(world, leader, *followers):
+        await miss_command(world, leader, *followers, has_result=is_late, is_logged=not is_late)
+        world.machine = edited(Stamps, release=2, apply=apply)
+        leader.kill()
+        for host in followers if is_late else (leader, *followers):
+            await host.start()
+        for host in followers:
+            await host.running.query(None)
+            assert host.running.status().why
+        if is_late:
+            await leader.start()
+        else:
+            await leader.running.apply(True)
+        await world.until(lambda: len(events(world, "repaired")) == 2, within_s=20)
+        for host in world.hosts.values():
+            assert (await host.running.query(None))[:2] == [1, 1]
+
+
 def test_original_data_that_returns_late_outranks_the_replays():
     @play()
     async def _(world, leader, follower, other):

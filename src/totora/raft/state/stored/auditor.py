@@ -123,15 +123,22 @@ class StoredAuditor(Auditor):
     def warning(self) -> str | None:
         """A sentence about a replay that no comparison is going to confirm without an operator."""
         comparer = self._comparer
-        needs_request = comparer.can_compare and not comparer.can_compare_beside_commands
+        needs_request = self._local.takes_snapshots and not comparer.can_compare_beside_commands
         if self._unverified or not (self._may_be_edited and needs_request):
             return self._unverified
         index = self._history.unconfirmed_index
-        return f"edited code has executed the commands from entry {index:,} on: check their effect with `totora compare`"
+        remedy = (
+            "check their effect with `totora compare`"
+            if comparer.can_compare
+            else "give the machine a method `content`, or use `totora repair` with a member that lacks this warning"
+        )
+        return f"edited code has executed the commands from entry {index:,} on: {remedy}"
 
     def prepare_backup(self) -> bool:
         """A restore would make a replay the original. But a member that is absent must not prevent all backups."""
         if not self._may_be_edited or self._is_outvoted or self._checkpoints.is_disputed:
+            return True
+        if not self._comparer.can_compare:  # The wait would not end.
             return True
         if not self._knows_members:
             return False
@@ -340,7 +347,7 @@ class StoredAuditor(Auditor):
             self._absent_ns = FAR_NS
         elif self._has_members and self._better_members():
             self._absent_ns = FAR_NS
-            self._take_state()
+            self._take_state(was_served=False)
         else:
             self._absent_ns = min(self._absent_ns, self._after(ABSENT_TIMEOUTS))
             if not self._lacks_member or self._context.clock.now_ns() >= self._absent_ns:
@@ -349,9 +356,9 @@ class StoredAuditor(Auditor):
                     self._report_unverified()
                 self._end_hold()
 
-    def _take_state(self) -> None:
+    def _take_state(self, *, was_served: bool) -> None:
         if self._context.clock.now_ns() >= self._download_ns and (source := self._best_source()) is not None:
-            self.repair.start(source, was_served=False, kept_index=self._first_index - 1)
+            self.repair.start(source, was_served=was_served, kept_index=self._first_index - 1)
 
     def _end_hold(self) -> None:
         history = self._history
@@ -385,8 +392,10 @@ class StoredAuditor(Auditor):
             if not history.is_inherited:
                 history.own_index = history.unconfirmed_index - 1
             history.confirm()
-        elif any(map(self._has_same_state, better)) or (better and not self._comparer.can_compare):
+        elif any(map(self._has_same_state, better)) or (better and not self._local.takes_snapshots):
             history.confirm()
+        elif self._unverified and not self._comparer.can_compare:  # Not even its results were compared.
+            self._take_state(was_served=True)
         elif self._comparer.can_compare_beside_commands and self._sees_original:
             if self._compare_ns == FAR_NS:  # The calls that have waited come first.
                 self._compare_ns = self._after(1)
@@ -402,10 +411,10 @@ class StoredAuditor(Auditor):
             self.compare_after(context.raft.commit_index + 1)
 
     def _has_same_state(self, peer: NodeId) -> bool:
-        view = self._state_view
-        return view is not None and self._reports.view_of(peer, view.index) == replace(
-            view, is_replayed=False
-        )
+        view, (point_index, _) = self._state_view, self.last_comparison
+        if view is None or not self._comparer.can_confirm(point_index):
+            return False
+        return self._reports.view_of(peer, view.index) == replace(view, is_replayed=False)
 
     def tick(self) -> None:
         super().tick()

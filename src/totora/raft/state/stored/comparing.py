@@ -98,7 +98,7 @@ class StoredComparer(Comparer):
         self.is_changed = True
         if self._history.is_empty:
             self._history.mark_unknown(index)
-        if self.can_compare:
+        if self._local.takes_snapshots:  # Otherwise neither a comparison nor a repair could return its vote.
             self._history.mark_unconfirmed(index)
 
     def _may_have_fields(self, index: LogIndex) -> bool:
@@ -116,6 +116,11 @@ class StoredComparer(Comparer):
 
     # -- states
 
+    def can_confirm(self, point_index: LogIndex) -> bool:
+        """Whether the checksums at this point cover all replayed or copied data. Without `content` they cover none."""
+        progress = self._progress
+        return self.can_compare and point_index > max(progress.replayed_index, progress.restored_index)
+
     def _reach_point(self, index: LogIndex) -> None:
         if self._history.unchecked_index or self._history.unknown_index:
             # Calls wait, and a read of the whole state would delay them. The state may be replaced anyway.
@@ -129,6 +134,6 @@ class StoredComparer(Comparer):
             names = differing_names(self.checksums, entry.checksums)
             derived = [name.removeprefix(DERIVED) for name in names if name.startswith(DERIVED)]
             self.derived_difference = next(iter(derived), "")
-            if len(derived) == len(names) and not entry.is_replayed:
+            if len(derived) == len(names) and not entry.is_replayed and self.can_confirm(entry.point_index):
                 self._history.unconfirmed_index = 0
         super()._compare_states()
