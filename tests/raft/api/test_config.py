@@ -6,6 +6,7 @@ import dataclasses
 import math
 from typing import Any, Final
 
+import msgspec
 import pytest
 
 from totora import Client, ConfigurationError, Node, RaftNode, Settings
@@ -306,3 +307,7 @@ def test_priority_range(priority: object) -> None:
     with pytest.raises(ConfigurationError, match="priority is a whole number from 0 to 100"):
         Settings(priority=priority)  # type: ignore[arg-type]
     assert Settings(priority=100).priority == 100
+
+
+def test_default_settings_can_be_saved_and_loaded():
+    assert msgspec.json.decode(msgspec.json.encode(Settings()), type=Settings) == Settings()
