@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final, Generic, TypeVar, cast
 
 import msgspec
 
@@ -75,9 +75,9 @@ class AppendEncoder(Generic[T]):
     def encode(self, entries: Iterable[T], condition: tuple[LogIndex, Term] | None) -> EncodedAppend[T]:
         """Raises InvalidRequest, EntryTooLarge, and the other errors of the codec."""
         values: Sequence[Any]
-        payloads: Sequence[Any]
+        payloads: Sequence[bytes]
         if self._codec.are_encoded(entries):
-            values = payloads = tuple(entries)
+            values = payloads = cast("tuple[bytes, ...]", tuple(entries))
         else:
             values, payloads = self._encode_each(entries)
         self.check_size(payloads)

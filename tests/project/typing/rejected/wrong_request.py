@@ -19,7 +19,7 @@ from totora import (
 
 
 def read(request: IndexRange) -> int:
-    return request.end_index - request.start_index
+    return request.start_index
 
 
 def takes_ranges_alone(append: AppendRequest[str], either: ClientRequest[str]) -> None:
