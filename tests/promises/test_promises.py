@@ -633,10 +633,7 @@ async def test_failed_migration_changes_nothing(site):
     await site.expect_total(11)
 
 
-@pytest.mark.parametrize(("settings", "total"), [({}, 20), ({"migration_timeout_s": 50.0}, 10)])
-def test_long_migration_of_sqlite_is_reported_and_has_only_a_given_limit(
-    tmp_path, monkeypatch, settings, total
-):
+def test_long_migration_of_sqlite_is_reported_and_succeeds(tmp_path, monkeypatch):
     """Release 0.7.0 had no limit for it."""
     try_with_rows = store.try_with_rows
 
@@ -645,7 +642,6 @@ def test_long_migration_of_sqlite_is_reported_and_has_only_a_given_limit(
         return "interrupted" if is_abandoned() else try_with_rows(file, scripts, version, rules, is_abandoned)
 
     async def scenario(site):
-        site.world.settings = replace(site.world.settings, **settings)
         site.durations_s["trial"] = site.world.settings.migration_timeout_s + 5
         site.edit(more='    migrations = {2: "UPDATE payments SET cents = 2 * cents"}')
         for id in 1, 2, 3:
@@ -653,9 +649,9 @@ def test_long_migration_of_sqlite_is_reported_and_has_only_a_given_limit(
         await site.start(1, 2, 3)
         await asyncio.sleep(15)
         problems = site.problems()
-        assert await site.caller.total(timeout_s=120) == total
+        assert await site.caller.total(timeout_s=120) == 20
         assert "is still executing a trial of the migrations to version 2" in problems
-        await site.until(lambda: "after 50 s" in site.problems() if settings else not site.problems())
+        await site.until(lambda: not site.problems())
 
     monkeypatch.setattr(store, "try_with_rows", try_slowly)
     Site(KINDS["sqlite"], tmp_path, monkeypatch).run(scenario)

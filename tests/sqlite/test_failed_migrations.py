@@ -78,10 +78,9 @@ def test_trial_that_fills_the_disk_only_fails(start, monkeypatch):
 
 
 @pytest.mark.ci
-@pytest.mark.parametrize("end", ["timeout", "stop"])
-def test_endless_migration_ends(tmp_path, end):
+def test_stop_ends_an_endless_migration(tmp_path):
     addresses = free_addresses(1)
-    settings = Settings(migration_timeout_s=0.2 if end == "timeout" else 2 * HANG_S, request_timeout_s=HANG_S)
+    settings = Settings(request_timeout_s=HANG_S)
     trials = []
 
     class Watched(release_with(ENDLESS)):
@@ -97,9 +96,6 @@ def test_endless_migration_ends(tmp_path, end):
             await node.apply("a")
         async with asyncio.timeout(HANG_S), node_with(Watched) as node:
             await eventually("the trial runs", lambda: trials)
-            if end == "timeout":
-                assert await node.query(ROWS) == [(1, "a")]
-                assert "migration_timeout_s" in node.status().upgrade.failed_migration
         async with node_with(Ledger) as node:
             assert await node.query(ROWS) == [(1, "a")]
 

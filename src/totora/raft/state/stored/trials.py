@@ -1,6 +1,7 @@
 """`Trials`: the leader runs the migrations of a `SqliteMachine` and undoes them, before their version is in the log.
 
 The entry of the version directly follows the state of the trial, so the migrations then succeed on every replica.
+A trial has no time limit, because released programs have migrations that take longer than `migration_timeout_s`.
 """
 
 from __future__ import annotations
@@ -9,7 +10,6 @@ from collections.abc import Callable
 from functools import partial
 from typing import NoReturn
 
-from ....config import is_given
 from ...core.batch import Batch
 from ...core.version_numbers import program_of
 from ...machine.migration_failed import MigrationFailed
@@ -55,10 +55,6 @@ class Trial:
         self._decide = decide
         self._is_wanted = is_wanted
         self._restore_count = context.progress.restore_count
-        self._deadline_ns = context.clock.now_ns() + context.settings.migration_timeout_ns
-        # Release 0.7.0 gave scripts any time, and a large table needs it. So the default is no limit for them.
-        self._has_limit = is_given(context.settings.migration_timeout_s)
-        self._is_late = False
         self._is_void = False
         self.is_over = False
 
@@ -70,17 +66,13 @@ class Trial:
     def review(self) -> None:
         is_replaced = self._context.progress.restore_count != self._restore_count
         self._is_void |= is_replaced or self._is_stopped() or not self._is_wanted()
-        self._is_late = self._has_limit and self._context.clock.now_ns() >= self._deadline_ns
 
     def _is_abandoned(self) -> bool:
         """Runs in another thread."""
-        return self._is_void or self._is_late or self._is_stopped()
+        return self._is_void or self._is_stopped()
 
     def _ended(self, failure: str | None) -> None:
         self.review()
-        if failure is not None and self._is_late:
-            limit_s = self._context.settings.migration_timeout_s
-            failure += f" after {limit_s:g} s, which is the limit of Settings.migration_timeout_s"
         if not self._is_void:
             self._decide(None if failure is None else MigrationFailed(failure), None)
         self.is_over = True
