@@ -16,7 +16,7 @@ from totora.raft.state.stored.history import History
 from totora.raft.state.stored.results import StoredGate
 from totora.raft.state.stored.state import StoredState
 from totora.sim.workloads.stored import NEEDED, ONCE, RECALLED
-from totora.sim.workloads.stored_edits import DRAINED, KEPT, REFUSED, REPORTED, SPARED, SPREADS
+from totora.sim.workloads.stored_edits import DRAINED, KEPT, OUTRANKS, REFUSED, REPORTED, SPARED, SPREADS
 
 __all__ = ["BUGS"]
 
@@ -90,9 +90,16 @@ BUGS: Final = (
     _bug(
         "stored_replay_votes",
         "A replay has no vote, even if its results are the logged ones.",
-        (StoredComparer._replayed_foreign, "if self._local.takes_snapshots:", "if False:"),
-        [KEPT, SPREADS],
+        (StoredComparer._replayed_foreign, "self._history.mark_unconfirmed(index)", "pass"),
+        [KEPT, SPREADS, OUTRANKS],
         "test_two_replays_do_not_outvote_the_original_data",
+    ),
+    _bug(
+        "copied_replay_votes",
+        "A snapshot or a checkpoint contains the mark of a replay.",
+        (StoredState.capture_snapshot, "self.replayed_index()", "0"),
+        [KEPT, SPREADS],
+        "test_snapshot_gives_a_replay_no_vote",
     ),
     _bug(
         "contradicted_data_kept",
@@ -100,7 +107,7 @@ BUGS: Final = (
         (
             Auditor.contradicted,
             "self._await_state(index, Mismatch(difference, is_fatal, deadline_ns))",
-            "self._history.confirm()",
+            "self._history.forget()",
         ),
         [KEPT, SPREADS, REFUSED],
         "test_contradicted_data_is_replaced_before_it_is_read",

@@ -66,6 +66,7 @@ class HistoryRecord(msgspec.Struct, frozen=True):
     replayed_index: the first replayed command that may have had another effect. 0: there is none.
     may_serve: false until that replay is checked.
     contradiction: why it is refused.
+    confirmed_index: the replays in the saved states up to this entry were confirmed after they were saved.
     """
 
     program: int
@@ -73,6 +74,7 @@ class HistoryRecord(msgspec.Struct, frozen=True):
     replayed_index: LogIndex = 0
     may_serve: bool = True
     contradiction: Contradiction | None = None
+    confirmed_index: LogIndex = 0
 
 
 class Audit(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):

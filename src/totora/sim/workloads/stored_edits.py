@@ -1,16 +1,17 @@
 """`EditedCluster`: edits the code of a stored machine between restarts, joins, rebuilds and restores.
 
 Each release stores its own number for a command, so every replay by another release changes the data. In some runs commands
-return nothing, so that only the states show that. One member always keeps the original data, until the last part of a run.
+return nothing, so that only the states show that. In others, each release has its own type of results, or the machine lacks
+`content` or `snapshot`. One member always keeps the original data, until the last part of a run.
 Other faults could take that member away, so this cluster has a world of its own.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import suppress
-from dataclasses import replace
+from dataclasses import make_dataclass, replace
 from functools import cache, partial
 from pathlib import Path
 from typing import Final, cast
@@ -20,6 +21,7 @@ import msgspec
 from ...config import Settings
 from ...errors import ReplayMismatch
 from ...raft.client.backup import back_up
+from ...raft.state.stored.auditor import NO_VOTE
 from ...raft.storage import restoring
 from ...raft.storage.backup import BackupWriter, open_backup
 from ...types import LogIndex
@@ -39,9 +41,10 @@ DRAINED: Final = "a clean stop applies what is committed"
 SPARED: Final = "an empty node executes no command of another release"
 REFUSED: Final = "a contradicted replay is refused until it is accepted"
 REPORTED: Final = "a replay that cannot be compared is reported"
+OUTRANKS: Final = "replays do not outvote the original state"
 
 
-class Stamps:
+class BareStamps:
     """A stored machine that notes which release has executed each command. executed: the commands since its start."""
 
     release = 0
@@ -51,19 +54,28 @@ class Stamps:
         self.executed: list[LogIndex] = []
         self.stamps: dict[LogIndex, int] = {}
         if self._path.exists():
-            self.restore(iter([self._path.read_bytes()]))
+            self.stamps = msgspec.msgpack.decode(self._path.read_bytes())
 
     def applied_index(self) -> LogIndex:
         return max(self.stamps, default=0)
 
-    def apply(self, has_result: bool, index: LogIndex) -> int | None:
+    def apply(self, has_result: bool | None, index: LogIndex) -> int | None:
+        """has_result: None: the result depends on all data."""
         self.executed.append(index)
         self.stamps[index] = self.release
-        self._path.write_bytes(next(self.snapshot()))
+        self._path.write_bytes(msgspec.msgpack.encode(self.stamps))
+        if has_result is None:
+            return sum(self.stamps.values())
         return self.release if has_result else None
 
     def query(self, _: None) -> list[int]:
         return list(self.stamps.values())
+
+
+class CopiedStamps(BareStamps):
+    """The same with snapshots."""
+
+    on_restore: Callable[[], None] | None = None
 
     def snapshot(self) -> Iterator[bytes]:
         return iter([msgspec.msgpack.encode(self.stamps)])
@@ -72,15 +84,32 @@ class Stamps:
         data = b"".join(parts)
         self.stamps = msgspec.msgpack.decode(data)
         self._path.write_bytes(data)
+        if self.on_restore is not None:
+            self.on_restore()
+
+
+class Stamps(CopiedStamps):
+    """The same with snapshots and comparisons."""
 
     def content(self) -> Iterator[tuple[str, bytes]]:
         return iter([("stamps", next(self.snapshot()))])
 
 
 @cache
-def release_of(number: int) -> type[Stamps]:
+def release_of(
+    number: int, kind: type[BareStamps] = Stamps, *, has_own_type: bool = False
+) -> type[BareStamps]:
     """It has a module of its own, because the code of totora is no part of the fingerprint of a program."""
-    return type("Stamps", (Stamps,), {"__module__": "simulated_release", "release": number})
+    members: dict[str, object] = {"__module__": "simulated_release", "release": number}
+    if has_own_type:
+        record = make_dataclass("Stamp", [("release", int), (f"field_{number}", int)])
+
+        def apply(self: BareStamps, has_result: bool | None, index: LogIndex) -> object:
+            return record(kind.apply(self, has_result, index), 0)
+
+        apply.__annotations__ = {"has_result": bool | None, "return": record}
+        members["apply"] = apply
+    return type("Stamps", (kind,), members)
 
 
 def _stamps(host: Host) -> Stamps:
@@ -95,7 +124,9 @@ class EditedCluster:
         settings = Settings(segment_bytes=SEGMENT_BYTES, heartbeat_s=0.25, request_timeout_s=TIMEOUT_S)
         self.world = World(seed, joiners=1, settings=settings, machine=self._new_machine)
         self._rng = self.world.fork()
-        self._has_results = self._happens(0.6)
+        self._kind = pick(self._rng, (Stamps, Stamps, Stamps, CopiedStamps, CopiedStamps, BareStamps))
+        self._has_results = self._kind is not BareStamps and self._happens(0.6)
+        self._edits_type = self._has_results and self._happens(0.3)
         self._members = [self.world.hosts[id] for id in self.world.nodes]
         self._acknowledged: list[int] = []
         for host in self.world.hosts.values():
@@ -105,8 +136,8 @@ class EditedCluster:
         """Raises AssertionError."""
         self.world.run(self._play)
 
-    def _new_machine(self) -> Stamps:
-        return release_of(self._release)()
+    def _new_machine(self) -> BareStamps:
+        return release_of(self._release, self._kind, has_own_type=self._edits_type)()
 
     def _happens(self, probability: float) -> bool:
         return self._rng.random() < probability
@@ -114,8 +145,14 @@ class EditedCluster:
     async def _play(self, world: World) -> None:
         for host in self._members:
             await host.start()
+        if self._kind is BareStamps:  # Nothing can repair it, so there is only one edit.
+            await self._outnumber_original()
+            return
         for _ in range(ROUNDS):
-            await self._deploy()
+            if not self._has_results and self._happens(0.4):
+                await self._copy_replay()
+            else:
+                await self._deploy()
             if len(self._members) < len(world.hosts) and self._happens(0.3):
                 await self._join(world.hosts[len(world.hosts)])
         await self._restore()
@@ -153,6 +190,58 @@ class EditedCluster:
         await asyncio.gather(*(self.world.task(self._restart(host)) for host in others))
         await self._settle()
 
+    async def _lose_commands(self) -> tuple[Host, list[Host]]:
+        """End all members, and edit the code. Returns the only one whose data has the last commands, and the others."""
+        leader = await self.world.elected()
+        others = [host for host in self._members if host is not leader]
+        await self._write(leader)
+        for host in others:
+            await self._read(host, is_empty=False)
+        images = [host.machine_files.image for host in others]
+        await self._write(leader)
+        await self.world.sleep(pick(self._rng, (0.1, LOGGED_S)))
+        for host in self._members:
+            host.kill()
+        for host, image in zip(others, images, strict=True):
+            host.machine_files.replace(image)
+        self._release += 1
+        return leader, others
+
+    async def _outnumber_original(self) -> None:
+        original, others = await self._lose_commands()
+        for host in (original, *others):
+            await host.start()
+        for host in others:
+            await host.running.query(None)
+        await self.world.sleep(LOGGED_S)
+        await original.running.apply(None)
+        await self.world.sleep(2 * LOGGED_S)
+        assert not original.running.status().quarantined, OUTRANKS
+        assert all(host.running.status().why for host in others), REPORTED
+
+    async def _copy_replay(self) -> None:
+        """An empty node copies a replay while the original is absent."""
+        original, others = await self._lose_commands()
+        empty = pick(self._rng, others)
+        empty.machine_files.replace({})
+        for host in others:
+            await host.start()
+        await self._crash_around_copy(empty)
+        await self.world.sleep(LOGGED_S)
+        await original.start()
+        await self._settle()
+
+    async def _crash_around_copy(self, host: Host) -> None:
+        if self._happens(0.3):
+            host.lose_power_after(pick(self._rng, range(40)))
+        else:
+            _stamps(host).on_restore = partial(host.lose_power_after, pick(self._rng, range(10)), "kept")
+        with suppress(AssertionError):  # It may need no copy, or fewer writes.
+            await self.world.until(lambda: not host.up, within_s=LOGGED_S, step_s=0.1)
+        if host.up:
+            host.kill()
+        await host.start()
+
     async def _end(self, follower: Host) -> None:
         if not follower.up:
             return
@@ -174,6 +263,9 @@ class EditedCluster:
         if not is_rebuilt and self._happens(0.4):
             await self._kill_after_replay(host)
             await host.start()
+        elif self._happens(0.2):
+            await self._crash_around_copy(host)
+            is_rebuilt = False  # It may have the data of its snapshot now.
         await self._read(host, is_empty=is_rebuilt)
 
     async def _kill_after_replay(self, host: Host) -> None:
@@ -192,7 +284,7 @@ class EditedCluster:
         def is_original(host: Host) -> bool:
             status = host.running.status()
             return _stamps(host).query(None) == self._acknowledged and not (
-                status.diverged or status.verifying
+                status.diverged or status.verifying or NO_VOTE in str(status.why)
             )
 
         with suppress(AssertionError):
@@ -212,10 +304,18 @@ class EditedCluster:
     async def _restore(self) -> None:
         """Replace the cluster with one node, which has a backup and the next release."""
         world, folder, rng = self.world, MemoryDisk(), self._rng
-        leader = await world.elected()
-        await self._write(leader)
+        if self._has_results:
+            source = await world.elected()
+            await self._write(source)
+        else:  # The backup comes from a node that serves a replay.
+            original, others = await self._lose_commands()
+            for host in (original, *others):
+                await host.start()
+            for host in (original, *others):
+                await host.running.query(None)
+            source = pick(rng, others)
         await back_up(
-            [leader.address], world.client_ports(rng), partial(BackupWriter, folder, "b"), TIMEOUT_S
+            [source.address], world.client_ports(rng), partial(BackupWriter, folder, "b"), TIMEOUT_S
         )
         for host in self._members:
             await host.stop()
@@ -236,12 +336,13 @@ class EditedCluster:
         await host.stop()
         host.machine_files.replace({})
         self._release += 1
-        if self._has_results:
+        is_contradicted = self._has_results and not self._edits_type
+        if is_contradicted:
             await self._refused_index(host)
             self.world.settings = replace(self.world.settings, accept_replay=await self._refused_index(host))
         await host.start()
         await host.running.query(None)
-        assert self._has_results or host.running.status().unacknowledged, REPORTED
+        assert is_contradicted or host.running.status().unacknowledged, REPORTED
 
     async def _refused_index(self, host: Host) -> LogIndex:
         try:

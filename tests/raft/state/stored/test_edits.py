@@ -18,7 +18,14 @@ from totora.raft.storage.backup import BackupWriter, open_backup
 from totora.sim import World
 from totora.sim.env.clock import EPOCH_NS, MS
 from totora.sim.env.disk import MemoryDisk
-from totora.sim.workloads.stored_edits import LOGGED_S, EditedCluster, Stamps, release_of
+from totora.sim.workloads.stored_edits import (
+    LOGGED_S,
+    BareStamps,
+    CopiedStamps,
+    EditedCluster,
+    Stamps,
+    release_of,
+)
 
 
 def play(machine=None, size=3, joiners=0, **settings):
@@ -62,7 +69,7 @@ async def miss_command(world, leader, *followers, has_result=True, is_logged=Tru
 
 
 @pytest.mark.ci
-@pytest.mark.parametrize("seed", range(by_level(quick=3, ci=20)))
+@pytest.mark.parametrize("seed", range(by_level(quick=3, ci=24)))
 def test_random_edits(seed):
     EditedCluster(seed).run()
 
@@ -181,13 +188,17 @@ def lazy_content(self):
     yield from Stamps.content(self)
 
 
-@pytest.mark.parametrize("content", [Stamps.content, lazy_content])
+def fail(self):
+    raise ValueError("a mistake")
+
+
+@pytest.mark.parametrize("content", [Stamps.content, lazy_content, *by_level(quick=[], ci=[fail, None])])
 @pytest.mark.parametrize("has_snapshot", [False, True])
 def test_backup_has_no_unconfirmed_replay(content, has_snapshot):
-    @play()
+    @play(release_of(1, Stamps if content else CopiedStamps))
     async def _(world, leader, follower, other):
         await miss_command(world, leader, follower, has_result=False, is_logged=False)
-        world.machine = edited(Stamps, release=2, content=content)
+        world.machine = edited(Stamps, release=2, content=content) if content else release_of(2, CopiedStamps)
         await follower.start()
         if has_snapshot:
             await follower.running.query(None)
@@ -241,7 +252,7 @@ def test_snapshot_gives_a_replay_no_vote():
 
 @pytest.mark.parametrize("release", [1, 2])
 def test_other_annotation_hides_no_other_result(release):
-    def apply(self, has_result: bool, index: int) -> int | str | None:
+    def apply(self, has_result: bool | None, index: int) -> int | str | None:
         return Stamps.apply(self, has_result, index)
 
     @play()
@@ -250,6 +261,105 @@ def test_other_annotation_hides_no_other_result(release):
         world.machine = edited(Stamps, release=release, apply=apply)
         assert await (await follower.start()).query(None) == [1, 1]
         assert bool(events(world, "repaired")) == (release == 2)
+
+
+def test_new_field_hides_no_other_result():
+    @play(release_of(1, has_own_type=True))
+    async def _(world, leader, follower, other):
+        await miss_command(world, leader, follower, is_logged=False)
+        world.machine = release_of(2, has_own_type=True)
+        assert await (await follower.start()).query(None) == [1, 1]
+
+
+@pytest.mark.ci
+def test_replay_without_snapshots_has_no_vote_until_it_is_accepted():
+    @play(release_of(1, BareStamps))
+    async def _(world, leader, follower, other):
+        await miss_command(world, leader, follower, is_logged=False)
+        world.machine = edited(BareStamps, release=1)
+        await follower.start()
+        await world.sleep(3)
+        index = int(follower.running.status().why.split("--accept-replay")[1].strip(" `"))
+        for accepted in (index, 0):
+            await follower.stop()
+            world.settings = replace(world.settings, accept_replay=accepted)
+            await follower.start()
+            await world.until(lambda: not follower.running.status().why, within_s=5)
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("writes", range(0, 10, 2))
+@pytest.mark.parametrize("is_snapshot", [False, True])
+def test_copy_keeps_its_mark_in_a_crash(is_snapshot, writes):
+    @play(joiners=1)
+    async def _(world, leader, follower, other, joiner):
+        async def compact():
+            for host in (follower, other):
+                await host.running.query(None)
+                if is_snapshot:
+                    await host.running.snapshot()
+
+        await leader.running.apply(False)
+        await compact()
+        await miss_command(world, leader, follower, other, has_result=False, is_logged=False)
+        leader.kill()
+        for host in (follower, other):
+            await host.start()
+        await compact()
+        joiner.joins = True
+        await joiner.start()
+        joiner.machine.on_restore = partial(joiner.lose_power_after, writes, "kept")
+        adding = world.task(follower.running.members.add(joiner.id, joiner.address))
+        await world.until(lambda: joiner.machine.stamps)
+        await world.sleep(0.2)
+        if joiner.up:
+            joiner.kill()
+        await joiner.start()
+        await adding
+        assert await joiner.running.query(None) == [1, 1, 2]
+        assert bool(events(world, "snapshot_installed")) == is_snapshot
+        assert "no vote" in str(joiner.running.status().why)
+
+
+@pytest.mark.ci
+def test_snapshot_does_not_bring_back_a_mark_that_was_removed():
+    @play()
+    async def _(world, leader, follower, other):
+        await miss_command(world, leader, follower, is_logged=False)
+        world.machine = edited(Stamps, release=1)
+        await (await follower.start()).query(None)
+        await follower.running.snapshot()
+        assert "no vote" in follower.running.status().why
+        await world.until(lambda: not follower.running.status().why)
+        await follower.stop()
+        await (await follower.start()).query(None)
+        assert not follower.running.status().why
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("original", [edited(Stamps, release=1, snapshot=fail), release_of(1, BareStamps)])
+@pytest.mark.parametrize("replay", ["empty", "unknown", "contradicted"])
+def test_wait_for_an_original_that_supplies_no_state_ends(original, replay, monkeypatch):
+    monkeypatch.setattr("totora.raft.state.stored.auditor.ATTEMPTS_MAX", 3)
+
+    @play(original)
+    async def _(world, leader, follower, other):
+        await miss_command(world, leader, follower, is_logged=False)
+        if replay == "empty":
+            follower.machine_files.replace({})
+        world.machine = release_of(2, has_own_type=replay == "unknown")
+        with pytest.raises(ReplayMismatch) as refusal:
+            await run_until_stopped(world, follower)
+        world.settings = replace(world.settings, accept_replay=refusal.value.index)
+        assert (await (await follower.start()).query(None))[-1] == 2
+        assert follower.running.status().why
+
+
+async def run_until_stopped(world, host):
+    node = await host.start()
+    host._may_fail = True
+    await world.until(lambda: not host.up, within_s=300, step_s=1)
+    raise await node.stopped()
 
 
 async def lose_data(world, host, *, has_result):
@@ -343,6 +453,20 @@ def test_rolling_deploy_under_load_waits_for_no_whole_state(is_edited):
             await writer
             assert await client.compare() is None
         assert not events(world, "repaired", "diverged", "replay_unverified")
+
+
+@pytest.mark.ci
+def test_harmless_deploy_without_content_returns_all_votes():
+    @play(CopiedStamps)
+    async def _(world, *hosts):
+        world.machine = edited(CopiedStamps)
+        for host in hosts:
+            await host.stop()
+            await (await world.elected()).running.apply(True)
+            await (await host.start()).query(None)
+        await world.until(lambda: not any(host.running.status().why for host in hosts), within_s=15)
+        assert not any(host.running.status().unacknowledged for host in hosts)
+        assert not events(world, "diverged")
 
 
 # -- comparisons

@@ -122,9 +122,19 @@ class StateParts:
         return fragment
 
 
-def with_stored_index(time: bytes, stored_index: LogIndex) -> bytes:
-    """The first part of the snapshot of a stored machine. It is longer, so earlier releases refuse it."""
-    return msgspec.msgpack.encode([*msgspec.msgpack.decode(time), stored_index])
+def with_stored_index(time: bytes, stored_index: LogIndex, replayed_index: LogIndex) -> bytes:
+    """The first part of the snapshot of a stored machine. It is longer, so earlier releases refuse it.
+
+    replayed_index: see `HistoryRecord`. It is left out for original data, and release 0.7.0 ignores it.
+    """
+    mark = [replayed_index] if replayed_index else []
+    return msgspec.msgpack.encode([*msgspec.msgpack.decode(time), stored_index, *mark])
+
+
+def replayed_index_in(part: bytes) -> LogIndex:
+    """See `with_stored_index`."""
+    mark = msgspec.msgpack.decode(part, type=list[int])[_TIME_NUMBERS + 1 :]
+    return mark[0] if mark else 0
 
 
 def split_time(part: bytes) -> tuple[bytes, LogIndex | None]:

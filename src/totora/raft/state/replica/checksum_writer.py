@@ -76,7 +76,10 @@ class ChecksumWriter:
     def request_point(self, index: LogIndex) -> None:
         """Have all replicas compare their states after this committed entry."""
         if self._local.takes_snapshots:
-            self._point_index = max(self._point_index, min(index, self._context.raft.commit_index))
+            last_index = self._context.raft.commit_index
+            if not self._local.is_in_memory:  # The log may end with a point that was skipped during a replay.
+                last_index += 1
+            self._point_index = max(self._point_index, min(index, last_index))
             self._on_work()
 
     def request_new_point(self) -> None:

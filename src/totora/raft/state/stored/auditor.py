@@ -1,11 +1,7 @@
 """`StoredAuditor`: applies the rules for replays to data on disk (docs/design/stored-machines.md#replays).
 
-Such data may be too large to read at a start, and it keeps the effect of a replay. So these invariants hold:
-
-1. `AUDIT` names the replay of a changed program before the machine gets it, so that no restart takes it for original data.
-2. Calls wait while a replayed command is unchecked or unknown (`history`).
-3. Data that is not known to be original has no vote, nor has a copy of it.
-4. A node takes only the state of a member whose original data reaches further. So no two nodes wait for each other.
+`history` has the invariant and the marks. This module makes them durable, enforces them, and gets the evidence that removes them.
+A node takes only the state of a member whose original data reaches further, so no two nodes wait for each other.
 """
 
 from __future__ import annotations
@@ -27,12 +23,18 @@ from ..replica.comparing import Finding
 from ..replica.context import Context
 from ..replica.divergence import RETRY_NS, Auditor, Mismatch
 from ..replica.opening import Opened
+from ..replica.restoring import index_of
 from .comparing import PAUSE_FACTOR, StoredComparer
 from .history import History
 from .local import LocalStored
 
 RESULTS_NS: Final = 3 * QUIET_NS
 """The longest wait for the results of a leader. One of release 0.7.0 neither logs them on request, nor says that it has none."""
+
+NO_VOTE: Final = "this node has no vote in comparisons"
+
+ATTEMPTS_MAX: Final = 8
+"""Calls wait for this many attempts to get the state of a member. The pauses between them double."""
 
 ABSENT_TIMEOUTS: Final = 2
 """Calls wait for this many election timeouts for a member that is not connected, and may have the original data."""
@@ -54,6 +56,10 @@ class StoredAuditor(Auditor):
         self._history = History(
             context.program, opened.audit.stored.history, data.passed_index, is_empty=is_empty
         )
+        self._state = state = context.local.stored_state
+        saved = opened.origin.checkpoint or opened.recovered.snapshot
+        self._history.inherit(state.saved_replayed_index, index_of(saved))
+        state.replayed_index = lambda: self._history.record.replayed_index
         self._unverified: str | None = None
         """A sentence about a replay since the start that nothing could be compared with."""
         self._new_index: LogIndex = 0
@@ -64,11 +70,11 @@ class StoredAuditor(Auditor):
         """No member could spare an empty node its replay."""
         self._logged_index: LogIndex = 0
         """The leader has logged its results of the replayed commands before this entry. 0: that is not known."""
-        self._source_index: LogIndex = 0
-        """The first unconfirmed command in the state that is being taken."""
-        self._installed_index: LogIndex = 0
-        """The last entry of an installed snapshot, until the leader has reported whether its data is original."""
-        self._results_ns = self._absent_ns = self._compare_ns = FAR_NS
+        self._failed_attempts = 0
+        self._failure = ""
+        """Why the last attempt to get the state of a member has failed."""
+        self._last_source: NodeId | None = None
+        self._results_ns = self._absent_ns = self._evidence_ns = FAR_NS
         self._download_ns = self._download_pause_ns = 0
         self._asked_ns: int | None = None
         """When the node last asked for a comparison of its unconfirmed data."""
@@ -90,8 +96,7 @@ class StoredAuditor(Auditor):
 
     @property
     def _is_holding(self) -> bool:
-        history = self._history
-        return bool(self._blocked_index or history.unchecked_index or history.unknown_index)
+        return self._blocked_index > 0 or not self._history.may_serve
 
     @property
     def _is_judged(self) -> bool:
@@ -114,37 +119,34 @@ class StoredAuditor(Auditor):
         return super().may_save() and self._history.record.may_serve
 
     @property
-    def _may_be_edited(self) -> bool:
-        """Whether the data has the replay of a changed program, which only a comparison of the states can confirm."""
+    def warning(self) -> str | None:
+        """A sentence about a replay of code that may have changed."""
         history = self._history
-        return history.unconfirmed_index > 0 and (self._comparer.is_changed or history.is_inherited)
+        if not (history.unconfirmed_index and (self._comparer.is_changed or history.is_inherited)):
+            return self._unverified
+        replay = f"edited code may have executed the commands from entry {history.unconfirmed_index:,} on"
+        return f"{self._unverified or replay}; {NO_VOTE} until {self._awaited_evidence}"
 
     @property
-    def warning(self) -> str | None:
-        """A sentence about a replay that no comparison is going to confirm without an operator."""
-        comparer = self._comparer
-        needs_request = self._local.takes_snapshots and not comparer.can_compare_beside_commands
-        if self._unverified or not (self._may_be_edited and needs_request):
-            return self._unverified
-        index = self._history.unconfirmed_index
-        remedy = (
-            "check their effect with `totora compare`"
-            if comparer.can_compare
-            else "give the machine a method `content`, or use `totora repair` with a member that lacks this warning"
-        )
-        return f"edited code has executed the commands from entry {index:,} on: {remedy}"
+    def _awaited_evidence(self) -> str:
+        if not self._local.takes_snapshots:
+            option = f"--accept-replay {self._history.unconfirmed_index}"
+            return f"its machine has `snapshot` and `restore`, or it is started with `{option}`"
+        if not self._comparer.can_compare:
+            return "it has copied the original data from a member"
+        if not self._comparer.can_compare_beside_commands:
+            return "you run `totora compare`"
+        return "it is compared with a member that has the original data"
 
     def prepare_backup(self) -> bool:
         """A restore would make a replay the original. But a member that is absent must not prevent all backups."""
-        if not self._may_be_edited or self._is_outvoted or self._checkpoints.is_disputed:
+        if self._history.has_vote or self._is_outvoted or self._checkpoints.is_disputed:
             return True
-        if not self._comparer.can_compare:  # The wait would not end.
+        if not self._local.takes_snapshots:  # The backup has only the log.
             return True
-        if not self._knows_members:
-            return False
-        if self._sees_original:
+        if self._sees_original and self._comparer.can_compare:
             self._ask_for_comparison()
-        return not self._sees_original
+        return self._knows_members and not self._better_members()
 
     def _update(self) -> None:
         """The history may have changed."""
@@ -207,8 +209,8 @@ class StoredAuditor(Auditor):
         if self.repair.source is not None:  # A repair that has failed returns to the node's own data.
             history.mark_unknown(history.take_unchecked(self._context.raft.commit_index))
         elif self._mismatch is None:
-            history.confirm()
-            self._installed_index = progress.restored_index
+            history.forget()
+        history.inherit(self._state.saved_replayed_index, progress.restored_index)
         if history.own_index is not None:
             history.own_index = max(history.own_index, progress.restored_index)
         # If this is a repair, its end must be noted first.
@@ -221,7 +223,7 @@ class StoredAuditor(Auditor):
         last_index = max(progress.applied_index, self._data.passed_index)
         data = DataReport(
             original_index=history.replayed_index - 1 if history.replayed_index else last_index,
-            own_index=None if history.doubted_index or self._is_judged else history.own_index,
+            own_index=history.own_index if history.has_vote and not self._is_judged else None,
             awaited_index=progress.replayed_index if history.unchecked_index else 0,
             unlogged_index=progress.digests.first_index if progress.digests else progress.applied_index + 1,
             derived_difference=self._comparer.derived_difference,
@@ -233,13 +235,6 @@ class StoredAuditor(Auditor):
             can_supply=report.can_supply and not self._is_holding,
             data=data,
         )
-
-    def received(self, peer: NodeId, report: StateReport) -> None:
-        if self._installed_index and peer == self._context.raft.leader_id:
-            if _replayed_index(report) <= self._installed_index:
-                self._history.inherit(_replayed_index(report))
-            self._installed_index = 0
-        super().received(peer, report)
 
     @property
     def _first_index(self) -> LogIndex:
@@ -265,7 +260,9 @@ class StoredAuditor(Auditor):
             return None
         originals = {id for id, report in better.items() if not _replayed_index(report)}
         best = originals or {max(better, key=lambda id: _original_index(better[id]))}
-        return super()._best_source([id for id in self._reports.latest if id in without or id not in best])
+        excluded = [id for id in self._reports.latest if id in without or id not in best]
+        untried = super()._best_source([*excluded, self._last_source])
+        return super()._best_source(excluded) if untried is None else untried
 
     def _is_own_at_member(self, index: LogIndex) -> bool:
         """Whether a member with original data has executed the commands from this one on with the program of this node."""
@@ -285,6 +282,46 @@ class StoredAuditor(Auditor):
     def _lacks_member(self) -> bool:
         return len(self._reports.peers) < len(self._context.raft.link_peers)
 
+    @property
+    def _reaches_furthest(self) -> bool:
+        """Whether no member has more original data. A report from before the first marked command does not show that."""
+        reports = self._reports.in_service.values()
+        have_passed = all(report.applied_index >= self._first_index for report in reports)
+        return have_passed and not (self._lacks_member or self._better_members())
+
+    # -- the state of a member
+
+    @property
+    def _is_accepted(self) -> bool:
+        return self._first_index <= self._accepted_index
+
+    @property
+    def _expects_state(self) -> bool:
+        """Whether calls should wait for the state of a member."""
+        attempts_max = 1 if self._is_accepted else ATTEMPTS_MAX
+        return self._has_members and bool(self._better_members()) and self._failed_attempts < attempts_max
+
+    def _next_source(self) -> NodeId | None:
+        """The member to ask now. If none can supply its state, that counts as a failed attempt."""
+        if self._context.clock.now_ns() < self._download_ns:
+            return None
+        source, better = self._best_source(), self._better_members()
+        # A member that is not trusted still checks its own replay, which has its own limit.
+        if source is None and better and all(report.is_trusted for report in better.values()):
+            self._attempt_failed(f"node {min(better)} cannot supply its state")
+        return source
+
+    def _take_state(self, *, was_served: bool) -> None:
+        if (source := self._next_source()) is not None:
+            self.repair.start(source, was_served=was_served, kept_index=self._first_index - 1)
+
+    def _attempt_failed(self, why: str) -> None:
+        self._failed_attempts += 1
+        self._failure = why
+        pause_ns = max(2 * self._download_pause_ns, self._context.settings.election_min_ns)
+        self._download_pause_ns = min(pause_ns, RETRY_NS)
+        self._download_ns = self._context.clock.now_ns() + self._download_pause_ns
+
     # -- replays
 
     def review_check(self) -> None:
@@ -292,10 +329,9 @@ class StoredAuditor(Auditor):
         if self._progress.is_restoring:
             return
         if self.repair.source is not None:
-            if (report := self._reports.latest.get(self.repair.source)) is not None:
-                self._source_index = _replayed_index(report)
+            self._last_source = self.repair.source
             return
-        was_doubted = history.doubted_index > 0
+        was_doubted = not history.has_vote
         if self._is_judged and self._is_holding:
             self._end_hold()
         elif history.unchecked_index:
@@ -345,9 +381,15 @@ class StoredAuditor(Auditor):
             self._end_hold()
         elif not self._knows_members:
             self._absent_ns = FAR_NS
-        elif self._has_members and self._better_members():
+        elif self._expects_state:
             self._absent_ns = FAR_NS
             self._take_state(was_served=False)
+        elif self._has_members and self._better_members() and not self._is_accepted:
+            why = (
+                f"it may give the commands from entry {index:,} on another effect, and the original data could "
+                f"not be copied ({self._failure}). Remove that cause, and start this node again"
+            )
+            self._context.fail(ReplayMismatch(why, self._context.raft.log.last_index))
         else:
             self._absent_ns = min(self._absent_ns, self._after(ABSENT_TIMEOUTS))
             if not self._lacks_member or self._context.clock.now_ns() >= self._absent_ns:
@@ -355,10 +397,6 @@ class StoredAuditor(Auditor):
                 if history.unknown_index:
                     self._report_unverified()
                 self._end_hold()
-
-    def _take_state(self, *, was_served: bool) -> None:
-        if self._context.clock.now_ns() >= self._download_ns and (source := self._best_source()) is not None:
-            self.repair.start(source, was_served=was_served, kept_index=self._first_index - 1)
 
     def _end_hold(self) -> None:
         history = self._history
@@ -383,24 +421,30 @@ class StoredAuditor(Auditor):
             self.audit.remember(Found(self._unverified))
 
     def _review_unconfirmed(self) -> None:
-        """The node serves. It gets its vote back if it has the state of an original, or if there is none."""
-        history, now = self._history, self._context.clock.now_ns()
+        """The node serves without a vote."""
+        history = self._history
         if not self._knows_members:
             return
         better = self._better_members()
-        if not better and not self._lacks_member:
+        # Without snapshots, data can be neither compared nor copied, so only the operator can give evidence.
+        if self._reaches_furthest or (self._is_accepted and not self._local.takes_snapshots):
             if not history.is_inherited:
                 history.own_index = history.unconfirmed_index - 1
-            history.confirm()
-        elif any(map(self._has_same_state, better)) or (better and not self._local.takes_snapshots):
-            history.confirm()
-        elif self._unverified and not self._comparer.can_compare:  # Not even its results were compared.
-            self._take_state(was_served=True)
+            history.confirm(self._progress.applied_index)
+        elif any(map(self._has_same_state, better)):
+            history.confirm(self._progress.applied_index)
+        elif better and self._local.takes_snapshots:
+            self._seek_evidence()
+
+    def _seek_evidence(self) -> None:
+        self._evidence_ns = min(self._evidence_ns, self._after(1))  # The calls that have waited come first.
+        if self._context.clock.now_ns() < self._evidence_ns:
+            return
+        if not self._comparer.can_compare:
+            if not self.repair.was_undone:  # Each further restore would make calls wait, and fail again.
+                self._take_state(was_served=True)
         elif self._comparer.can_compare_beside_commands and self._sees_original:
-            if self._compare_ns == FAR_NS:  # The calls that have waited come first.
-                self._compare_ns = self._after(1)
-            if now >= self._compare_ns:
-                self._ask_for_comparison()
+            self._ask_for_comparison()
 
     def _ask_for_comparison(self) -> None:
         """A member that is busy skips a comparison, so it is repeated after a pause."""
@@ -418,8 +462,7 @@ class StoredAuditor(Auditor):
 
     def tick(self) -> None:
         super().tick()
-        awaits_leader = self._installed_index > 0 and self._context.raft.leader_id in self._reports.peers
-        if (self._history.unconfirmed_index or awaits_leader) and not self.is_busy:
+        if self._history.unconfirmed_index and not self.is_busy:
             self.ask_members()
 
     # -- differences
@@ -451,9 +494,10 @@ class StoredAuditor(Auditor):
         if mismatch.is_fatal and not self.audit.has_history:  # A restart must repeat the refusal.
             return
         # The member may still check its own replay, or a download from another one may have failed.
-        expects_state = self._has_members and bool(self._better_members())
-        if expects_state and mismatch.is_fatal and mismatch.deadline_ns is not None:
-            self._retry_ns = self._download_ns
+        is_waiting = mismatch.is_fatal and self.repair.source is None and not self.repair.was_undone
+        if is_waiting and mismatch.deadline_ns is not None and self._expects_state:
+            if self._next_source() is not None:
+                self._retry_ns = 0
             mismatch.deadline_ns = max(mismatch.deadline_ns, self._after(1))
         super()._review_mismatch(mismatch)
 
@@ -466,16 +510,12 @@ class StoredAuditor(Auditor):
 
     def _repaired(self, outcome: RepairStatus | RaftError) -> None:
         if isinstance(outcome, RaftError):
-            pause_ns = max(2 * self._download_pause_ns, self._context.settings.election_min_ns)
-            self._download_pause_ns = min(pause_ns, RETRY_NS)
-            self._download_ns = self._context.clock.now_ns() + self._download_pause_ns
+            self._attempt_failed(str(outcome))
         else:
             self._unverified = None
-            self._history.confirm()
-            self._installed_index = 0
-            if self._request is None:
-                self._history.inherit(self._source_index)
-        self._source_index = 0
+            self._failed_attempts = self._download_pause_ns = 0
+            self._history.forget()
+            self._history.inherit(self._state.saved_replayed_index, outcome.index)
         self.audit.history = self._history.record
         super()._repaired(outcome)
         self.audit.write()

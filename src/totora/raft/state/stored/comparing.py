@@ -36,16 +36,21 @@ class StoredComparer(Comparer):
         super().__init__(context, checkpoints, found, lambda: False, is_changed=history.is_changed)
         self._history = history
         self._hides_fields = hides_fields(self._local.signature.result_of(None))
-        self.can_compare: Final = data.is_comparable and self._local.takes_snapshots
-        self.can_compare_beside_commands: Final = self.can_compare and not data.reads_lazily("content")
+        self._has_content: Final = data.is_comparable and self._local.takes_snapshots
+        self.can_compare_beside_commands: Final = self._has_content and not data.reads_lazily("content")
         self.derived_difference = ""
         # The interval depends on the size, and a start reads no data.
         if (saved := context.raft.snapshot) is not None:
             self._local.state.size_bytes = max(self._local.state.size_bytes, saved.size_bytes)
 
     @property
+    def can_compare(self) -> bool:
+        """Whether a comparison of the states can be expected to give checksums."""
+        return self._has_content and not self._has_failed
+
+    @property
     def is_replayed(self) -> bool:
-        return self._history.doubted_index > 0
+        return not self._history.has_vote
 
     @property
     def _waits_at_points(self) -> bool:
@@ -80,16 +85,15 @@ class StoredComparer(Comparer):
         wrong, mine = digests.compare(entry)
         if replayed_index and self.is_foreign(entry):
             self._replayed_foreign(replayed_index)
-        if differing_names(self._local.signature.result_types, entry.result_types):
-            # A new field explains no other number, text or error. The new type may, so this is no contradiction.
-            if 0 < wrong <= self._progress.replayed_index and not self._may_have_fields(wrong):
-                history.mark_unknown(replayed_index)
-            return
-        if wrong and self.is_foreign(entry):
+        has_other_type = bool(differing_names(self._local.signature.result_types, entry.result_types))
+        replay_differs = 0 < wrong <= self._progress.replayed_index
+        if replay_differs and (has_other_type or self.is_foreign(entry)):
             history.mark_unknown(replayed_index)
-            if self._hides_fields and self._may_have_fields(wrong):
-                return
-        if 0 < wrong <= self._progress.replayed_index and not entry.is_replayed:
+        # A new field may explain another result. Then that is no evidence against the data, just as it is none for it.
+        may_hide_field = self.is_foreign(entry) and self._hides_fields
+        if has_other_type or (wrong and may_hide_field and self._may_have_fields(wrong)):
+            return
+        if replay_differs and not entry.is_replayed:
             history.mark_unconfirmed(replayed_index or wrong)
         self._judge_results(index, entry, wrong, mine)
 
@@ -98,8 +102,7 @@ class StoredComparer(Comparer):
         self.is_changed = True
         if self._history.is_empty:
             self._history.mark_unknown(index)
-        if self._local.takes_snapshots:  # Otherwise neither a comparison nor a repair could return its vote.
-            self._history.mark_unconfirmed(index)
+        self._history.mark_unconfirmed(index)
 
     def _may_have_fields(self, index: LogIndex) -> bool:
         """Whether this result may be structured, so that a new field could explain its difference."""
@@ -119,10 +122,10 @@ class StoredComparer(Comparer):
     def can_confirm(self, point_index: LogIndex) -> bool:
         """Whether the checksums at this point cover all replayed or copied data. Without `content` they cover none."""
         progress = self._progress
-        return self.can_compare and point_index > max(progress.replayed_index, progress.restored_index)
+        return self._has_content and point_index > max(progress.replayed_index, progress.restored_index)
 
     def _reach_point(self, index: LogIndex) -> None:
-        if self._history.unchecked_index or self._history.unknown_index:
+        if not self._history.may_serve:
             # Calls wait, and a read of the whole state would delay them. The state may be replaced anyway.
             self.point_index, self.checksums, self._recorded = index, {}, None
         else:
@@ -134,6 +137,7 @@ class StoredComparer(Comparer):
             names = differing_names(self.checksums, entry.checksums)
             derived = [name.removeprefix(DERIVED) for name in names if name.startswith(DERIVED)]
             self.derived_difference = next(iter(derived), "")
-            if len(derived) == len(names) and not entry.is_replayed and self.can_confirm(entry.point_index):
-                self._history.unconfirmed_index = 0
+            equals_original = len(derived) == len(names) and not entry.is_replayed
+            if equals_original and self._history.unconfirmed_index and self.can_confirm(entry.point_index):
+                self._history.confirm(self._progress.applied_index)
         super()._compare_states()

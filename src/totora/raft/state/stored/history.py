@@ -1,8 +1,14 @@
 """`History`: how far the data of a stored machine is known to be what was acknowledged. It knows no node and no file.
 
-    a replayed command is unchecked -> this program has logged its result: it is original
-                                    -> another program has logged the same result: it is unconfirmed, so the node has no vote
-                                    -> there is no result to compare: it is unknown, so calls go on waiting
+The invariant: data that may have the effect of a replay carries a mark, wherever it goes, until evidence removes that mark.
+
+- The mark is never younger than the data. `record` is durable before a replay, and each saved state contains its own mark.
+- The mark decides what a node may do (`may_serve`, `has_vote`). The optional methods of its machine only decide how it gets
+  evidence, so a missing method or a failure never counts as evidence.
+
+    a replayed command is unchecked -> this program has logged the same result: it is original
+                                    -> another program has logged the same result: it is unconfirmed
+                                    -> the result is missing, or differs for any reason: it is unknown
 
 Each index is that of the first command of its kind, because all later data depends on that command. 0: there is none.
 """
@@ -27,7 +33,7 @@ class History:
     """record: of the last start. passed_index: the last command in the data.
 
     own_index: see `HistoryRecord`.
-    is_inherited: the data has a replay of an earlier start, which may have had another program.
+    is_inherited: the data has a replay of an earlier start or of another node, which may have had another program.
     is_empty: the node has started without usable data.
     """
 
@@ -47,7 +53,22 @@ class History:
             self.unconfirmed_index = record.replayed_index
             self.unknown_index = 0 if record.may_serve else record.replayed_index
             self.contradiction = record.contradiction
-        self.is_changed: Final = record.program != program or self.is_inherited
+        self._confirmed_index = record.confirmed_index
+        self._has_other_program = record.program != program
+
+    @property
+    def is_changed(self) -> bool:
+        """Whether the data may come from another program."""
+        return self._has_other_program or self.is_inherited
+
+    @property
+    def may_serve(self) -> bool:
+        return not (self.unchecked_index or self.unknown_index)
+
+    @property
+    def has_vote(self) -> bool:
+        """Unchecked commands do not count, because the comparison of their results marks them before it becomes a vote."""
+        return not self._doubted_index
 
     def is_own(self, index: LogIndex) -> bool:
         """Whether this program was in use when the command was new."""
@@ -58,14 +79,14 @@ class History:
         return self._unchecked[0].start if self._unchecked else 0
 
     @property
-    def doubted_index(self) -> LogIndex:
+    def _doubted_index(self) -> LogIndex:
         """The first command that is unconfirmed or unknown."""
         return _earliest(self.unconfirmed_index, self.unknown_index)
 
     @property
     def replayed_index(self) -> LogIndex:
         """The first command that is not known to be original."""
-        return _earliest(self.doubted_index, self.unchecked_index)
+        return _earliest(self._doubted_index, self.unchecked_index)
 
     @property
     def record(self) -> HistoryRecord:
@@ -74,9 +95,10 @@ class History:
         return HistoryRecord(
             self._program,
             self.own_index,
-            _earliest(self.doubted_index, unchecked_index),
+            _earliest(self._doubted_index, unchecked_index),
             may_serve=not (self.unknown_index or unchecked_index),
             contradiction=self.contradiction,
+            confirmed_index=self._confirmed_index,
         )
 
     def add_unchecked(self, commands: range) -> None:
@@ -102,13 +124,19 @@ class History:
         if not self.is_own(index):
             self.unknown_index = _earliest(self.unknown_index, index)
 
-    def inherit(self, index: LogIndex) -> None:
-        """The data comes from a member whose replay begins here. A copy must not have the vote that its source lacks."""
-        self.mark_unconfirmed(index)
-        self.is_inherited |= index > 0
+    def inherit(self, replayed_index: LogIndex, last_index: LogIndex) -> None:
+        """The data includes a saved state with this mark, which ends at `last_index`."""
+        if replayed_index and last_index > self._confirmed_index:
+            self.mark_unconfirmed(replayed_index)
+            self.is_inherited = True
 
-    def confirm(self) -> None:
-        """All data counts as original."""
+    def forget(self) -> None:
+        """The data was replaced, so neither its marks nor their confirmation apply. `inherit` must follow."""
+        self.confirm(0)
+
+    def confirm(self, last_index: LogIndex) -> None:
+        """There is evidence that all data is original. last_index: the entry that the node has reached."""
+        self._confirmed_index = last_index
         self._unchecked.clear()
         self.unconfirmed_index = self.unknown_index = 0
         self.contradiction = None

@@ -1,12 +1,12 @@
 """`StoredState`: compares the data of a stored machine with the log and the snapshots, and saves and restores it.
 
 The first part of a snapshot has the index that the machine had stored. That of the snapshot itself is often higher, because
-entries of the cluster and failed commands leave the index of the machine behind.
+entries of the cluster and failed commands leave the index of the machine behind. It also has the mark of a replay (`history`).
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from functools import partial
 from itertools import islice
@@ -27,7 +27,7 @@ from ...storage.scripts import ScriptsFile
 from ...storage.store import LogStore
 from ...wire.entries import EntryCodec
 from ..apply.machine_state import MachineState
-from ..apply.parts import PlainCapture, StateParts, parts_of, split_time, with_stored_index
+from ..apply.parts import PlainCapture, StateParts, parts_of, replayed_index_in, split_time, with_stored_index
 from ..apply.timekeeping import MachineTime
 from .data import StoredData
 
@@ -53,6 +53,10 @@ class StoredState(MachineState):
         self.thread: MachineThread
         self._saved_index: LogIndex = 0
         """The index that the machine had stored in the last snapshot that was read."""
+        self.saved_replayed_index: LogIndex = 0
+        """The first command in that snapshot that was not known to be original. 0: there was none."""
+        self.replayed_index: Callable[[], LogIndex] = lambda: self.saved_replayed_index
+        """Returns the same for the present data. A node's auditor replaces it."""
 
     # -- the start
 
@@ -125,6 +129,7 @@ class StoredState(MachineState):
     def _restore_time(self, part: bytes) -> None:
         time, saved_index = split_time(part)
         self._saved_index = saved_index or 0
+        self.saved_replayed_index = replayed_index_in(part)
         self._time.restore(time)
 
     def restore_unchecked(self, pieces: Iterator[bytes]) -> None:
@@ -138,12 +143,13 @@ class StoredState(MachineState):
     def capture_snapshot(self, index: LogIndex, results_after: LogIndex) -> StateParts:
         """The state after the entry `index`. The machine is called when its thread reads the first piece."""
         data, time, version = self._data, self._time.part(), program_of(self._time.version)
+        replayed_index = self.replayed_index()
         begun: list[Iterator[bytes]] = []
 
         def first_part() -> Iterator[bytes]:
             stored_index = self._prepare(index, version)
             begun.append(data.snapshot())
-            yield with_stored_index(time, stored_index)
+            yield with_stored_index(time, stored_index, replayed_index)
 
         def parts() -> Iterator[bytes]:
             # Not `yield from`, with which the garbage collector would close the iterator in another thread.
