@@ -345,6 +345,7 @@ def test_wait_for_an_original_that_supplies_no_state_ends(original, replay, monk
     @play(original)
     async def _(world, leader, follower, other):
         await miss_command(world, leader, follower, is_logged=False)
+        other.kill()  # Two members with the original data would quarantine the accepted replay.
         if replay == "empty":
             follower.machine_files.replace({})
         world.machine = release_of(2, has_own_type=replay == "unknown")

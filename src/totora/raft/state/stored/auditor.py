@@ -73,7 +73,8 @@ class StoredAuditor(Auditor):
         self._failed_attempts = 0
         self._failure = ""
         """Why the last attempt to get the state of a member has failed."""
-        self._last_source: NodeId | None = None
+        self._last_tried: tuple[NodeId, ...] = ()
+        """The source of the last download, if there was one. Another member comes first then."""
         self._results_ns = self._absent_ns = self._evidence_ns = FAR_NS
         self._download_ns = self._download_pause_ns = 0
         self._asked_ns: int | None = None
@@ -130,7 +131,7 @@ class StoredAuditor(Auditor):
     @property
     def _awaited_evidence(self) -> str:
         if not self._local.takes_snapshots:
-            option = f"--accept-replay {self._history.unconfirmed_index}"
+            option = f"--accept-replay {self._last_foreign_index}"
             return f"its machine has `snapshot` and `restore`, or it is started with `{option}`"
         if not self._comparer.can_compare:
             return "it has copied the original data from a member"
@@ -241,6 +242,12 @@ class StoredAuditor(Auditor):
         """The first command whose original effect this node lacks."""
         return self._history.replayed_index or self._blocked_index
 
+    @property
+    def _last_foreign_index(self) -> LogIndex:
+        """The end of the commands from before this program. A setting that is left from an earlier edit is lower."""
+        last_index, own_index = self._context.raft.log.summary.last_user_index, self._history.own_index
+        return max(self._first_index, last_index if own_index is None else min(own_index, last_index))
+
     def _better_members(self) -> dict[NodeId, StateReport]:
         """The connected members that have the original effect of that command, and whose own replay is not contradicted."""
         return {
@@ -261,7 +268,7 @@ class StoredAuditor(Auditor):
         originals = {id for id, report in better.items() if not _replayed_index(report)}
         best = originals or {max(better, key=lambda id: _original_index(better[id]))}
         excluded = [id for id in self._reports.latest if id in without or id not in best]
-        untried = super()._best_source([*excluded, self._last_source])
+        untried = super()._best_source([*excluded, *self._last_tried])
         return super()._best_source(excluded) if untried is None else untried
 
     def _is_own_at_member(self, index: LogIndex) -> bool:
@@ -292,13 +299,14 @@ class StoredAuditor(Auditor):
     # -- the state of a member
 
     @property
-    def _is_accepted(self) -> bool:
+    def _may_skip_state(self) -> bool:
+        """Whether the operator lets the node serve without it. The mark stays."""
         return self._first_index <= self._accepted_index
 
     @property
     def _expects_state(self) -> bool:
         """Whether calls should wait for the state of a member."""
-        attempts_max = 1 if self._is_accepted else ATTEMPTS_MAX
+        attempts_max = 1 if self._may_skip_state else ATTEMPTS_MAX
         return self._has_members and bool(self._better_members()) and self._failed_attempts < attempts_max
 
     def _next_source(self) -> NodeId | None:
@@ -329,7 +337,7 @@ class StoredAuditor(Auditor):
         if self._progress.is_restoring:
             return
         if self.repair.source is not None:
-            self._last_source = self.repair.source
+            self._last_tried = (self.repair.source,)
             return
         was_doubted = not history.has_vote
         if self._is_judged and self._is_holding:
@@ -384,7 +392,7 @@ class StoredAuditor(Auditor):
         elif self._expects_state:
             self._absent_ns = FAR_NS
             self._take_state(was_served=False)
-        elif self._has_members and self._better_members() and not self._is_accepted:
+        elif self._has_members and self._better_members() and not self._may_skip_state:
             why = (
                 f"it may give the commands from entry {index:,} on another effect, and the original data could "
                 f"not be copied ({self._failure}). Remove that cause, and start this node again"
@@ -427,7 +435,8 @@ class StoredAuditor(Auditor):
             return
         better = self._better_members()
         # Without snapshots, data can be neither compared nor copied, so only the operator can give evidence.
-        if self._reaches_furthest or (self._is_accepted and not self._local.takes_snapshots):
+        is_accepted = not self._local.takes_snapshots and self._last_foreign_index <= self._accepted_index
+        if self._reaches_furthest or is_accepted:
             if not history.is_inherited:
                 history.own_index = history.unconfirmed_index - 1
             history.confirm(self._progress.applied_index)
@@ -484,7 +493,9 @@ class StoredAuditor(Auditor):
     def contradicted(self, index: LogIndex, difference: str, *, is_fatal: bool) -> None:
         """Only a changed program that has not served yet is refused."""
         history = self._history
-        is_fatal = history.unknown_index > 0 and self._comparer.is_changed
+        # The results of accepted commands may have been logged after the refusal that named the index.
+        is_accepted = 0 < self._progress.replayed_index <= self._accepted_index
+        is_fatal = history.unknown_index > 0 and self._comparer.is_changed and not is_accepted
         if is_fatal and index > self._accepted_index and not self._is_judged:
             history.contradiction = Contradiction(index, difference)
         self._update()
