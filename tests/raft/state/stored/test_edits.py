@@ -457,14 +457,34 @@ def test_rolling_deploy_under_load_waits_for_no_whole_state(is_edited):
 
 
 @pytest.mark.ci
-def test_harmless_deploy_without_content_returns_all_votes():
-    @play(CopiedStamps)
+def test_member_without_content_confirms_no_replay():
+    @play(release_of(1, CopiedStamps))
+    async def _(world, leader, follower, other):
+        await miss_command(world, leader, follower, has_result=False)
+        await follower.start()
+        await world.sleep(8)
+        assert "no vote" in str(follower.running.status().why)
+        for host in (other, leader):
+            await host.stop()
+            await (await host.start()).query(None)
+        await world.until(lambda: follower.machine.query(None) == [1, 1], within_s=20)
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize(
+    ("before", "after"), [(CopiedStamps, CopiedStamps), (CopiedStamps, Stamps), (Stamps, CopiedStamps)]
+)
+def test_harmless_deploy_without_content_returns_all_votes(before, after):
+    @play(before)
     async def _(world, *hosts):
-        world.machine = edited(CopiedStamps)
-        for host in hosts:
+        await hosts[0].running.apply(True)
+        await world.sleep(0.5)
+        world.machine = edited(after)
+        for host in reversed(hosts):
             await host.stop()
             await (await world.elected()).running.apply(True)
             await (await host.start()).query(None)
+            await world.sleep(8)  # A comparison is due while the members have different programs.
         await world.until(lambda: not any(host.running.status().why for host in hosts), within_s=15)
         assert not any(host.running.status().unacknowledged for host in hosts)
         assert not events(world, "diverged")

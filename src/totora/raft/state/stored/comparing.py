@@ -11,12 +11,13 @@ from ....types import LogIndex
 from ...core.messages import StateView
 from ...core.rules import Rule
 from ...machine.checksums import DERIVED, hides_fields
-from ..apply.checksum_entries import ChecksumEntry, differing_names
+from ..apply.checksum_entries import ChecksumEntry, differing_names, has_name
 from ..replica.checkpoints import Checkpoints
 from ..replica.comparing import Comparer, Finding
 from ..replica.context import Context
 from .data import StoredData
 from .history import History
+from .state import NO_CONTENT
 
 PAUSE_FACTOR: Final = 50
 """Regular comparisons are this many times their duration apart. That is 2 % of the time, which leaves room for slower members."""
@@ -135,6 +136,10 @@ class StoredComparer(Comparer):
         if self._recorded is not None and self.checksums:
             _, entry = self._recorded
             names = differing_names(self.checksums, entry.checksums)
+            only_one_has_content = has_name(entry.checksums, NO_CONTENT) if self._has_content else bool(names)
+            if only_one_has_content:  # A deploy adds or removes it, which says nothing about the data.
+                self._recorded, self.checksums = None, {}
+                return
             derived = [name.removeprefix(DERIVED) for name in names if name.startswith(DERIVED)]
             self.derived_difference = next(iter(derived), "")
             equals_original = len(derived) == len(names) and not entry.is_replayed

@@ -34,6 +34,9 @@ from .data import StoredData
 NAMES: Final = "the names in its content"
 """The checksum that differs if a name is missing. Replicas only compare the names that both have."""
 
+NO_CONTENT: Final = "the lack of a method content"
+"""This name distinguishes a machine without that method from one whose content is empty."""
+
 
 class StoredState(MachineState):
     """It is also the `restoring.OwnData` of a start. thread: runs the methods of `data`, once that is open."""
@@ -173,6 +176,8 @@ class StoredState(MachineState):
                 name for name in checksums if not name.startswith(DERIVED)
             )  # Release 0.7.0 has none.
             checksums[NAMES] = crc32("\0".join(names).encode())
+            if not data.is_comparable:
+                checksums[NO_CONTENT] = 0
 
         return StateParts((), PlainCapture(parts(), checksums), self._program)
 
