@@ -171,6 +171,7 @@ def test_supervising_modules_can_be_imported_without_posix():
     """The check of types for Windows ignores these modules, but `totora run --dev` imports them there."""
     program = """
 import asyncio, click, signal, subprocess, sys
+import totora.raft.system.interpreter  # It tests sys.platform, so the check of types covers it.
 sys.modules["resource"] = None
 for name in dir(signal):
     if name.startswith("SIG") and name not in ("SIGINT", "SIGTERM", "SIG_IGN", "SIG_DFL"):
