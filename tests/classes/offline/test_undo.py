@@ -42,7 +42,7 @@ from totora.cli.records.importing import Import
 from totora.cli.records.undo_writer import UndoWriter
 from totora.objects import Counter, Dict, Queue, Set
 from totora.raft.core.batch import Kind
-from totora.raft.core.rules import Rule
+from totora.raft.core.rules import RULES
 from totora.raft.offline.past import open_past
 from totora.raft.offline.points import find_point
 
@@ -403,7 +403,7 @@ def test_later_deletion_of_a_missing_key_is_a_conflict(site):
 
 def test_earlier_rules_note_no_keys_and_the_plan_says_so(monkeypatch):
     class Later:
-        UNCHANGED_KEYS = Rule.UNCHANGED_KEYS + 1
+        UNCHANGED_KEYS = RULES + 1
 
     monkeypatch.setattr(unchanged_keys, "Rule", Later)
     monkeypatch.setattr("totora.cli.records.later_changes.Rule", Later)

@@ -98,6 +98,7 @@ def test_condition_may_come_first() -> None:
     assert append_request(7, 2, entries=["a"]) == append_request(7, 2, ["a"])
     assert append_request(7, prev_log_term=2, entries=["a"]) == append_request(7, 2, ["a"])
     assert append_request(entries=["a"]) == append_request(["a"])
+    assert append_request(entries=["a"], prev_log_index=7, prev_log_term=2) == append_request(7, 2, ["a"])
     for arguments in (["a"], 7, 2), (7, ["a"]), ():
         with pytest.raises(TypeError, match="write append_request"):
             append_request(*arguments)
