@@ -80,7 +80,7 @@ REORDERS = [
     "self.jobs = sorted(deepcopy(self.jobs)); self.by_due = {job.due: job for job in self.jobs}",
 ]
 ALTERS = [
-    "self.total = sum(each / 10 for each in sorted(self.due))",
+    "self.total = sum(self.due) * 0.1",  # It is rounded differently.
     "self.heap = [each for each in self.heap if each > 1]; heapify(self.heap)",
     "self.jobs[:] = [job for job in self.jobs if job.due > 1]",
     "self.heap = []; len(self.due)",
