@@ -8,6 +8,7 @@ from typing import Final, TypeAlias
 
 import pytest
 
+from support.waiting import HANG_S
 from tests.machinery.programs import Program
 
 Run: TypeAlias = Callable[..., pytest.RunResult]
@@ -30,7 +31,7 @@ def run_pytest(pytester: pytest.Pytester, *options: str, is_new: bool = False) -
         options = *options, "-p", f"no:{plugin}"
     words = ["-m", "pytest", f"--basetemp={pytester.path / 'basetemp'}", *options]
     with Program(words, os.environ, cwd=pytester.path, is_new=is_new) as program:
-        out, err = (data.decode().splitlines() for data in program.communicate(timeout=60))
+        out, err = (data.decode().splitlines() for data in program.communicate(timeout=HANG_S))
     return pytest.RunResult(program.wait(), out, err, 0.0)
 
 
