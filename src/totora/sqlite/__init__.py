@@ -20,7 +20,9 @@
 - `machine`: the base class of users, which gives a node the methods of `totora.stored`.
 - `migrations`: runs and tries the scripts that create and change the tables.
 - `own_tables`: the tables that totora keeps beside those of the user, so that one transaction changes both.
+- `parallel_connection`: the connection of a query that runs beside commands.
 - `plain_file`: writes saved rows as a SQLite file without anything of totora.
+- `query_pool`: gives a connection to each query that runs beside commands.
 - `read_only`: reads a database of another program or of a stopped node, and leaves it as it is.
 - `reading`: reads all rows, in an order and an encoding that do not depend on the file.
 - `rowids`: notices a command that stores the largest rowid.

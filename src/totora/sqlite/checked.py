@@ -105,6 +105,9 @@ class CheckedConnection(ABC):
         except OSError as error:
             self._fail(error)
 
+    def close_cursor(self, cursor: sqlite3.Cursor) -> None:
+        cursor.close()
+
     def close(self) -> None:
         self._connection.close()
 

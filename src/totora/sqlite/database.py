@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sqlite3
+import threading
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from types import TracebackType
 from typing import Any, Final, NoReturn, Self, TypeAlias, TypeVar
@@ -18,6 +19,13 @@ RowFactory: TypeAlias = Callable[[sqlite3.Cursor, tuple[Any, ...]], Any]
 _BLOCK_SAVEPOINT: Final = "totora_block"
 
 
+class _Call(threading.local):
+    """The command or query that runs in this thread."""
+
+    connection: CheckedConnection | None = None
+    row_factory: RowFactory | None = None
+
+
 class Database:
     """The `db` of a `SqliteMachine`. It works like a connection of `sqlite3`, but only within `apply` and `query`.
 
@@ -27,11 +35,26 @@ class Database:
     row_factory: as in `sqlite3`, for example `sqlite3.Row`. Set it in your constructor, or within a call for that call.
     """
 
-    __slots__ = ("_connection", "row_factory")
+    __slots__ = ("_here", "_row_factory")
 
     def __init__(self) -> None:
-        self.row_factory: RowFactory | None = None
-        self._connection: CheckedConnection | None = None
+        self._row_factory: RowFactory | None = None
+        self._here = _Call()
+
+    @property
+    def _connection(self) -> CheckedConnection | None:
+        return self._here.connection
+
+    @property
+    def row_factory(self) -> RowFactory | None:
+        return self._row_factory if self._here.connection is None else self._here.row_factory
+
+    @row_factory.setter
+    def row_factory(self, factory: RowFactory | None) -> None:
+        if self._here.connection is None:
+            self._row_factory = factory
+        else:  # A value that a query has set must not reach the commands of this replica.
+            self._here.row_factory = factory
 
     def execute(self, sql: str, parameters: Parameters = (), /) -> Cursor:
         """Execute one statement."""
@@ -71,21 +94,21 @@ class Database:
 
     def _call(self, connection: CheckedConnection, method: Callable[..., T], *arguments: object) -> T:
         """Run a command or a query, whose statements go to this connection."""
-        row_factory = self.row_factory
-        self._connection = connection
+        here = self._here
+        here.connection = connection
+        here.row_factory = self._row_factory
         try:
             return connection.call(method, *arguments)
         finally:
-            # A value that a query has set would otherwise reach the commands of this replica only.
-            self.row_factory = row_factory
-            self._connection = None
+            here.connection = None
 
     def _current(self) -> CheckedConnection:
-        if self._connection is None:
+        connection = self._here.connection
+        if connection is None:
             raise sqlite3.ProgrammingError(
                 "`db` works only within apply() and query(): create tables with `tables`"
             )
-        return self._connection
+        return connection
 
 
 class Cursor:
@@ -107,7 +130,7 @@ class Cursor:
         if self._cursor is not None:
             self.close()
         self._cursor = self._database._current().execute(sql, parameters)
-        self._row_factory = self._database.row_factory
+        self._row_factory = self._database._here.row_factory
         return self
 
     def executemany(self, sql: str, parameters: Iterable[Parameters], /) -> Self:
@@ -151,8 +174,9 @@ class Cursor:
         return [self._row_factory(self._cursor, row) for row in rows]
 
     def close(self) -> None:
-        if self._cursor is not None:
-            self._cursor.close()
+        connection = self._database._connection
+        if self._cursor is not None and connection is not None:  # The end of a call closes all its cursors.
+            connection.close_cursor(self._cursor)
         self._cursor = None
         self._total_rowcount = None
 

@@ -76,9 +76,9 @@ class DatabaseFile:
     def connect_writer(self) -> sqlite3.Connection:
         return _connect(self.path, "rwc", WRITER_PRAGMAS)
 
-    def connect_reader(self) -> sqlite3.Connection:
-        """A connection that cannot write. It never delays one that does."""
-        return _connect(self.path, "ro", _READER_PRAGMAS)
+    def connect_reader(self, *, is_shared: bool = False) -> sqlite3.Connection:
+        """A connection that cannot write. It never delays one that does. is_shared: any thread may use it."""
+        return _connect(self.path, "ro", _READER_PRAGMAS, is_shared=is_shared)
 
     @contextmanager
     def replacement(self, *, is_trial: bool = False) -> Generator[sqlite3.Connection]:
@@ -119,10 +119,13 @@ def connect_to_memory() -> sqlite3.Connection:
     return _with_pragmas(connection, (*_COMMON_PRAGMAS, "foreign_keys = OFF"))
 
 
-def _connect(path: Path, mode: str, pragmas: tuple[str, ...]) -> sqlite3.Connection:
+def _connect(
+    path: Path, mode: str, pragmas: tuple[str, ...], *, is_shared: bool = False
+) -> sqlite3.Connection:
     connection = sqlite3.connect(
         f"{path.as_uri()}?mode={mode}",
         uri=True,
+        check_same_thread=not is_shared,
         timeout=LOCK_TIMEOUT_S,
         isolation_level=None,  # The module begins no transactions by itself.
     )

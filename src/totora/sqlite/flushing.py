@@ -29,12 +29,18 @@ class Flushing:
     def __init__(self, path: Path) -> None:
         self._path = path
         self._wal = path.with_name(f"{path.name}-wal")
+        self.wal_bytes = 0
+        """The size that was measured last."""
         self._synced_wal_bytes = 0
         self._descriptor: int | None = None
         """Of the database. It stays open, because closing it releases all locks of this process on that file."""
 
+    def measure_wal(self) -> int:
+        self.wal_bytes = self._wal.stat().st_size
+        return self.wal_bytes
+
     def after_commit(self) -> None:
-        size_bytes = self._wal.stat().st_size
+        size_bytes = self.measure_wal()
         self._synced_wal_bytes = min(self._synced_wal_bytes, size_bytes)  # SQLite may have shortened it.
         if size_bytes < self._synced_wal_bytes + SYNC_BYTES:
             return

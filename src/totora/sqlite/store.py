@@ -19,12 +19,16 @@ from .files import DatabaseFile
 from .flushing import Flushing
 from .migrations import ScriptRunner, try_with_rows, try_without_rows
 from .own_tables import OwnTables, Position
+from .query_pool import QueryPool
 from .reading import Reader, Reading
 from .scripts import Scripts
 from .temporary_files import TEMPORARY_FILES
 from .watchdog import Watchdog
 
 T = TypeVar("T")
+
+WAL_BYTES_MAX: Final = 256 << 20
+"""SQLite reuses its WAL only at a moment when nobody reads it. At this size, commands wait for such a moment."""
 
 
 class UnusedTables(Exception):
@@ -41,11 +45,14 @@ class Store:
     Raises ConfigurationError, LocalFailure, UnusedTables, OSError and sqlite3.Error.
     """
 
-    def __init__(self, file: DatabaseFile, scripts: Scripts, database: Database) -> None:
+    def __init__(self, file: DatabaseFile, scripts: Scripts, database: Database, pool: QueryPool) -> None:
         self.file: Final = file
         self.thread: Final = get_ident()
         self._scripts = scripts
         self._database = database
+        self._pool = pool
+        self._kept_wal_bytes = 0
+        """What `_limit_wal` could not free, because a snapshot or another program was reading."""
         self.is_stopping: Callable[[], bool] | None = None
         self._last_index: int | None = None
         """The index of the last command in the open transaction."""
@@ -72,6 +79,8 @@ class Store:
             # It is closed first, because only a last connection that can write removes the WAL.
             self._queries = QueryConnection(file.connect_reader(), file.path)
             opened.callback(self._queries.close)
+            pool.open(file)
+            opened.callback(pool.close)
             self._opened = opened.pop_all()
 
     def _load(self) -> Position:
@@ -128,6 +137,7 @@ class Store:
             self._last_index = None
         try:
             self._flushing.after_commit()
+            self._limit_wal()
         except OSError as error:
             raise failure_of(self.file.path, error) from error
 
@@ -170,6 +180,17 @@ class Store:
         except OSError as error:  # Some systems report a failed sync only once, so SQLite may not know of it.
             raise failure_of(self.file.path, error) from error
 
+    def _limit_wal(self) -> None:
+        """Call this after a commit. Raises OSError and LocalFailure."""
+        size_bytes = self._flushing.wal_bytes
+        if size_bytes < self._kept_wal_bytes:  # SQLite has reused it since.
+            self._kept_wal_bytes = 0
+        if size_bytes >= self._kept_wal_bytes + WAL_BYTES_MAX and self._pool.was_used:
+            # Without a free descriptor for a connection, the WAL is still copied, so SQLite can reuse it.
+            with self._pool.without_queries(), suppress(sqlite3.Error):
+                self._shorten_wal()
+            self._kept_wal_bytes = self._flushing.measure_wal()
+
     def use_rules(self, rules: int) -> None:
         with stopping_at_errors(self.file.path):
             self._commands.use_rules(rules)
@@ -183,7 +204,7 @@ class Store:
         return failure
 
     def _shorten_wal(self) -> None:
-        """Free the space of undone changes, which may have filled the disk. It does not wait for readers."""
+        """Free its space, because undone changes or long queries may have filled the disk. It does not wait for readers."""
         self._copy_wal()
         with closing(self.file.connect_writer()) as connection, suppress(sqlite3.Error):
             connection.executescript("PRAGMA busy_timeout = 0; PRAGMA wal_checkpoint(TRUNCATE)")

@@ -10,9 +10,14 @@ class View:
     is_outdated: the state may have changed since the query began. The event loop sets this before the change.
 
     The two flags need no lock. Each thread sets its own before it acts, and the outcome is dropped if both are set.
+
+    is_abandoned: nobody waits for the outcome any more.
+    damage: an error of the query which shows that the state is damaged. It stops the node.
     """
 
     is_outdated = False
+    is_abandoned = False
+    damage: Exception | None = None
 
     def __init__(self, *, is_pinned: bool) -> None:
         self.is_pinned = is_pinned

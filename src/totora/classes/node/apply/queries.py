@@ -10,6 +10,7 @@ from ....errors import RaftError
 from ....raft.machine.view import View
 from ....raft.machine.waiters import Waiters
 from ....raft.state.apply.query_source import Method, Reading
+from ....raft.state.apply.threaded_queries import THREADS_MAX, THREADS_PER_METHOD_MAX
 from ....raft.wire.object_entries import name_of_call
 from ...caller.execution import Execution
 from ...declaring.call_types import CallType
@@ -25,6 +26,10 @@ from ..user_code.short_code import is_short
 
 class ObjectQueries:
     """The `QuerySource` of replicated objects. Only transactional ones have earlier versions."""
+
+    threads_max: int = THREADS_MAX
+    threads_per_method_max: int = THREADS_PER_METHOD_MAX
+    survives_restore = True
 
     def __init__(self, objects: Objects) -> None:
         self._objects: Final = objects
@@ -80,6 +85,9 @@ class ObjectQueries:
 
     def waiters(self) -> Iterable[Waiters]:
         return map(waiters_of, self._objects.listed.values())
+
+    def interrupt_abandoned(self) -> None:
+        """They notice it at their next access to the state."""
 
     def is_passive(self, error: RaftError) -> bool:
         return is_passive_value(error)

@@ -51,7 +51,15 @@ class Reading(Protocol):
 
 
 class QuerySource(Protocol):
-    """The queries of one state machine. All methods but `is_passive` are called on the event loop."""
+    """The queries of one state machine. All methods but `is_passive` are called on the event loop.
+
+    threads_max, threads_per_method_max: see `THREADS_MAX`.
+    survives_restore: whether a running query can keep its version while a snapshot replaces the state.
+    """
+
+    threads_max: int
+    threads_per_method_max: int
+    survives_restore: bool
 
     def analyze(self, message: type) -> Method:
         """Called once for each type of query."""
@@ -75,6 +83,10 @@ class QuerySource(Protocol):
 
     def waiters(self) -> Iterable[Waiters]:
         """Where commands wake waiting queries. A query that waits elsewhere runs again after any change."""
+        ...
+
+    def interrupt_abandoned(self) -> None:
+        """Stop what abandoned queries do outside of Python, without waiting. It is repeated until they end."""
         ...
 
     def is_passive(self, error: RaftError) -> bool:

@@ -51,7 +51,7 @@ class InBatch(Struct):
 
 
 class InThread(Struct):
-    """The thread of a stored machine works on the next batches. Queries take their turn in that thread."""
+    """The thread of a stored machine works on the next batches. Queries take their turn in that thread, or run beside it."""
 
 
 class InSteps(Struct):

@@ -37,7 +37,7 @@ from .query_source import Method, QuerySource, Reading
 
 THREADS_MAX: Final = 16
 THREADS_PER_METHOD_MAX: Final = 4
-"""The slow queries that run at a node. Further ones wait. So the calls of one method leave threads for the others.
+"""The slow queries that run at a node, by default. Further ones wait. So the calls of one method leave threads for the others.
 
 An abandoned query that does not end counts only for its method."""
 
@@ -160,7 +160,7 @@ class ThreadedQueries:
     """Each query gets exactly one outcome: from its thread, at its timeout, or when its caller or the node gives up.
 
     A query begins again only if it was not executed on one state: its state was replaced because it was in doubt, or it
-    became pinned only after the state had changed (`View`).
+    became pinned only after the state had changed (`View`). A restore also repeats those that cannot survive it.
 
     slow: the queries that run beside the event loop. They are not in `calls` meanwhile.
     do_commands_wait: committed commands wait for one of them.
@@ -174,6 +174,7 @@ class ThreadedQueries:
         self.slow: Final[list[_Slow]] = []
         self.do_commands_wait = False
         self._former_index: LogIndex = 0
+        self._damage: Exception | None = None
         self._logged: Final = RateLimiter(REPEAT_NS)
 
     def method_of(self, query: object) -> Method:
@@ -217,6 +218,8 @@ class ThreadedQueries:
             self._answer(query)
         for caller in callers:
             caller.flush()
+        if self._damage is not None:
+            raise self._damage
         return has_ended
 
     def _take(self) -> tuple[list[Query], int]:
@@ -250,15 +253,19 @@ class ThreadedQueries:
     def _has_room(self, method: Method) -> bool:
         """Pinned queries that overlap must not keep commands waiting for ever."""
         return not self.slow or (
-            sum(not slow.call.is_abandoned for slow in self.slow) < THREADS_MAX
-            and method.running < THREADS_PER_METHOD_MAX
+            sum(not slow.call.is_abandoned for slow in self.slow) < self.source.threads_max
+            and method.running < self.source.threads_per_method_max
             and not (self.do_commands_wait and (method.is_pinned or self.source.pins_all()))
         )
 
     def _answer(self, query: Query) -> None:
         """Pass the outcome on, as if the query had just run on the event loop."""
         query.end_attempt()
-        self._calls.ask(query)
+        if (damage := _threaded(query).view.damage) is None:
+            self._calls.ask(query)
+        else:  # The stop of the node ends this query, so that its client asks another one.
+            self._damage = damage
+            self._calls.ask_first(query)
 
     # -- slow queries
 
@@ -282,7 +289,9 @@ class ThreadedQueries:
         )
 
     def _review(self, slow: _Slow) -> None:
-        if not slow.call.is_abandoned and _is_unwanted(slow.query):
+        if slow.call.is_abandoned:
+            self.source.interrupt_abandoned()
+        elif _is_unwanted(slow.query):
             self._abandon(slow)
             self._drop(slow.query)
 
@@ -299,6 +308,8 @@ class ThreadedQueries:
     def _abandon(self, slow: _Slow) -> None:
         slow.wakes.stop()
         slow.call.abandon()
+        slow.view.is_abandoned = True
+        self.source.interrupt_abandoned()
         self._make_room()
 
     def _make_room(self) -> None:
@@ -324,12 +335,16 @@ class ThreadedQueries:
             self._wait_for_change(slow, threaded.error)
         if query.caller is not None:
             query.caller.flush()
+        if self._damage is not None:
+            raise self._damage
 
     def _wait_for_change(self, slow: _Slow, refusal: NotYet) -> None:
         """A command may have woken the key of the query while it ran. Then it must not be parked."""
         query = slow.query
+        # The thread of a stored machine may have been applying commands when the query began.
+        has_changed = slow.view.is_outdated or slow.index != self._host.readable_index()
         was_woken = slow.generation != self._calls.parked.generation or (
-            slow.view.is_outdated and slow.wakes.include(topic_of(refusal))
+            has_changed and slow.wakes.include(topic_of(refusal))
         )
         query.end_attempt()
         query.is_late = query.is_late or self._clock.now_ns() >= query.deadline_ns
@@ -361,11 +376,12 @@ class ThreadedQueries:
         return not self.do_commands_wait
 
     def state_replaced(self, former_index: LogIndex) -> None:
-        """Another thread is about to restore the state. A version of rows stays valid, unless it was in doubt."""
+        """Another thread is about to restore the state. A version of rows may stay valid, unless it was in doubt."""
         self._former_index = former_index
+        ends_all = self._calls.is_held or not self.source.survives_restore
         for slow in self.slow:
             slow.view.is_outdated = True
-            if not slow.call.is_abandoned and (self._calls.is_held or slow.view.is_pinned):
+            if not slow.call.is_abandoned and (ends_all or slow.view.is_pinned):
                 self._abandon(slow)
                 self._repeat(slow.query)
 

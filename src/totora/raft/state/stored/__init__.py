@@ -13,7 +13,9 @@
 - `local`: the `LocalMachine` for a machine that keeps its data on disk.
 - `long_calls`: names a call while it occupies the machine's thread.
 - `outcomes`: collects the outcomes of a batch of commands, with bounded memory.
+- `parallel_queries`: runs the queries of a `SqliteMachine` in the node's threads for calls, beside its commands.
 - `queries`: has the thread of a stored machine answer queries, in groups between its transactions.
+- `readers`: what a stored machine offers if its queries can run beside its commands.
 - `results`: asks a stored machine for the results of commands from before this start, when a client repeats a request.
 - `saver`: reads the snapshot or the content of a stored machine in its thread, between its transactions.
 - `state`: compares the data of a stored machine with the log and the snapshots, and saves and restores it.
@@ -21,5 +23,5 @@
 
 A *job* is a function that is passed to the machine's thread. A *run* has the committed batches that one job executes.
 
-A stored machine gets only entries that are on the disk of its node, and only its own thread calls it.
+A stored machine gets only entries that are on the disk of its node. Only its own thread calls it, except for parallel queries.
 """

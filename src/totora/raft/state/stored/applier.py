@@ -22,11 +22,13 @@ from ..apply.applier import Applier
 from ..apply.batches import SKIPPED, payloads_of
 from ..apply.progress import Surroundings, ignore
 from ..apply.query_runner import Host
+from ..apply.query_scheduler import QueryScheduler
 from ..apply.stages import BETWEEN_BATCHES, InThread
 from .data import Commands, Run
 from .jobs import Jobs
 from .local import LocalStored
 from .outcomes import Executed
+from .parallel_queries import ParallelQueries
 from .queries import StoredQueries
 from .results import StoredGate
 
@@ -62,8 +64,11 @@ class StoredApplier(Applier):
         self._cluster_commit_index: LogIndex = 0
         self._last_index_at_start = around.reader.log.last_index
 
-    def _new_queries(self, host: Host) -> StoredQueries:
-        return StoredQueries(self._stored, self.calls, host, self.long_calls, self._jobs)
+    def _new_queries(self, host: Host) -> QueryScheduler:
+        parts = self._stored, self.calls, host, self.long_calls, self._jobs
+        if self._data.query_threads is None or self._node.supervisor is None:
+            return StoredQueries(*parts)
+        return ParallelQueries(*parts, self._node.supervisor, self._data.query_threads)
 
     def _new_gate(self) -> StoredGate:
         self._gate = StoredGate(

@@ -25,6 +25,7 @@ from ...wire.results import RecordedFailure, Results, decode_results
 from ..supervision.naming import Kind
 from .failures import may_be_of_storage
 from .outcomes import KEPT_BYTES_MAX, BatchOutcomes, Executed
+from .readers import QueryThreads
 
 __totora_calls_user__ = True  # `place_in` looks for the user's line only inside the calls of this module.
 
@@ -87,6 +88,7 @@ class StoredData:
     engine: see `stored.DescribesEngine`; empty: the machine does not say.
     problem: what a `SqliteMachine` has found in the check of its file; None: nothing.
     scripts: the checksums of the scripts with which a `SqliteMachine` builds its tables, by version.
+    query_threads: they call `run_query` and `stops_query`; None: queries take turns with the commands.
     scripts_file: records those that have run; None: there are no scripts, or there is no data directory.
     """
 
@@ -118,6 +120,7 @@ class StoredData:
         self.engine = ""
         self.problem: str | None = None
         self.scripts: Final[dict[int, str]] = getattr(machine, "__totora_scripts__", {})
+        self.query_threads: Final[QueryThreads | None] = getattr(machine, "__totora_query_threads__", None)
         self.scripts_file: ScriptsFile | None = None
         self.takes_directory: Final = isinstance(machine, stored.Openable)
         self.recalls_results: Final = isinstance(machine, stored.KeepsResults | stored.RecallsResults)
@@ -188,6 +191,10 @@ class StoredData:
         finally:
             self.running = None
         return failure
+
+    def has_version(self, version: int) -> bool:
+        """Whether `use_version` has ended for it. Any thread may ask."""
+        return version == self._version
 
     def use_version(self, version: int) -> None:
         if version != self._version and isinstance(self._machine, VersionedMachine):
@@ -279,15 +286,19 @@ class StoredData:
             self._watch_query(is_abandoned)
         self.running = "stored query", query
         try:
-            return Answer(evaluated("query", self._machine.query(query)))
+            return Answer(self.run_query(query))
         except Exception as error:
-            if self._stops_query(error):
+            if self.stops_query(error):
                 raise
             return Answer(None, error)
         finally:
             self.running = None
 
-    def _stops_query(self, error: Exception) -> bool:
+    def run_query(self, query: object) -> object:
+        answer = self._machine.query(query)
+        return evaluated("query", answer) if type(answer) in DEFERRED else answer
+
+    def stops_query(self, error: Exception) -> bool:
         """Only damage stops the node. A client would repeat a query that needs too much at one node after another."""
         if self._reports_damage:
             return any(isinstance(each, LocalFailure) for each in _causes(error))

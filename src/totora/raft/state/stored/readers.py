@@ -1,0 +1,30 @@
+"""`Readers`: what a stored machine offers if its queries can run beside its commands. Only `SqliteMachine` does."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import NamedTuple, Protocol, TypeVar
+
+T = TypeVar("T")
+
+
+class Readers(Protocol):
+    """Any thread may use it. do_commands_wait: the thread of the machine waits for the running queries."""
+
+    do_commands_wait: bool
+
+    def run(self, method: Callable[[object], T], query: object, is_abandoned: Callable[[], bool]) -> T:
+        """Call a method, which sees one committed state of the data. Raises its errors, and CallInterrupted."""
+        ...
+
+    def interrupt_abandoned(self) -> None:
+        """See `QuerySource`."""
+        ...
+
+
+class QueryThreads(NamedTuple):
+    """How many queries may run at once: in total, and of one type."""
+
+    readers: Readers
+    total_max: int
+    per_method_max: int

@@ -1,0 +1,126 @@
+"""`QueryPool`: gives a connection to each query that runs beside commands (docs/design/stored-machines.md#parallel-queries)."""
+
+from __future__ import annotations
+
+import sqlite3
+import time
+from collections.abc import Callable, Generator
+from contextlib import contextmanager
+from typing import Final, TypeVar
+
+from ..errors import ConfigurationError
+from ..ports import CallInterrupted
+from ..raft.system.native_threads import new_lock
+from .database import Database
+from .files import DatabaseFile
+from .parallel_connection import ParallelConnection
+
+T = TypeVar("T")
+
+QUERY_THREADS_MAX: Final = 64
+POLL_INTERVAL_S: Final = 0.002
+_SERIALIZED: Final = 3
+"""The value of `sqlite3.threadsafety` with which threads may share a connection."""
+
+
+def checked_threads(owner: str, count: object) -> int:
+    """The usable number of threads for this value of `query_threads`. Raises ConfigurationError."""
+    if type(count) is not int or not 0 <= count <= QUERY_THREADS_MAX:
+        raise ConfigurationError(
+            f"{owner}.query_threads must be an integer from 0 to {QUERY_THREADS_MAX}, not {count!r:.100}"
+        )
+    return count if sqlite3.threadsafety == _SERIALIZED else 0
+
+
+class QueryPool:
+    """The `Readers` of a `SqliteMachine`. It keeps as many connections as queries have run at once."""
+
+    def __init__(self, database: Database) -> None:
+        self._database: Final = database
+        self._file: DatabaseFile | None = None
+        self._idle: Final[list[ParallelConnection]] = []
+        self._running: Final[dict[ParallelConnection, Callable[[], bool]]] = {}
+        """Each with the test of whether its query is abandoned."""
+        self._entrance: Final = new_lock()
+        """No query begins while another thread holds it."""
+        self._lock: Final = new_lock()
+        """For `_idle` and `_running`. The event loop takes it too, so nobody holds it while SQLite works."""
+        self.was_used = False
+        self.do_commands_wait = False
+
+    # -- in the thread of a query
+
+    def run(self, method: Callable[[object], T], query: object, is_abandoned: Callable[[], bool]) -> T:
+        connection = self._take(is_abandoned)
+        try:
+            return self._database._call(connection, method, query)
+        finally:
+            self._give_back(connection)
+
+    def _take(self, is_abandoned: Callable[[], bool]) -> ParallelConnection:
+        with self._entrance:
+            if self._file is None or is_abandoned():
+                raise CallInterrupted
+            if not self._idle:
+                self.was_used = True
+                opened = self._file.connect_reader(is_shared=True)
+                self._idle.append(ParallelConnection(opened, self._file.path))
+            with self._lock:
+                connection = self._idle.pop()
+                self._running[connection] = is_abandoned
+        return connection
+
+    def _give_back(self, connection: ParallelConnection) -> None:
+        with self._lock:
+            if not connection.is_interrupted and connection.failure is None:
+                del self._running[connection]
+                self._idle.append(connection)
+                return
+        self._discard(connection)
+
+    # -- in any thread
+
+    def interrupt_abandoned(self) -> None:
+        with self._lock:
+            for connection, is_abandoned in self._running.items():
+                if is_abandoned():
+                    connection.interrupt()
+
+    def _discard(self, connection: ParallelConnection) -> None:
+        connection.close()
+        with self._lock:
+            self._running.pop(connection, None)
+
+    # -- in the thread of the machine
+
+    def open(self, file: DatabaseFile) -> None:
+        self._file = file
+
+    def close(self) -> None:
+        """Close all connections. It waits for no query, because a node abandons them before a restore or a stop."""
+        with self._entrance:
+            self._file = None
+            with self._lock:
+                for connection in self._running:
+                    connection.interrupt()
+            self._discard_interrupted()
+            while self._idle:
+                self._idle.pop().close()
+
+    @contextmanager
+    def without_queries(self) -> Generator[None]:
+        """Wait until each query has ended or is abandoned. No other begins before the end of the block."""
+        with self._entrance:
+            self.do_commands_wait = True
+            while self._running:
+                time.sleep(POLL_INTERVAL_S)
+                self.interrupt_abandoned()
+                self._discard_interrupted()
+            self.do_commands_wait = False
+            yield
+
+    def _discard_interrupted(self) -> None:
+        with self._lock:
+            interrupted = [each for each in self._running if each.is_interrupted]
+        for connection in interrupted:
+            self._discard(connection)
