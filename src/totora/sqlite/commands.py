@@ -21,8 +21,8 @@ from .hidden_tables import FILE_DETAILS, MISSING_PREFIX, refusal_of_hidden, refu
 from .kept_rows import KeptRows
 from .layouts import SEQUENCES
 from .own_tables import OWN, OwnTables
-from .rowids import REFUSAL_OF_ROWID, RowidChecks
-from .sql_text import Statement, statement_of, with_prefix
+from .rowids import LARGEST_ROWID, REFUSAL_OF_ROWID, RowidChecks
+from .sql_text import CHECKED_CHARACTERS_MAX, CHECKED_STATEMENTS_MAX, Statement, statement_of, with_prefix
 from .virtual_tables import inner_tables_of
 
 T = TypeVar("T")
@@ -32,6 +32,7 @@ _RELEASE: Final = f"{OWN}RELEASE {COMMAND_SAVEPOINT}"
 _UNDO: Final = f"{OWN}ROLLBACK TO {COMMAND_SAVEPOINT}"
 
 _CHANGES_SCHEMA: Final = frozenset(("create", "alter", "drop"))
+_USES_ROWS: Final = frozenset(("select", "values", "with", "insert", "replace", "update", "delete"))
 
 
 class CommandConnection(CheckedConnection):
@@ -40,6 +41,8 @@ class CommandConnection(CheckedConnection):
     def __init__(self, connection: sqlite3.Connection, path: Path) -> None:
         super().__init__(connection, path)
         self._rowids = RowidChecks(connection, self._refuse_rowid)
+        self._plain: dict[str, Statement] = {}
+        """The statements that `_is_plain` has accepted since the last change of the schema."""
         self._follow_schema()
         self._functions = Functions(connection, self._refuse_in_function)
         self._trial_numbers = count()
@@ -68,30 +71,25 @@ class CommandConnection(CheckedConnection):
             self._undo()
             raise
         self._end_call()
+        self._restore_triggers()
         self._execute_own(_RELEASE)
         return result
 
     def execute(self, sql: str, parameters: Any) -> sqlite3.Cursor:
         self._require_no_late_refusal()
-        statement = statement_of(sql)
-        refusal = statement.refusal_in_command or self._refusal_of_hidden_tables(statement, sql, parameters)
-        # The counters are checked only after statements that name them, which the cause of a trigger does not.
-        if statement.first_word == "create" and {"trigger", SEQUENCES} <= statement.names:
-            refusal = refusal or f"a trigger cannot use {SEQUENCES}: change it in the command instead"
+        statement = self._plain.get(sql)
+        if statement is None:
+            statement = statement_of(sql)
+            if not self._is_plain(statement):
+                return self._execute_with_checks(statement, sql, parameters)
+            self._remember(sql, statement)
         if self._cursors and statement.may_change:
             self._finish_statements()
-        try:
-            if statement.first_word == "alter":
-                cursor = self._alter_table(sql, parameters, refusal)
-            elif statement.first_word == "create":
-                cursor = self._define(sql, parameters, refusal)
-            else:
-                cursor = self._execute(sql, parameters, refusal)
-        finally:
-            # A statement that has failed may have had an effect too, for example with OR FAIL.
-            self._inspect_effect(statement)
-        self._require_no_late_refusal()
-        return cursor
+        if statement.table_of_row is not None:
+            return self._insert_row(statement.table_of_row, sql, parameters)
+        if self._rowids.omitted and self._rowids.needs_omitted_trigger(statement):
+            self._restore_triggers()
+        return self._execute(sql, parameters, None)
 
     def define_anyway(self, sql: str) -> str | None:
         """Execute a refused statement between two calls, in a trial that continues to find all refusals.
@@ -106,6 +104,72 @@ class CommandConnection(CheckedConnection):
     def close(self) -> None:
         self._functions.close()
         super().close()
+
+    def _is_plain(self, statement: Statement) -> bool:
+        """Whether no check of `_execute_with_checks` concerns it, as long as the schema stays."""
+        if statement.first_word not in _USES_ROWS or statement.refusal_in_command is not None:
+            return False
+        return self._hidden_names.isdisjoint(statement.names) and not self._may_bypass_triggers(statement)
+
+    def _may_bypass_triggers(self, statement: Statement) -> bool:
+        return bool(self._inner_tables.with_rowids) or SEQUENCES in statement.names
+
+    def _remember(self, sql: str, statement: Statement) -> None:
+        if len(self._plain) >= CHECKED_STATEMENTS_MAX:
+            self._plain.clear()
+        if len(sql) <= CHECKED_CHARACTERS_MAX:
+            self._plain[sql] = statement
+
+    def _insert_row(self, table: str, sql: str, parameters: Any) -> sqlite3.Cursor:
+        if table in self._rowids.omitted:
+            return self._insert_without_trigger(sql, parameters)
+        cursor = self._execute(sql, parameters, None)
+        if self._rowids.count_insert(table):
+            with self._own_statements():
+                self._rowids.omit_trigger(table)
+        return cursor
+
+    def _insert_without_trigger(self, sql: str, parameters: Any) -> sqlite3.Cursor:
+        """`rowids` explains why this has the same outcome."""
+        try:
+            cursor = self._execute(sql, parameters, None)
+        except sqlite3.IntegrityError as error:
+            if error.sqlite_errorcode != sqlite3.SQLITE_CONSTRAINT_FOREIGNKEY:
+                raise
+        else:
+            if cursor.lastrowid == LARGEST_ROWID and cursor.rowcount:
+                self._late_refusal = REFUSAL_OF_ROWID
+                raise sqlite3.NotSupportedError(REFUSAL_OF_ROWID)
+            return cursor
+        self._restore_triggers()
+        return self._execute(sql, parameters, None)
+
+    def _restore_triggers(self) -> None:
+        if self._rowids.omitted:
+            with self._own_statements():
+                self._rowids.add_omitted_triggers()
+        self._rowids.begin_counting()
+
+    def _execute_with_checks(self, statement: Statement, sql: str, parameters: Any) -> sqlite3.Cursor:
+        refusal = statement.refusal_in_command or self._refusal_of_hidden_tables(statement, sql, parameters)
+        # The counters are checked only after statements that name them, which the cause of a trigger does not.
+        if statement.first_word == "create" and {"trigger", SEQUENCES} <= statement.names:
+            refusal = refusal or f"a trigger cannot use {SEQUENCES}: change it in the command instead"
+        if statement.may_change:
+            self._finish_statements()
+            self._restore_triggers()
+        try:
+            if statement.first_word == "alter":
+                cursor = self._alter_table(sql, parameters, refusal)
+            elif statement.first_word == "create":
+                cursor = self._define(sql, parameters, refusal)
+            else:
+                cursor = self._execute(sql, parameters, refusal)
+        finally:
+            # A statement that has failed may have had an effect too, for example with OR FAIL.
+            self._inspect_effect(statement)
+        self._require_no_late_refusal()
+        return cursor
 
     def _refusal_of_hidden_tables(self, statement: Statement, sql: str, parameters: Any) -> str | None:
         """See `hidden_tables`. Raises the error of a statement that does not compile."""
@@ -176,18 +240,20 @@ class CommandConnection(CheckedConnection):
             self._has_changed_schema = True
             with self._own_statements():
                 self._follow_schema()
-        if self._inner_tables.with_rowids or SEQUENCES in statement.names:
+        if self._may_bypass_triggers(statement):
             with self._own_statements():
                 if self._rowids.is_stored_without_trigger(self._inner_tables):
                     self._late_refusal = REFUSAL_OF_ROWID
 
     def _follow_schema(self) -> None:
+        self._plain.clear()
         self._inner_tables = inner_tables_of(self._connection)
         self._hidden_names = FILE_DETAILS | self._inner_tables.names
         self._rowids.add_triggers(self._inner_tables)
 
     def _undo(self) -> None:
         self._execute_own(_UNDO)
+        self._rowids.begin_counting()  # The undo has brought omitted triggers back.
         self._execute_own(_RELEASE)
         with self._own_statements():
             if self._has_changed_schema:

@@ -32,6 +32,12 @@ _OPTIONS: Final = frozenset(
 
 _CHANGING_WORDS: Final = frozenset(("insert", "replace", "update", "delete"))
 
+_SINGLE_INSERT: Final = re.compile(
+    r"insert (or (abort|fail|ignore) )?into \w+ (\(\) )?(values \(\)|default values)"
+    r"( on conflict (\(\) )?do nothing)?"
+)
+"""The outline of a statement that adds at most one row, and changes no other."""
+
 _ENDS_BATCH: Final = (
     "ROLLBACK would also undo other commands: use ABORT, and totora undoes the failed command"
 )
@@ -120,12 +126,14 @@ class Statement(NamedTuple):
 
     names: see `names_in`.
     may_change: whether it may do more than read.
+    table_of_row: the table to which it adds a single row; None: it may do something else.
     refusal_in_query, refusal_in_command: why it may not be executed there; None: the text shows no reason.
     """
 
     first_word: str
     names: frozenset[str]
     may_change: bool
+    table_of_row: str | None
     refusal_in_query: str | None
     refusal_in_command: str | None
 
@@ -141,10 +149,30 @@ def _read(sql: str) -> Statement:
     only_reads = first_word in ("select", "values", "with") and _CHANGING_WORDS.isdisjoint(tokens)
     refusal = _REFUSED_BEGINNINGS.get(first_word)
     refusal_in_command = refusal or next(refusals_in_command(tokens), None)
-    return Statement(first_word, names, not only_reads, refusal, refusal_in_command)
+    return Statement(first_word, names, not only_reads, _table_of_row(tokens), refusal, refusal_in_command)
 
 
 _read_and_remember: Final = lru_cache(CHECKED_STATEMENTS_MAX)(_read)
+
+
+def _table_of_row(tokens: list[str]) -> str | None:
+    if tokens[:1] != ["insert"] or not _SINGLE_INSERT.fullmatch(" ".join(_outline_of(tokens))):
+        return None
+    return unquoted(tokens[tokens.index("into") + 1])
+
+
+def _outline_of(tokens: list[str]) -> Iterator[str]:
+    """The tokens without the contents of parentheses and quotes."""
+    depth = 0
+    for token in tokens:
+        if token == "(":
+            depth += 1
+        elif token == ")":
+            depth -= 1
+            if depth == 0:
+                yield "()"
+        elif depth == 0:
+            yield token if _without_quotes(token) == token else "quoted"
 
 
 def refusals_in_command(tokens: list[str]) -> Iterator[str]:
