@@ -27,8 +27,9 @@ def pool_of(machine):
     return machine.__totora_query_threads__.readers
 
 
-def ask(machine, query):
-    return pool_of(machine).run(machine.query, query, lambda: False)
+def ask(machine, query, is_abandoned=lambda: False):
+    with closing(pool_of(machine).new_group(is_abandoned)) as group:
+        return group.run(machine.query, query)
 
 
 @contextmanager
@@ -48,7 +49,7 @@ def paused_query(machine, then, is_abandoned=lambda: False):
         return future.result(HANG_S)
 
     with ThreadPoolExecutor(1) as thread:
-        future = thread.submit(pool_of(machine).run, machine.query, query, is_abandoned)
+        future = thread.submit(ask, machine, query, is_abandoned)
         try:
             assert begun.wait(HANG_S)
             yield finish

@@ -8,9 +8,11 @@ from __future__ import annotations
 import sqlite3
 from _thread import RLock
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final, TypeVar
 
+from ..errors import LocalFailure
 from ..ports import CallInterrupted
 from ..raft.system.native_threads import new_lock
 from .checked import QueryConnection
@@ -27,7 +29,7 @@ _END: Final = f"{OWN}ROLLBACK"
 
 
 class ParallelConnection(QueryConnection):
-    """Each call has one read transaction. Any thread may call `interrupt` and `close`.
+    """Its calls share one read transaction until `end_transaction`. Any thread may call `interrupt` and `close`.
 
     is_interrupted: each use raises CallInterrupted from now on.
     """
@@ -44,7 +46,8 @@ class ParallelConnection(QueryConnection):
     def call(self, method: Callable[..., T], *arguments: object) -> T:
         with self._using:
             self._require_not_interrupted()
-            self._own_cursor.execute(_BEGIN)
+            if not self._connection.in_transaction:
+                self._own_cursor.execute(_BEGIN)
             self._begin_call()
         try:
             return method(*arguments)
@@ -52,8 +55,12 @@ class ParallelConnection(QueryConnection):
             with self._using:
                 self._require_not_interrupted()
                 self._end_call()
-                if self._connection.in_transaction:
-                    self._execute_own(_END)
+
+    def end_transaction(self) -> None:
+        """An error is kept in `failure`. Closing the connection then ends the transaction."""
+        with self._using, suppress(LocalFailure):
+            if not self.is_interrupted and self._connection.in_transaction:
+                self._execute_own(_END)
 
     def execute(self, sql: str, parameters: Any) -> sqlite3.Cursor:
         with self._using:

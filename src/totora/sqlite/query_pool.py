@@ -48,16 +48,12 @@ class QueryPool:
         self.was_used = False
         self.do_commands_wait = False
 
+    def new_group(self, is_abandoned: Callable[[], bool]) -> _Group:
+        return _Group(self, self._database, is_abandoned)
+
     # -- in the thread of a query
 
-    def run(self, method: Callable[[object], T], query: object, is_abandoned: Callable[[], bool]) -> T:
-        connection = self._take(is_abandoned)
-        try:
-            return self._database._call(connection, method, query)
-        finally:
-            self._give_back(connection)
-
-    def _take(self, is_abandoned: Callable[[], bool]) -> ParallelConnection:
+    def take(self, is_abandoned: Callable[[], bool]) -> ParallelConnection:
         with self._entrance:
             if self._file is None or is_abandoned():
                 raise CallInterrupted
@@ -70,7 +66,8 @@ class QueryPool:
                 self._running[connection] = is_abandoned
         return connection
 
-    def _give_back(self, connection: ParallelConnection) -> None:
+    def give_back(self, connection: ParallelConnection) -> None:
+        connection.end_transaction()
         with self._lock:
             if not connection.is_interrupted and connection.failure is None:
                 del self._running[connection]
@@ -124,3 +121,23 @@ class QueryPool:
             interrupted = [each for each in self._running if each.is_interrupted]
         for connection in interrupted:
             self._discard(connection)
+
+
+class _Group:
+    """A `QueryGroup`. Its first query takes the connection, so that an error in opening one reaches a caller."""
+
+    def __init__(self, pool: QueryPool, database: Database, is_abandoned: Callable[[], bool]) -> None:
+        self._pool: Final = pool
+        self._database: Final = database
+        self._is_abandoned: Final = is_abandoned
+        self._connection: ParallelConnection | None = None
+
+    def run(self, method: Callable[[object], T], query: object) -> T:
+        if self._connection is None:
+            self._connection = self._pool.take(self._is_abandoned)
+        return self._database._call(self._connection, method, query)
+
+    def close(self) -> None:
+        if self._connection is not None:
+            self._pool.give_back(self._connection)
+            self._connection = None

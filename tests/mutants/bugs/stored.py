@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from tests.mutants.bug import Bug, Mistake
+from totora.raft.state.apply.call_gate import CallGate
 from totora.raft.state.replica.divergence import Auditor
 from totora.raft.state.replica.opening import _FilesBesideData
 from totora.raft.state.replica.replica import Replica
@@ -15,6 +16,7 @@ from totora.raft.state.stored.comparing import StoredComparer
 from totora.raft.state.stored.history import History
 from totora.raft.state.stored.results import StoredGate
 from totora.raft.state.stored.state import StoredState
+from totora.sim.workloads.sqlite_reports import CURRENT
 from totora.sim.workloads.stored import NEEDED, ONCE, RECALLED
 from totora.sim.workloads.stored_edits import DRAINED, KEPT, OUTRANKS, REFUSED, REPORTED, SPARED, SPREADS
 
@@ -132,6 +134,17 @@ BUGS: Final = (
         (Auditor.contradicted, "index <= self._accepted_index", "False"),
         ["ReplayMismatch: this program changes what was acknowledged"],
         "test_refusal_of_a_replay_lasts_until_it_is_accepted",
+    ),
+    _bug(
+        "parallel_query_before_its_read_index",
+        "A query that runs beside commands begins after its read index is applied.",
+        (
+            CallGate.query,
+            "index <= progress.applied_index and",
+            "(self._threaded or index <= progress.applied_index) and",
+        ),
+        [CURRENT],
+        "test_parallel_query_waits_for_its_read_index",
     ),
     _bug(
         "stored_machine_not_drained",

@@ -182,9 +182,13 @@ class ReportedCluster:
         count_min = len(before) + 1 if rng.random() < 0.1 else 0
         read = Stale(SETTLES_S) if is_stale else None
         with suppress(*_FAILURES):
-            numbers = await self._report(host, pick(rng, PAUSES_MS), count_min, read=read, timeout_s=TIMEOUT_S)
+            numbers = await self._report(
+                host, pick(rng, PAUSES_MS), count_min, read=read, timeout_s=TIMEOUT_S
+            )
             if not is_stale:
-                assert before.issubset(numbers), f"{CURRENT}: {sorted(before.difference(numbers))} are missing"
+                assert before.issubset(numbers), (
+                    f"{CURRENT}: {sorted(before.difference(numbers))} are missing"
+                )
                 self._acknowledged.update(numbers)
             self._answers.append(numbers)
             self.counts["read"] += 1

@@ -25,7 +25,7 @@ from ..supervision.supervisor import Supervisor
 from .data import StoredData
 from .jobs import Jobs
 from .local import LocalStored
-from .readers import QueryThreads
+from .readers import QueryThreads, Readers
 
 
 class ParallelQueries(QueryScheduler):
@@ -70,7 +70,7 @@ class ParallelQueries(QueryScheduler):
 
 
 class _Source:
-    """A `QuerySource`, and also its `Reading`, because the database itself keeps the rows that each query sees."""
+    """The `QuerySource` of a stored machine."""
 
     survives_restore = False
 
@@ -91,7 +91,7 @@ class _Source:
         raise AssertionError("no query counts as short")
 
     def begin_reading(self, read_time: Callable[[], int] | None) -> Reading:
-        return self
+        return _Reading(self._data, self._readers)
 
     def pins_all(self) -> bool:
         return False
@@ -105,21 +105,31 @@ class _Source:
     def interrupt_abandoned(self) -> None:
         self._readers.interrupt_abandoned()
 
-    # -- the reading
+
+class _Reading:
+    """The database itself keeps the state that a group sees."""
+
+    def __init__(self, data: StoredData, readers: Readers) -> None:
+        self._data: Final = data
+        slow = self._slow = list[View]()
+        self._group: Final = readers.new_group(lambda: any(view.is_abandoned for view in slow))
 
     def new_view(self, method: Method) -> View:
         return View(is_pinned=False)
 
     def run(self, job: Callable[[], None]) -> None:
-        job()
+        try:
+            job()
+        finally:
+            self._group.close()
 
     def ask(self, view: View, decode: Callable[[], object], *, is_for_client: bool) -> object:
         try:
-            return self._readers.run(self._data.run_query, decode(), lambda: view.is_abandoned)
+            return self._group.run(self._data.run_query, decode())
         except Exception as error:
             if self._data.stops_query(error):
                 view.damage = error
             raise
 
     def keep(self, view: View) -> None:
-        """Its read transaction does that."""
+        self._slow.append(view)

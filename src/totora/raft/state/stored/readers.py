@@ -8,14 +8,22 @@ from typing import NamedTuple, Protocol, TypeVar
 T = TypeVar("T")
 
 
+class QueryGroup(Protocol):
+    """Queries that one thread runs in a row. They share a state, so all must be ready before the first begins."""
+
+    def run(self, method: Callable[[object], T], query: object) -> T:
+        """Call a method, which sees one committed state of the data. Raises its errors, and CallInterrupted."""
+        ...
+
+    def close(self) -> None: ...
+
+
 class Readers(Protocol):
     """Any thread may use it. do_commands_wait: the thread of the machine waits for the running queries."""
 
     do_commands_wait: bool
 
-    def run(self, method: Callable[[object], T], query: object, is_abandoned: Callable[[], bool]) -> T:
-        """Call a method, which sees one committed state of the data. Raises its errors, and CallInterrupted."""
-        ...
+    def new_group(self, is_abandoned: Callable[[], bool]) -> QueryGroup: ...
 
     def interrupt_abandoned(self) -> None:
         """See `QuerySource`."""
