@@ -10,7 +10,7 @@ import random
 from collections import Counter
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from functools import cache, partial
+from functools import partial
 from typing import Any, Final, cast
 
 from ...config import Settings
@@ -72,7 +72,6 @@ class AppliedLines(_Lines):
         return self._report(*request)
 
 
-@cache
 def release_of(kind: type[_Lines], version: int) -> type[_Lines]:
     scripts = {each: f"ALTER TABLE lines_{each - 1} RENAME TO lines_{each}" for each in range(2, version + 1)}
     return type(kind.__name__, (kind,), {"migrations": scripts})
