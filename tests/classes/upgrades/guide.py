@@ -18,14 +18,14 @@ def rows(title):
 def documented(title="edit", execute_on="all"):
     """The outcomes by edit and situation. title: that of the first column.
 
-    Exceptions have the form `detected: one / another; refused: a third`.
+    An optional third column has exceptions, in the form `detected: one / another; refused: a third`.
     """
     situations = [name for name, _ in rows("situation")]
     outcomes = {}
     tables = rows(title), rows(f"{title} on every node")
-    for edit, usual, exceptions in chain(*(tables if execute_on == "all" else reversed(tables))):
+    for edit, usual, *exceptions in chain(*(tables if execute_on == "all" else reversed(tables))):
         outcomes[edit] = dict.fromkeys(situations, usual)
-        for exception in filter(None, exceptions.split("; ")):
+        for exception in filter(None, "".join(exceptions).split("; ")):
             outcome, names = exception.split(": ")
             outcomes[edit] |= dict.fromkeys(names.split(" / "), outcome)
     return outcomes

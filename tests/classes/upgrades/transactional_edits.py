@@ -50,8 +50,8 @@ OWN_EDITS = {
     "change the type of a table's keys": (FIRST, changed(FIRST, {"Table[int": "Table[str"})),
     "add a `@migration(2, table=...)`": (FIRST, changed(FIRST, ROW_MIGRATION)),
     "change the job that a command adds": (FIRST, changed(FIRST, {"Mail(guest, seats)": "Mail(guest, 0)"})),
-    "add a field to such a job": (FIRST, changed(FIRST, {TO: TO + '    note: str = ""\n'})),
-    "add it with `added=`": (
+    "add a field to a job": (FIRST, changed(FIRST, {TO: TO + '    note: str = ""\n'})),
+    "add a field to a job with `added=`": (
         FIRST,
         changed(
             FIRST,
@@ -61,7 +61,7 @@ OWN_EDITS = {
             },
         ),
     ),
-    "rename a field of such a job with `renamed=`": (
+    "rename a field of a job with `renamed=`": (
         FIRST,
         changed(
             FIRST,
@@ -71,7 +71,7 @@ OWN_EDITS = {
             },
         ),
     ),
-    "reorder the fields of such a job": (
+    "reorder the fields of a job": (
         FIRST,
         changed(
             FIRST, {"    to: str\n" + TO: TO + "    to: str\n", "Mail(guest, seats)": "Mail(seats, guest)"}

@@ -1,6 +1,11 @@
 """Lets the tables of a class act as the dictionaries of the plain class that other members still run.
 
 `plain.transaction` does the same for its commands (docs/design/transactions.md#conversion).
+
+A member with the plain class may acknowledge a command whose values cannot be stored as rows. If converted members let
+it fail, their majority would make that member discard the write. So they stop, unless all members had the converted
+class when the entry was appended. The batch records that (`Batch.versions_ahead`), because who is reachable during a
+replay says nothing about it.
 """
 
 from __future__ import annotations

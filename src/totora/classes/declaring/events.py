@@ -4,6 +4,9 @@ With a catalog in the log, the database keeps the latest events, and their objec
 ordinary attribute, and how many a replica keeps depends on its program, so only the answer to a listener may depend on that.
 
 While commands run once, the events are `EncodedEvents`, so that only a reader runs the code of their classes.
+
+The length of a history of events may change with a release. So commands can read only the latest position, and only
+replicas that keep equally many events compare them.
 """
 
 from __future__ import annotations

@@ -3,6 +3,10 @@
     hold.using(key=...)("A1") -> an entry `Keys.once` that contains the call -> its outcome, or the first one
 
 Every group of objects has one. It is part of a snapshot only after its first use.
+
+The fingerprint of the arguments depends on some orders of sets and dictionaries, and cannot be corrected, because
+stored keys have it. So the caller adds a digest without these faults, and one without defaults, which no addition
+changes. A retry matches if any of them is known.
 """
 
 from __future__ import annotations

@@ -1,6 +1,9 @@
 """`Schedules`: the periods of repeating timers, the timers that have failed, and what operators do (docs/design/timers.md).
 
 They are an object of their own, so that the state of `Timers` stays that of earlier releases.
+
+The ID of a repeating timer is a digest of its call, so setting it twice gives one timer. Its next run is set before its
+transaction begins.
 """
 
 from __future__ import annotations

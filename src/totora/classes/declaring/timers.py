@@ -4,6 +4,9 @@
     the leader, when it is due: an entry `Timers.fire` -> the stored call
 
 Every group of objects has one. It is part of a snapshot only after its first use.
+
+A timer for a past time gets the time of its command, and equal times are ordered by ID. Otherwise a chain of such
+timers would starve the others.
 """
 
 from __future__ import annotations

@@ -1,4 +1,15 @@
-"""`Transactional`: replicated objects whose commands take effect completely or not at all (docs/design/transactions.md)."""
+"""`Transactional`: replicated objects whose commands take effect completely or not at all (docs/design/transactions.md).
+
+The hook `skip_numbers`, which avoids IDs that were issued after a backup, is a transaction. With a catalog in the log,
+the leader runs it before the first command. If its release lacks a stored attribute, the first leader that has it runs
+the hook again, and the other attributes keep their values. Without a catalog, every node runs it, so it must be
+deterministic.
+
+The options of `using` are passed as arguments. A context variable would also reach the tasks that a call starts, and
+could make their reads stale.
+
+Renamed and removed attributes are declared as class arguments, because any name in the class body may be state.
+"""
 
 from __future__ import annotations
 

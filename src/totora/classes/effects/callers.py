@@ -1,4 +1,11 @@
-"""What the leader checks before it commits a command whose caller has another release (docs/design/schemas.md)."""
+"""What the leader checks before it commits a command whose caller has another release (docs/design/schemas.md).
+
+Where every node executes a command, only the types can decide: the call is refused if a stored class has a field that
+the caller lacks. `Dict.put` is refused if the value that it replaces uses such a field (`classes.node.requests.puts`).
+
+The effects of a call with an idempotency key name the leader's type of the result. A retry gets that schema, and
+converts the result itself.
+"""
 
 from __future__ import annotations
 

@@ -1,6 +1,10 @@
 """`CatalogChanges`: the changes by which a leader brings the catalog, the stored names and their types up to its release.
 
 They follow from the applied state, so all commands of the log must be applied. The release must be able to use that state.
+
+The leader appends removals and conversions to a `Table` when all members have its release, and its version is in force.
+Only then can the catalog also end, for `execute_on="all"`. A release that would lose data at the entry that begins or
+ends a catalog is refused until the previous release has applied that entry.
 """
 
 from __future__ import annotations

@@ -13,6 +13,11 @@ Inside a row, several assignments to one place count as one, and two records tha
 like two updates. For an old caller, a default in a new record means "unchanged", so a command that must reset such a field
 assigns it in the record that it has read. A job with an old caller's record of a stored class is refused, unless a row gets
 that record too. A new worker gets defaults for the fields that an old `Queue.put` or an earlier job lacks, also with a mark.
+
+If a value cannot be kept, an old leader raises `VersionTooNew`, and an old caller gets `InvalidRequest`. A deletion is
+never refused, because the remaining row would make each later call fail too.
+
+A timer with a record that stays in its row is refused, unless the field is being removed.
 """
 
 from __future__ import annotations

@@ -2,6 +2,9 @@
 
 The leader's state lacks those objects. So if an entry has both kinds of records, only the nodes that apply it know whether it
 writes them (docs/design/transactions.md#who-checks-an-entry).
+
+The leader's next command therefore waits for that outcome. An entry takes no idempotency key, because its expected
+values already protect a repetition.
 """
 
 from __future__ import annotations

@@ -1,4 +1,10 @@
-"""Selects the parts of a snapshot that are needed to show one key (docs/design/divergence.md#reading-one-key)."""
+"""Selects the parts of a snapshot that are needed to show one key.
+
+A table saves its parts in the order of their keys, so `totora state --key` needs no index to find the right one.
+
+Plain classes and ready-made objects are read completely. So is the whole state if a part is damaged, or if the log has
+a transaction that every node executes.
+"""
 
 from __future__ import annotations
 

@@ -5,6 +5,11 @@ replicas, and is undone (docs/design/divergence.md#a-restored-state-behaves-like
 
 A changed order stays if an attribute without an annotation may hold positions. As for changed values, an unchanged program
 then warns, and an edited one is refused.
+
+A copy in place of a value that two replicated objects share goes unnoticed until a command makes the replicas differ.
+
+Predicting the changes was rejected. Patterns in the bytecode miss aliases and other functions, and trial calls repeat
+side effects.
 """
 
 from __future__ import annotations

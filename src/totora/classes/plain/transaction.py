@@ -1,4 +1,12 @@
-"""The transactions of entries that every node executes. They keep the effect that the rules of their batch define."""
+"""The transactions of entries that every node executes. They keep the effect that the rules of their batch define.
+
+All nodes must make the same decision on whether a value can be stored. But equal replicas may have different bytes: the
+order of a set depends on the hash seed, and a row may be older than an added field. So the decision uses only the
+value. It compares records by their fields, because their `==` may ignore some.
+
+Replicas compare jobs by their bytes. So a job, an event or a timer is encoded from its decoded copy, and the members of
+each set are then sorted by their bytes.
+"""
 
 from __future__ import annotations
 

@@ -1,6 +1,20 @@
 """`PreviousRelease`: what the release of the version in force can read, while this program has a later version.
 
 Commands, imports, the status and `check_upgrade` all ask here (docs/design/schemas.md#until-a-version-is-in-force).
+
+If every node executes a command, a refusal must not depend on what a node has run before. So only marks such as
+`added=` can cause it. A plain class cannot refuse anything, and clients of 0.5.0 can put any value into a `Dict`. In
+these cases the status says that going back is not possible. The node records that in `IDENTITY` before the program
+runs, and keeps it while the version is in force, because the values outlast the program.
+
+The status promises only what it can prove. So it also says that going back is not possible:
+
+* after a release for which it has said so, until the version in force changes. A correction does not remove the values
+  that this release may have stored.
+* if a member has never run the previous release with totora 0.5.0 or later, for example because it has joined during
+  the hold.
+* if the initial value of an attribute has a marked enum member or class.
+* if a transactional class can store such an addition under the rules of totora 0.4.0, which do not refuse it.
 """
 
 from __future__ import annotations

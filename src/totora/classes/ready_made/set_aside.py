@@ -4,6 +4,8 @@ They are a separate object because earlier releases do not know them (`raft.core
 
 A worker first asks for the types of the queue, to learn whether the unknown part is a default. A job counts as having the
 defaults that its struct omits.
+
+A worker gives a job back with the digest of its own type, and names that digest in later requests.
 """
 
 from __future__ import annotations

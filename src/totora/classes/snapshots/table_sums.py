@@ -1,7 +1,7 @@
 """Gives restored tables the checksums of their values, so that the next checkpoint decodes only the rows that change.
 
-They come from the footer of the snapshot if the rows are certain to have the values that its writer has decoded. Otherwise
-they are computed (docs/design/divergence.md#after-a-restore).
+They come from the footer of the snapshot if the rows are certain to have the values that its writer has decoded: the
+type is the same, and decoding runs no code of the user. Otherwise they are computed.
 """
 
 from __future__ import annotations

@@ -4,6 +4,12 @@ The calls stay in their batches, as their callers have encoded them. Batches of 
 Together they hold one encoded list with an item for each of the following calls. Each has one piece of it, after a byte of flags.
 If an empty entry of the leader follows the complete list instead, it raises the version, and the items are those of migrations.
 Such batches can also hold a list of row ranges and agreed types, which belongs to no call.
+
+The leader decodes the changes of each transaction before it accepts them, and each item before it appends it, because
+an entry that does not decode would stop every node.
+
+Nodes also discard the pieces of an incomplete group if anything but the renewal of a lease comes between them. No
+snapshot begins between effects and their calls, so snapshots need not contain pieces.
 """
 
 from __future__ import annotations

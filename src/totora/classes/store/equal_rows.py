@@ -1,6 +1,13 @@
 """`EqualRows`: the attributes whose rows have the same bytes on all replicas (docs/design/divergence.md#checksums-of-bytes).
 
 With a catalog, one more checksum covers the names of all rows and events, so that none can be missing on one side.
+
+Each node encodes initial values, rows from a constructor, and those of commands that every node executes. The other
+attributes get a new checksum for each checkpoint, which also finds a damaged row that no command has changed.
+
+Before the first catalog, the leader appends copies of all rows between commands, so that all have equal bytes. The
+copies would also hide an existing difference. So unless the cluster is new, all members first compare checksums of
+values, and a majority must agree.
 """
 
 from __future__ import annotations

@@ -11,6 +11,14 @@ of its timeout. Without a `Service`, any thread can read, unless it has the cont
 
 A query that a command calls with `.direct` gets the drafts of that command, because the command may change a record that the
 query returns. Each value is encoded before and after the query, and a difference fails the command.
+
+A command runs in a thread, but the event loop gets no turn during one call of a built-in function. A few calls such as
+`set(map(id, rows))` over a million rows can together cause an election. So the costly checks of a command visit its
+rows in loops of Python, or in small steps.
+
+Some pauses remain. Python enlarges a dictionary at once, and frees all values of a command at once. These pauses grow
+with the number of objects in the rows that it reads or changes, including the items of their lists. So split a command
+that uses several million objects.
 """
 
 from __future__ import annotations

@@ -1,4 +1,12 @@
-"""`Import`: checks all lines of a file against the types and the cluster, and then writes them (docs/design/transactions.md)."""
+"""`Import`: checks all lines of a file against the types and the cluster, and then writes them (docs/design/transactions.md).
+
+An exported line has a hash of the cluster's ID. It tells a record that was deleted since its export from one that
+another cluster never had.
+
+For a unique index, the client asks which rows hold the values that it wants. It writes each row after those that give
+up its values. Up to 1,000 rows that exchange values go into one entry. Nodes before 0.7.0 lack that query, so the
+client warns that it has not checked them.
+"""
 
 from __future__ import annotations
 

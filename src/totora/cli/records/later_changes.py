@@ -5,6 +5,9 @@ The present values cannot tell that. A record that is missing may have been adde
 The entries come from a backup, then from the nodes with the longest logs. The replay of an undo supplies what the log lacks:
 the keys that `clear()` has deleted, and the outcome of an undo or import with ready-made objects. An import replays nothing,
 and counts such an entry as a write.
+
+An import of lines from an earlier state cannot let the user choose. So it overwrites a row that was only fetched, and
+warns.
 """
 
 from __future__ import annotations

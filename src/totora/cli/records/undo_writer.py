@@ -1,4 +1,10 @@
-"""`UndoWriter`: writes the plan of an undo while others use the same records (docs/design/transactions.md#undo)."""
+"""`UndoWriter`: writes the plan of an undo while others use the same records (docs/design/transactions.md#undo).
+
+The client reads the newest entries before each batch, but the cluster compares only values. So it can overwrite an
+equal value that was written during the round trip. The client finds that in the log afterwards, and reports it. If the
+user keeps conflicts, a further entry puts the value back. Readers may see the former value in between, and a key of a
+`Dict` loses its expiry.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,9 @@
-"""`Undo`: decides what happens to each record of a mistake, and then writes that (docs/design/transactions.md#undo)."""
+"""`Undo`: decides what happens to each record of a mistake, and then writes that (docs/design/transactions.md#undo).
+
+One replay gives the former values. An undo writes deletions, then changes, then additions, so that a counter of IDs is
+never below an existing row. Each of its records names the entry that it takes back. Later plans therefore ignore both,
+so an undo can be repeated.
+"""
 
 from __future__ import annotations
 

@@ -19,6 +19,17 @@ It receives these:
     ended CODE SIGNAL KILLED     the exit code, the signal that has stopped the command or 0, and 1 after SIGKILL
 
 This file is run as a script and must not import totora, so that it starts quickly. See docs/design/windows.md.
+
+A second SIGTERM, or one to a process that a trap has just started, ends a cleanup. So the supervisor suspends all
+processes, sends SIGTERM to each, and continues them.
+
+A signal to the process group, as from a terminal, has reached the command already. The receiver of a signal cannot see
+whether it went to a group. But the supervisor is in the same group: if it and totora both got the signal, so did the
+command. The supervisor changes its title, so that `pkill -f totora` does not look like that.
+
+totora records what a command inherits before it imports the service, and does not start it through the event loop:
+uvloop passes on copies of the standard streams, and asyncio closes the other descriptors. The supervisor uses `fork`
+and `exec`, because glibc's `posix_spawn` leaves two signals ignored.
 """
 
 from __future__ import annotations

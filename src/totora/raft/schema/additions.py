@@ -1,4 +1,12 @@
-"""What one release may add to another without a mark, where commands run once (docs/design/schemas.md#additions)."""
+"""What one release may add to another without a mark, where commands run once (docs/design/schemas.md#additions).
+
+An addition must not lock out a release that is still running. So the log records the last eight other types of this
+version's leaders, and a leader adds fields only if each of them that could use the data still can. Otherwise the fields
+wait for all members. The log does not know a release that has never led, or whose version is not in force. So a
+majority of the voters must also have been seen last with the leader's release or a recorded one.
+
+What the version has removed is no addition, because members that declare the removal cannot keep it.
+"""
 
 from __future__ import annotations
 

@@ -8,6 +8,8 @@ There is no lock, which a fork could leave locked. Threads that meet may repeat 
 A result for a pydantic model is not kept, because `model_rebuild` may change it. Classes can still stay alive elsewhere:
 msgspec and the bounded caches of `typing`, models and defaults keep those of records, and through their methods the
 variables of their modules.
+
+A change to a class after its first use may go unnoticed, as in msgspec's decoders.
 """
 
 from __future__ import annotations

@@ -5,6 +5,16 @@ field. A leader that lacks the field would keep a row's value, although the call
 the removal of a field is in force, the new release understands that field only with its default, which must also be that of
 the stored rows, and a new caller counts as lacking it. Classes are identified by name, so a call with two classes of one
 name is not understood if the caller lacks a field in only one of them.
+
+An unmarked argument counts even with its default, because `archived=False` may be a filter that the old code lacks.
+Another name in the same position is another parameter, unless `renamed=` declares it.
+
+A default must not stand in for a stored value. So a result gets no default for a field that the catalog has: the caller
+could save it over the real value. This does not cover clients of 0.5.0, or a retry with an idempotency key, which gets
+only the fields that the first call returned.
+
+For commands and timers, the removal of a field counts only once its version is in force, because the previous release
+may return.
 """
 
 from __future__ import annotations

@@ -3,6 +3,10 @@
 The stored form is the one that earlier versions of the program understand: fields have their first names, and
 added fields are left out while they have their default. Only the parts of a value that lead to an affected type
 are taken apart, and types without declarations need no translation at all.
+
+msgspec can rename only the fields of structs, so other records need this module. It also leaves a missing field of a
+dataclass unset. totora sets the fields of `added=`, and all fields of results, so that equal results have equal
+digests. Others stay unset, because a partial update may depend on that.
 """
 
 from __future__ import annotations

@@ -3,6 +3,13 @@
     `outgoing`: RequestClock, each second -> a peer -> ClockAnswer -> `answered` -> `utc_ns`
 
 A message may wait for any time, in the network or for a paused process. So a reading is as old as its request.
+
+A reading counts for 3 s, and a new candidate asks at once. When a clock jumps ahead, the estimate follows only if new
+readings of a majority confirm that. Otherwise clocks that are wrong one after the other could look like a majority. It
+jumps back only if a majority has done so, or if no clock agrees with it any more.
+
+The times in a leader's batches follow its monotonic clock, because they also give the age of the log. A change of the
+estimate goes into another field, `correction_s`.
 """
 
 from __future__ import annotations

@@ -23,8 +23,8 @@ At `command_timeout_s`, `Executor._timed_out` notes the failure and drops the le
 thread nor waits for it: the thread's next access to the state raises `CallInterrupted`. The calls that were not
 appended are executed again on a new state, where the failed one gets `CommandInterrupted` without running. The entry of
 a failed timer still ends that run. After one interruption, the remaining timers of the proposal stay due. After three,
-its remaining transactional commands fail without running. The node stops if more than `ABANDONED_MAX` abandoned threads
-do not end.
+its remaining transactional commands fail without running. In both cases, the next request waits until that outcome is
+committed, because it may end the process. The node stops if more than `ABANDONED_MAX` abandoned threads do not end.
 
 When the node stops leading, `Executor.abandon` drops the state too, and refuses all calls that are not appended.
 

@@ -1,4 +1,8 @@
-"""`Answers`: lets the leader answer a client as soon as its calls are committed, and apply them afterwards."""
+"""`Answers`: lets the leader answer a client as soon as its calls are committed, and apply them afterwards.
+
+A later linearizable or lease read sees their effects, because it waits for its read index. Calls with an idempotency
+key, imports, and calls with more than 16 KiB of effects are answered when they are applied.
+"""
 
 from __future__ import annotations
 

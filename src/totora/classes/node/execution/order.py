@@ -8,6 +8,17 @@ Clients take turns (docs/design/execution.md). Each client that has waiting prop
 A client confirms a part of a divided proposal by proposing the rest again, once that is its oldest proposal. It is paused
 after two unconfirmed parts, because it has reserved only two batches in the session table. Clients of 0.5.0 do not know
 parts, so their turns end only between proposals.
+
+A proposal is divided at the end of a turn, or when its finished calls have waited for the others for 50 to 600 ms,
+depending on the number of calls. The finished calls become a batch, and the client proposes the rest again.
+
+A client may be gone if its calls have run for a second since it last sent a proposal. The leader refuses its waiting
+calls, and a live client sends them again with the same numbers. Unlike a check for closed connections, this works
+through followers.
+
+The leader reports that it executes, four times per second to each client that waits. The client then does not leave its
+node. A leader that is stuck reports nothing, and neither does a follower that owes the client the result of a committed
+call.
 """
 
 from __future__ import annotations

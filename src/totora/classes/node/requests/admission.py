@@ -1,6 +1,10 @@
 """`Admission`: a call of another release is converted, sent to a node that understands it, or refused (docs/design/schemas.md).
 
 The node that computes the result decides. That is the leader for commands that run once, and otherwise the client's node.
+
+A command that every node executes is therefore passed on like a query. Before a call is refused, it waits up to 3
+seconds for a member that is not connected, or a version that is due. A session has no gaps, so an entry with the error
+takes the place of a refused command.
 """
 
 from __future__ import annotations

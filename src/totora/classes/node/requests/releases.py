@@ -1,4 +1,8 @@
-"""`Releases`: which calls the other members understand, and when one of them should lead (docs/design/schemas.md)."""
+"""`Releases`: which calls the other members understand, and when one of them should lead (docs/design/schemas.md).
+
+Transfers delay writes, so a member that has gained or lost the leadership three times waits 10 seconds for its next
+turn. That pause doubles, up to 5 minutes.
+"""
 
 from __future__ import annotations
 

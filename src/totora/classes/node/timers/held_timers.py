@@ -1,4 +1,11 @@
-"""`HeldTimers`: hides the due timers that are paused or wait for a stuck check, so that the others pass them."""
+"""`HeldTimers`: hides the due timers that are paused or wait for a stuck check, so that the others pass them.
+
+The leader logs nothing about that, so they keep their times, and a new leader runs them at once.
+
+A repeating timer is paused alone while no other timer of its command hangs. The timers of a paused command keep their
+order. Only a leader that executes commands pauses timers. Decoding the arguments of a timer has the same time limit as
+its run, and counts in the same way. Timers of other commands wait for that for about a second at most.
+"""
 
 from __future__ import annotations
 

@@ -6,6 +6,16 @@ anything unknown fails the proof. Nothing is executed.
 Other values get a thread, also when a node checks timers or the rows for a new release, and when an export begins. If a
 client describes them with another type, such as `dict`, the leader checks only its schema, so validators first run at a
 read.
+
+For pydantic, the core schema decides. If decoding in a thread exceeds the caller's timeout, a command raises
+`OutcomeUnknown`, and a read of a `Dict`, `Set` or `Queue` raises `Unavailable`.
+
+Some code of the user gets no thread:
+
+* commands that every node executes, hooks, and the first copy of rows from release 0.5.0;
+* the encoding of a local caller's arguments, and the `__getattribute__` of its results;
+* the decoding for iterators and mirrors, which runs where they are read;
+* default factories that look constant, because a schema stores their values.
 """
 
 from __future__ import annotations

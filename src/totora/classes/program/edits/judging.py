@@ -1,4 +1,16 @@
-"""`conflicts`: judges the edits of a release, and so decides whether it can use the data of a log (docs/design/schemas.md)."""
+"""`conflicts`: judges the edits of a release, and so decides whether it can use the data of a log (docs/design/schemas.md).
+
+A node asks before it sends anything, and whenever the types change. The log overrules `IDENTITY`, so that a host can
+correct a start with a wrong release. Stored values are read only if types cannot decide: for a narrower type that waits
+for its version, for `int` to `float`, and for other decoding code than the leader's.
+
+A running node with a conflict campaigns only if all connected voters have older logs, or after two election timeouts
+without a leader. It then passes on its log and the leadership.
+
+Values of ready-made objects and timers are decoded long after the start. So `IDENTITY` and backups have the last 32
+checksums of their `__post_init__`. A node decodes them only if a checksum is new, because a value that was unreadable
+before must not prevent a restart.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""`Uploads`: the pieces of imports that exceed an entry. Only the leader keeps them, and nothing here is replicated."""
+"""`Uploads`: the pieces of imports that exceed an entry. Only the leader keeps them, and nothing here is replicated.
+
+A client sends a long value in several entries. Only the leader joins them, and the effects of the last one have the
+whole record. So no snapshot has pieces, and the client sends them again to a new leader.
+"""
 
 from __future__ import annotations
 

@@ -9,4 +9,10 @@
 - `own_changes`: the entries as one command sees them, with its own changes.
 - `sorting`: sorts the entries of an index in pieces.
 - `unique`: refuses new duplicates in unique indexes, and finds existing ones.
+
+A node decodes only the indexed fields, without code of the user. A build sorts in portions, because one large sort
+would keep the interpreter's lock and cause an election.
+
+Only an agreed type can change what a stored row means. If that concerns an indexed field, the node builds new indexes
+as a part of applying that entry.
 """

@@ -2,6 +2,17 @@
 
 name.login.expiry.code    the code needs the password; the store has only a digest of the token
 name.login.code           before rules 4: the code needs the stored hash of the password
+
+The code is an HMAC. Its key is 32 more bytes of the scrypt output whose first 64 bytes are the stored hash. So guessing
+the password from a digest costs as much as from the hash. For a password that is stored with bcrypt, as in etcd, the
+key is a second bcrypt hash with another salt.
+
+Without a lifetime, all logins of a user give the same token. With one, the expiry time is rounded down to 1/32 of it.
+So the 64 latest digests of a user include all valid ones. Each member compares the expiry time with its wall clock,
+because the age of the log stands still on a member that is cut off.
+
+Some clients of etcd never log in again, because etcd extends a token at each use. So a member of `totora etcd` does
+that too, in its memory.
 """
 
 from __future__ import annotations

@@ -9,6 +9,14 @@ A slow query is abandoned within 0.5 s after its connection ends. A client of an
 so 30 s are assumed. The keys of `not_yet` become plain values in the thread. If a query reaches a plain object in a way that
 its code does not show, `.direct` notices that. It then begins again if commands have run, which happens once for each
 method.
+
+The event loop waits for at most 5 ms, so a short query sees no concurrent command. It uses a lock, because a pipe needs
+four file descriptors. A query keeps its state even if a migration or a snapshot replaces it. If that state comes into
+doubt, the query begins again on the verified one. Plain objects have no earlier versions, so commands wait for a query
+that uses one, or whose class is being converted.
+
+In the simulator, the seed decides how long the work of a thread takes. Slow work is executed at the end of that time,
+so a query that reads anything but its version gives a wrong answer.
 """
 
 from __future__ import annotations

@@ -2,6 +2,10 @@
 
 Nothing stops such a thread from outside, because an exception at an arbitrary line can leave a lock taken. Once a call is
 abandoned, its own next access to the state raises CallInterrupted.
+
+A leader with an abandoned call hands over its leadership. Before that, it waits only for a command that began before
+the call was abandoned. A command that every replica executes is not interrupted, because they would stop at different
+lines.
 """
 
 from __future__ import annotations
