@@ -36,6 +36,7 @@ PLAN: Final[list[tuple[System[Session], tuple[Load, ...]]]] = [
     *((library, (SINGLE, *CONCURRENT)) for library in LIBRARIES),
     (Totora(5, name="five nodes"), (BUSY,)),
     (Totora(transport="udp", name="JSON over UDP"), (BUSY,)),
+    (Totora(channels=True, name="channels"), (BUSY,)),
     (PySyncObj("nobatch"), (SINGLE,)),
     (PySyncObj("tuned"), (*CONCURRENT, DICTIONARY)),
     (Totora(objects=True), (DICTIONARY, *CLIENT)),

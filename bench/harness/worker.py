@@ -101,7 +101,7 @@ def load_over_channels(requests: Requests[bytes], responses: Responses[bytes], c
     latencies: list[float] = []
     sent: deque[float] = deque()
     commits = failures = 0
-    request = AppendRequest([b"x" * command["payload_bytes"]] * command["entries"])
+    request = AppendRequest([b"x" * command["payload_bytes"]] * command.get("entries", 1))
     began, processor = clock(), time.process_time()
     end = began + command["seconds"]
     for _ in range(command["in_flight"]):

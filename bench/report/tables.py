@@ -97,6 +97,8 @@ def throughput(results: Results) -> str:
 def variants(results: Results) -> str:
     case = results["compare"]
     titles = {"totora": "three nodes over TCP", "five nodes": "five nodes", "JSON over UDP": "JSON over UDP"}
+    if case.select(system="channels"):
+        titles["channels"] = "through the channels, from a thread"
     rows = [[title, case.samples("per_s", system=name, load=BUSY)] for name, title in titles.items()]
     return table([BUSY, "requests/s"], rows)
 

@@ -24,16 +24,24 @@ class Totora:
     """A cluster with data on disk and default settings, except for the transport and snapshots.
 
     objects: whether the nodes have a replicated dictionary instead of a log.
+    channels: whether a thread sends the entries through the channels of `RaftNode`, one in each request.
     """
 
     missing = ""
 
     def __init__(
-        self, nodes: int = 3, transport: str = "tcp", *, objects: bool = False, name: str = "totora"
+        self,
+        nodes: int = 3,
+        transport: str = "tcp",
+        *,
+        objects: bool = False,
+        channels: bool = False,
+        name: str = "totora",
     ) -> None:
         self.nodes = nodes
         self.transport = transport
         self.objects = objects
+        self.channels = channels
         self.name = name
 
     @contextmanager
@@ -43,6 +51,7 @@ class Totora:
             folder,
             transport=self.transport,
             objects=self.objects,
+            channels=self.channels,
             settings=SETTINGS,
         ) as cluster:
             yield _Session(cluster)

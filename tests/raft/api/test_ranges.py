@@ -16,7 +16,7 @@ from tests.machinery.callers import KINDS, open_api
 from tests.machinery.nodes import QUICK
 from totora import Client, Entry, Node, OutOfRange, Overloaded, RangeTooLarge
 from totora.config import RANGE_BYTES_MAX
-from totora.raft.api import log_api as face_module
+from totora.raft.api import callers as callers_module
 from totora.raft.api import ranges as ranges_module
 from totora.raft.client.pending import RequestQueue
 from totora.raft.core.batch import HEADER_BYTES
@@ -189,7 +189,7 @@ def test_groups_have_no_reference_cycles() -> None:
 
 def test_writer_wakeups_per_iteration_are_limited(monkeypatch: pytest.MonkeyPatch) -> None:
     """Each caller still gets its own index."""
-    monkeypatch.setattr(face_module, "WAKE_MAX", 10)
+    monkeypatch.setattr(callers_module, "WAKE_MAX", 10)
 
     async def scenario() -> None:
         async with open_api("node") as node:

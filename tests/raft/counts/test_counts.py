@@ -9,7 +9,7 @@ import pytest
 
 from support.counts import Count, count
 from totora.config import Settings
-from totora.raft.api.log_api import WAKE_MAX
+from totora.raft.api.callers import WAKE_MAX
 from totora.raft.wire.entries import EntryCodec
 from totora.sim.env.disk import MemoryFile
 from totora.sim.env.network import _End

@@ -3,6 +3,7 @@
 - `appends`: encodes the entries of a request within the limits of their size.
 - `backend`: what carries out the requests of `Node` and `Client`: the runtime of a node, or the connection of a client.
 - `body`: the body of an `async with` block that is cancelled when its lock or leadership is lost, or its node stops.
+- `callers`: the callers whose entries or commands share a group, each with its own outcome.
 - `cleanups`: tasks that give back locks and jobs.
 - `commits`: futures that wait until more is committed, on a node or in a client process.
 - `delayed`: keeps commands in call order while one of them needs an answer of the cluster first.

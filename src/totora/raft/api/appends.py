@@ -71,11 +71,19 @@ class AppendEncoder(Generic[T]):
         self._codec: Final = codec
         self._entry_max_bytes: Final = settings.entry_max_bytes
         self._batch_max_bytes: Final = settings.batch_limit_bytes
+        self.single_max_bytes: Final = min(
+            self._entry_max_bytes, self._batch_max_bytes - HEADER_BYTES - LENGTH_BYTES
+        )
+        """The largest entry that `check_size` accepts."""
 
     def encode(self, entries: Iterable[T], condition: tuple[LogIndex, Term] | None) -> EncodedAppend[T]:
         """Raises InvalidRequest, EntryTooLarge, and the other errors of the codec."""
         values: Sequence[Any]
         payloads: Sequence[bytes]
+        if (
+            type(entries) is list and len(entries) == 1
+        ):  # The loops below would cost more than one entry does.
+            return self._encode_one(entries[0], condition)
         if self._codec.are_encoded(entries):
             values = payloads = cast("tuple[bytes, ...]", tuple(entries))
         else:
@@ -84,6 +92,13 @@ class AppendEncoder(Generic[T]):
         if self._codec.must_read_back:
             values = [self._codec.read_back(payload) for payload in payloads]
         return EncodedAppend(values, payloads, condition)
+
+    def _encode_one(self, entry: T, condition: tuple[LogIndex, Term] | None) -> EncodedAppend[T]:
+        payload = self._codec.encode(entry)
+        if len(payload) > self.single_max_bytes:
+            self.check_size((payload,))
+        value = self._codec.read_back(payload) if self._codec.must_read_back else entry
+        return EncodedAppend((value,), (payload,), condition)
 
     def _encode_each(self, entries: Iterable[T]) -> tuple[Sequence[T], Sequence[bytes]]:
         """It stops early, because the entries may be endless, or many references to one large value."""

@@ -15,6 +15,7 @@ from ..session.requests import Err, Ok, Result
 from ..wire.exceptions import RemoteTraceback
 from .pending import CallFuture
 
+E = TypeVar("E", bound=Exception)
 R = TypeVar("R")
 
 Ask: TypeAlias = Callable[[Callable[[Any], None]], None]
@@ -48,7 +49,7 @@ def failed(error: Exception) -> asyncio.Future[Any]:
     return future
 
 
-def own_copy(error: Exception) -> Exception:
+def own_copy(error: E) -> E:
     """A copy of an error for one of several callers.
 
     With a shared object, notes and tracebacks of one caller would appear in the reports of the others.

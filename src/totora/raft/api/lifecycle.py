@@ -9,6 +9,7 @@ from types import TracebackType
 from typing import Any, Final, ParamSpec, Self, TypeVar, overload
 
 from ...errors import ConfigurationError, InvalidRequest
+from ..methods.binding import NOT_SENT
 from ..schema.copies import copied_if_mutable
 from .appends import copied_entries, copied_entry
 from .cleanups import finish_cleanups
@@ -113,7 +114,13 @@ class Lifecycle(ABC):
         """
         if self._portal is None:
             raise ConfigurationError("it was never started: use `with` or `async with`")
+        if (result := self._wait_here(ask, args, kwargs)) is not NOT_SENT:
+            return result
         return self._portal.call(lambda: ask(*args, **kwargs))
+
+    def _wait_here(self, ask: object, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
+        """Make a call in the thread of its caller. NOT_SENT: the event loop must make it."""
+        return NOT_SENT
 
     def _fixed_arguments(self, ask: Callable[..., object], /, *args: Any, **kwargs: Any) -> Arguments:
         """Only those of requests are copied, because a function of the user may want to change its arguments."""

@@ -8,13 +8,13 @@ from collections.abc import AsyncIterator, Callable, Sequence
 from functools import partial
 from itertools import count, repeat
 from threading import get_ident
-from typing import Any, Final, Generic, TypeAlias, TypeVar
+from typing import Any, Final, Generic, TypeVar
 
 from ...config import Settings, checked_settings
 from ...errors import InvalidRequest, OutOfRange, RaftError
 from ...types import NUMBER_MAX, Entry, LogIndex, NodeId, Term
-from ..core.batch import HEADER_BYTES
-from ..session.groups import LENGTH_BYTES, Appended, RequestGroup
+from ..session.groups import LENGTH_BYTES, Appended
+from ..session.proposals import SAME_DEADLINE_NS
 from ..session.requests import (
     LINEARIZABLE,
     AppendRequest,
@@ -29,7 +29,8 @@ from ..system.running_loop import current_loop
 from ..wire.entries import EntryCodec
 from .appends import AppendEncoder, EncodedAppend, entries_in
 from .backend import Backend, Deliver
-from .futures import asked, failed, own_copy, submitted
+from .callers import Callers, Committed, Wake, wake_futures
+from .futures import asked, failed, new_future, submitted
 from .lifecycle import Lifecycle
 from .members import Members
 from .pending import CallFuture, must_be_awaited
@@ -38,65 +39,6 @@ from .steps import Steps
 from .watching import Pages, Watch
 
 T = TypeVar("T")
-
-Committed: TypeAlias = Callable[[Sequence[T], Appended, int, Deliver], None]
-"""Gets committed entries, their position, their deadline, and the function that takes their results."""
-
-WAKE_MAX: Final = 256
-"""Callers that wait for the same batch and continue in one iteration of the event loop."""
-
-
-class Callers(Generic[T]):
-    """The callers of one group of entries or commands, which were sent in one iteration of the event loop."""
-
-    __slots__ = (
-        "_committed",
-        "deadline_ns",
-        "entries",
-        "futures",
-        "group",
-        "loop",
-        "thread",
-    )
-
-    group: RequestGroup
-    deadline_ns: int
-
-    def __init__(self, loop: asyncio.AbstractEventLoop, committed: Committed[T]) -> None:
-        self._committed = committed
-        self.loop = loop
-        self.thread = get_ident()
-        self.entries: list[T] = []
-        self.futures: list[asyncio.Future[Any]] = []
-
-    def resolve(self, start: int, stop: int, outcome: Appended | RaftError) -> None:
-        """The entries from `start` up to `stop` have this outcome."""
-        deliver = partial(_wake, self.futures[start:stop])
-        if isinstance(outcome, RaftError):
-            deliver(outcome)
-        else:
-            self._committed(self.entries[start:stop], outcome, self.deadline_ns, deliver)
-
-
-def _wake(futures: list[asyncio.Future[Any]], outcomes: Sequence[object] | RaftError, start: int = 0) -> None:
-    """Give each caller from `start` on its result or error, unless it has given up.
-
-    If there are very many, the rest get theirs in the next iteration of the event loop, while the
-    requests that the first ones make next are already on their way.
-    """
-    if isinstance(outcomes, RaftError):
-        outcomes = [outcomes] * len(futures)
-    stop = start + WAKE_MAX
-    if stop < len(futures):
-        asyncio.get_running_loop().call_soon(_wake, futures, outcomes, stop)
-    for future, outcome in zip(futures[start:stop], outcomes[start:stop], strict=True):
-        try:
-            if type(outcome) is Entry or not isinstance(outcome, Exception):  # The first test is faster.
-                future.set_result(outcome)
-            else:
-                future.set_exception(own_copy(outcome))
-        except asyncio.InvalidStateError:
-            pass
 
 
 def _deliver_entries(values: Sequence[Any], appended: Appended, _deadline_ns: int, deliver: Deliver) -> None:
@@ -116,12 +58,10 @@ class LogApi(Lifecycle, Generic[T]):
 
     def __init__(self, entries: EntryCodec[T], settings: Settings | None) -> None:
         self._settings = checked_settings(settings)
-        self._group_bytes = min(
-            self._settings.entry_max_bytes + LENGTH_BYTES, self._settings.batch_limit_bytes - HEADER_BYTES
-        )
         self._codec = entries
         self._encode = self._codec.encode
         self._appends: Final = AppendEncoder(entries, self._settings)
+        self._group_bytes = self._appends.single_max_bytes + LENGTH_BYTES
         self._check_size: Final = self._appends.check_size
         self._waiters: Callers[T] | None = None
         self._readers: Readers[T] | None = None
@@ -175,7 +115,8 @@ class LogApi(Lifecycle, Generic[T]):
                 waiters is None
                 or waiters.thread != get_ident()
                 or need_bytes > waiters.group.room_bytes
-                or timeout_s is not None
+                or timeout_s != waiters.timeout_s
+                or (timeout_s is not None and not waiters.takes_timed_call())
             ):
                 if current_loop() is None and self._portal is not None and self._portal.is_running:
                     return self._portal.send(partial(self._propose_encoded, value, payload, timeout_s))
@@ -189,35 +130,58 @@ class LogApi(Lifecycle, Generic[T]):
         group.taken.append(payload)
         future: asyncio.Future[Entry[T]] = CallFuture(loop=waiters.loop)
         waiters.entries.append(value)
-        waiters.futures.append(future)
+        waiters.receivers.append(future)
         return future
 
     def _propose_encoded(self, value: T, payload: bytes, timeout_s: float | None) -> asyncio.Future[Entry[T]]:
-        """The second half of `propose`, for the entry of a thread. `propose` repeats it, to save a call for each entry."""
+        """The second half of `propose`, for the entry of a thread."""
+        future: asyncio.Future[Entry[T]] = new_future()
+        self._waiters = self._add_to_group(self._waiters, value, payload, timeout_s, future, wake_futures)
+        return future
+
+    def _add_to_group(
+        self,
+        waiters: Callers[T] | None,
+        value: T,
+        payload: bytes,
+        timeout_s: float | None,
+        receiver: object,
+        wake: Wake,
+    ) -> Callers[T]:
+        """Append one entry in this group or a new one, and return that. `propose` repeats this, to save a call for each entry."""
         need_bytes = len(payload) + LENGTH_BYTES
-        waiters = self._waiters
-        if waiters is None or need_bytes > waiters.group.room_bytes or timeout_s is not None:
-            waiters = self._waiters = self._next_group(waiters, payload, timeout_s, _deliver_entries)
+        if (
+            waiters is None
+            or need_bytes > waiters.group.room_bytes
+            or timeout_s != waiters.timeout_s
+            or (timeout_s is not None and not waiters.takes_timed_call())
+        ):
+            waiters = self._next_group(waiters, payload, timeout_s, _deliver_entries, wake)
         waiters.group.room_bytes -= need_bytes
         waiters.group.taken.append(payload)
         waiters.entries.append(value)
-        waiters.futures.append(waiters.loop.create_future())
-        return waiters.futures[-1]
+        waiters.receivers.append(receiver)
+        return waiters
 
     def _next_group(
-        self, former: Callers[T] | None, payload: bytes, timeout_s: float | None, committed: Committed[T]
+        self,
+        former: Callers[T] | None,
+        payload: bytes,
+        timeout_s: float | None,
+        committed: Committed[T],
+        wake: Wake = wake_futures,
     ) -> Callers[T]:
-        """Begin another group: for the first entry of an iteration, if the last group is full, or for an entry with its own
-        timeout.
-        """
+        """Begin another group: for the first entry of an iteration, if the last group is full, or for another deadline."""
         need_bytes = len(payload) + LENGTH_BYTES
         if need_bytes > self._group_bytes:
             self._check_size((payload,))
         backend = self._backend()
         assert self._loop is not None, "a backend belongs to an event loop"
-        waiters = Callers(self._loop, committed)
-        limit_bytes = self._group_bytes if timeout_s is None else need_bytes
-        waiters.group = backend.open_group(need_bytes, limit_bytes, timeout_s, waiters.resolve)
+        waiters = Callers(self._loop, timeout_s, committed, wake)
+        if timeout_s is not None:
+            waiters.clock = backend.clock
+            waiters.opened_ns = waiters.clock.now_ns()
+        waiters.group = backend.open_group(need_bytes, self._group_bytes, timeout_s, waiters.resolve)
         waiters.deadline_ns = waiters.group.deadline_ns
         if former is not None:
             # The two refer to each other. Without this, only the garbage collector could free them.
@@ -320,9 +284,16 @@ class LogApi(Lifecycle, Generic[T]):
             self._read_to_end(start, read, timeout_s, answer)
             return
         readers = self._readers
-        alone = timeout_s is not None or level.max_age_ns > 0
-        if alone or readers is None or not readers.group.room or readers.group.level != level:
-            readers = Readers(self._codec)
+        alone = level.max_age_ns > 0
+        if (
+            alone
+            or readers is None
+            or not readers.group.room
+            or readers.group.level != level
+            or timeout_s != readers.timeout_s
+            or (timeout_s is not None and self._ends_later(timeout_s, readers.group.deadline_ns))
+        ):
+            readers = Readers(self._codec, timeout_s)
             backend = self._backend()
             group = readers.group = backend.open_reads(timeout_s, readers.resolve, level)
             readers.bounds = group.bounds
@@ -331,6 +302,10 @@ class LogApi(Lifecycle, Generic[T]):
                 del former.group
         readers.group.add(start, end, alone=alone)
         readers.answers.append(answer)
+
+    def _ends_later(self, timeout_s: float, deadline_ns: int) -> bool:
+        """Whether the deadline of a group is too early for a new call, because the program has blocked since the first one."""
+        return self._backend().deadline_ns(timeout_s) - deadline_ns >= SAME_DEADLINE_NS
 
     def _read_to_end(
         self, start: LogIndex, read: Stale | Leased | None, timeout_s: float | None, answer: Deliver

@@ -41,10 +41,11 @@ from ..wire.entries import AnyEntries, EntryCodec
 from ..wire.exceptions import decode_typed
 from ..wire.results import KeptOutcome, RecordedFailure, TypedResult, decode_results
 from .backend import RENEWAL_RESULT_NS, Deliver, ResultQueue
+from .callers import Callers
 from .delayed import Delayed
 from .futures import asked, failed, new_future, running_loop, settle, submitted
 from .local_queries import LocalQueries
-from .log_api import Callers, LogApi
+from .log_api import LogApi
 from .pending import CallFuture
 from .plugin import CallerObjects, caller_side
 from .value_decoder import ValueDecoder
@@ -164,12 +165,13 @@ class MachineApi(LogApi[T], Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
             if need_bytes > CALL_DEPTH_MAX:  # Each level takes a byte, so a shorter call cannot be too deep.
                 self._check_depth(command, payload)
             waiters = self._calls
-            # A group has one deadline, so a command with a timeout of its own needs another one.
+            # A group has one deadline, so a command with another timeout needs another one.
             if (
                 waiters is None
                 or waiters.thread != get_ident()
                 or need_bytes > waiters.group.room_bytes
-                or timeout_s is not None
+                or timeout_s != waiters.timeout_s
+                or (timeout_s is not None and not waiters.takes_timed_call())
             ):
                 running_loop()  # It raises in a thread without an event loop.
                 self._backend().admit()
@@ -183,7 +185,7 @@ class MachineApi(LogApi[T], Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         group.taken.append(payload)
         future: asyncio.Future[ResultT_co] = CallFuture(loop=waiters.loop)
         waiters.entries.append(command)
-        waiters.futures.append(future)
+        waiters.receivers.append(future)
         return future
 
     def _renew(self, command: T, timeout_s: float, respond: Callable[[Any], None]) -> None:
@@ -427,7 +429,7 @@ class MachineApi(LogApi[T], Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
             assert signature is not None, "it was asked for with a machine's command or query"
             kind = signature.result_of(call) if changes else signature.answer_of(call)
             outcome = self._decoded(outcome, kind)
-        return _unwrapped(outcome) if isinstance(outcome, RaftError) else outcome
+        return _unwrapped(outcome) if self._unwraps_errors and isinstance(outcome, RaftError) else outcome
 
     # -- what comes back
 

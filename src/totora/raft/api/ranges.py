@@ -94,13 +94,14 @@ def entries_of(
 class Readers(Generic[T]):
     """The callers of one group of ranges."""
 
-    __slots__ = ("_codec", "answers", "bounds", "group")
+    __slots__ = ("_codec", "answers", "bounds", "group", "timeout_s")
 
     group: RangeGroup
     bounds: list[LogIndex]
 
-    def __init__(self, codec: EntryCodec[T]) -> None:
+    def __init__(self, codec: EntryCodec[T], timeout_s: float | None = None) -> None:
         self._codec = codec
+        self.timeout_s = timeout_s
         self.answers: list[Callable[[list[Entry[T]] | RaftError], None]] = []
 
     def resolve(self, start: int, stop: int, outcome: Sequence[Batch] | RaftError) -> None:

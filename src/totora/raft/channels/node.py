@@ -18,7 +18,7 @@ import ssl
 import threading
 import time
 import weakref
-from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import Future
 from copy import copy
 from functools import partial
@@ -26,15 +26,16 @@ from typing import Any, Final, Generic, NamedTuple, TypeAlias, TypeVar
 
 from ...config import Settings
 from ...errors import NodeStopped, Overloaded, RaftError
-from ...types import Address, NodeId, NodeStatus
+from ...types import Address, Entry, NodeId, NodeStatus
 from ..api.appends import EncodedAppend, entries_in
+from ..api.callers import Callers
 from ..api.discovery_names import Discovery
-from ..api.futures import submitted
+from ..api.futures import own_copy
 from ..api.leadership import LeaderFeed, Leaders, Leading
 from ..api.pending import Arguments, must_be_awaited
 from ..node.node import Node
 from ..session.channel import REQUESTS_MAX, Channel, Ticket
-from ..session.requests import AppendRequest, ClientRequest, Err, IndexRange, Response
+from ..session.requests import AppendRequest, ClientRequest, Err, IndexRange, Ok, Response
 from ..system.log_messages import log_event
 from ..system.loops import new_event_loop
 
@@ -87,6 +88,7 @@ class _Pair(Generic[T]):
         self.thread: threading.Thread | None = None
         self.watchers: set[Callable[[], None]] = set()
         self._node: Node[T] | None = node
+        self._callers: Callers[T] | None = None
         self._loop: asyncio.AbstractEventLoop | None = None
         self._done: asyncio.Future[None] | None = None
         self._pump_scheduled = False
@@ -193,24 +195,42 @@ class _Pair(Generic[T]):
             if self.channel.drained:
                 self._finish()
         for ticket, request in taken:
-            self._submit(request, ticket)
+            try:
+                self._submit(request, ticket)
+            except RaftError as error:
+                self._resolve(ticket, error)
 
     def _submit(self, request: _Fixed[T], ticket: Ticket[Response[T]]) -> None:
-        def respond(response: Response[T]) -> None:
-            self._answer(ticket, response)
+        """Raises the errors that the node knows at once."""
+        node = self._node
+        assert node is not None, "requests are taken only while the node runs"
+        if isinstance(request, _Refused):
+            self._resolve(ticket, request.error)
+        elif isinstance(request, IndexRange):
+            node._read(request, None, None, partial(self._resolve, ticket))
+        elif len(request.payloads) > 1 or request.condition is not None:
+            # A group has no condition, and may be divided between any two entries.
+            node._append_encoded(request, None, partial(self._resolve, ticket))
+        else:
+            self._callers = node._add_to_group(
+                self._callers, request.values[0], request.payloads[0], None, ticket, self._resolve_group
+            )
 
-        assert self._node is not None, "requests are taken only while the node runs"
-        match request:
-            case EncodedAppend():
-                submitted(partial(self._node._append_encoded, request, None), respond)
-            case IndexRange():
-                self._node.submit(request, respond)
-            case _Refused(error):
-                respond(Err(error))
+    def _resolve(self, ticket: Ticket[Response[T]], outcome: Sequence[Any] | RaftError) -> None:
+        self._answer([ticket], [Err(outcome) if isinstance(outcome, RaftError) else Ok(outcome)])
 
-    def _answer(self, ticket: Ticket[Response[T]], response: Response[T]) -> None:
+    def _resolve_group(
+        self, tickets: list[Ticket[Response[T]]], outcome: Sequence[Entry[T]] | RaftError
+    ) -> None:
+        if isinstance(outcome, RaftError):
+            self._answer(tickets, [Err(own_copy(outcome)) for _ in tickets])
+        else:
+            self._answer(tickets, [Ok([entry]) for entry in outcome])
+
+    def _answer(self, tickets: list[Ticket[Response[T]]], responses: list[Response[T]]) -> None:
         with self.lock:
-            if self.channel.answer(ticket, response):
+            became_ready = list(map(self.channel.answer, tickets, responses))
+            if any(became_ready):
                 self._notify_all()
             if self.channel.wants_node:
                 self.wake_node()
@@ -273,6 +293,7 @@ class _Pair(Generic[T]):
             questions, self._questions = self._questions, []
             # Release the memory of the log, which the remaining responses do not need.
             self._node = None
+            self._callers = None
             self._notify_all()
         for question in questions:
             question.set_exception(self.ended())
@@ -299,7 +320,7 @@ class Requests(Generic[T]):
         pair = self._pair
         pair.check_alive()
         with pair.lock:
-            if not pair.may_send.wait_for(lambda: self._offer(fixed), timeout):
+            if not (self._offer(fixed) or pair.may_send.wait_for(partial(self._offer, fixed), timeout)):
                 raise Overloaded(REQUESTS_MAX)
 
     def _fixed(self, request: ClientRequest[T] | _Fixed[T]) -> _Fixed[T]:
@@ -386,7 +407,7 @@ class Responses(Generic[T]):
         pair = self._pair
         pair.check_alive()
         with pair.lock:
-            response = pair.may_receive.wait_for(self._poll, timeout)
+            response = pair.channel.poll() or pair.may_receive.wait_for(self._poll, timeout)
         if response is None:
             raise TimeoutError(f"no response within {timeout} s")
         return response

@@ -7,8 +7,8 @@ import ssl
 import warnings
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import AbstractContextManager
-from types import UnionType
-from typing import TYPE_CHECKING, Any, NoReturn, TypeVar
+from types import MethodType, UnionType
+from typing import TYPE_CHECKING, Any, Final, NoReturn, TypeVar
 
 from ...config import Settings, checked_nodes, require_safety
 from ...errors import ConfigurationError, NodeStopped, RaftError
@@ -23,6 +23,7 @@ from ..api.portal import Portal
 from ..machine.lines import warn_at_users_line
 from ..machine.listing import Listed
 from ..machine.signature import Described, signature_of
+from ..methods.binding import NOT_SENT
 from ..system.native_threads import is_own_thread
 from ..system.network import AsyncioNetwork
 from ..system.real import real_ports
@@ -39,6 +40,12 @@ else:
     from ...ports import AnswerT_co, QueryT_contra, ResultT_co
 
     T = TypeVar("T")
+
+_OWN_REQUESTS: Final[dict[object, tuple[bool, set[str]]]] = {
+    vars(MachineApi)["apply"]: (True, {"timeout_s", "key"}),
+    vars(MachineApi)["query"]: (False, {"timeout_s", "read"}),
+}
+"""The methods whose request a waiting thread can send itself: whether it is a command, and the names of its options."""
 
 
 class Client(MachineApi[T, ResultT_co, QueryT_contra, AnswerT_co]):
@@ -121,7 +128,7 @@ class Client(MachineApi[T, ResultT_co, QueryT_contra, AnswerT_co]):
         )
         self._link.start()
         self._running = self._link
-        if self._lends_socket() and is_own_thread() and isinstance(ports.network, AsyncioNetwork):
+        if self._signature is not None and is_own_thread() and isinstance(ports.network, AsyncioNetwork):
             ports.network.shares_sockets = True
             self._own_io = OwnIo(
                 self._link,
@@ -131,9 +138,17 @@ class Client(MachineApi[T, ResultT_co, QueryT_contra, AnswerT_co]):
                 is_idle=lambda: not self._delayed.queue,
             )
 
-    def _lends_socket(self) -> bool:
-        """Whether it has callers that use `OwnIo`."""
-        return self._objects is not None
+    def _wait_here(self, ask: object, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
+        if self._own_io is None or not isinstance(ask, MethodType) or ask.__self__ is not self:
+            return NOT_SENT
+        request = _OWN_REQUESTS.get(ask.__func__)  # An override in a subclass is not found, so it runs.
+        if request is None:
+            return NOT_SENT
+        changes, option_names = request
+        if len(args) != 1 or not option_names.issuperset(kwargs):  # The method itself binds or refuses them.
+            return NOT_SENT
+        options = {name: value for name, value in kwargs.items() if value is not None}
+        return self._own_io.wait(args[0], changes, options)
 
     def _started_portal(self) -> Portal:
         assert self._portal is not None, "it was started"

@@ -73,9 +73,6 @@ class ServiceClient(Client[Any]):
         request = partial(self.apply, **options) if changes else partial(self.query, **options)
         return with_copies(request, (call,), {})
 
-    def _lends_socket(self) -> bool:
-        return True
-
     def attach(self, portal: Callable[[], Portal]) -> None:
         """Send the calls of the objects through this client. It may be called again."""
         if self._objects is not None:

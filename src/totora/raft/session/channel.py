@@ -12,6 +12,8 @@ from collections import deque
 from collections.abc import Callable
 from typing import Final, Generic, TypeVar
 
+import msgspec
+
 from ...errors import Overloaded
 
 REQUESTS_MAX: Final = 1_024
@@ -24,14 +26,11 @@ Req = TypeVar("Req")
 Resp = TypeVar("Resp")
 
 
-class Ticket(Generic[Resp]):
+class Ticket(msgspec.Struct, Generic[Resp], eq=False):
     """The position of a request in the order of responses."""
 
-    __slots__ = ("is_read", "response")
-
-    def __init__(self, is_read: bool) -> None:
-        self.is_read = is_read
-        self.response: Resp | None = None
+    is_read: bool
+    response: Resp | None = None
 
 
 class Channel(Generic[Req, Resp]):

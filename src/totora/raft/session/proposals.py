@@ -59,7 +59,7 @@ RETRY_NS: Final = 5_000_000
 """A proposal that was rejected for a temporary reason is sent again after this time."""
 
 SAME_DEADLINE_NS: Final = 1_000_000
-"""The leader gets one deadline for successive calls whose deadlines rise by less than this."""
+"""Successive calls whose deadlines rise by less than this share one, in a group and at the leader."""
 
 
 class Position(msgspec.Struct, frozen=True, gc=False):

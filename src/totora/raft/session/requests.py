@@ -169,6 +169,8 @@ def append_request(*args: Any, **kwargs: Any) -> AppendRequest[Any]:
 
     The condition may also come first, as in the Raft paper: `append_request(prev_log_index, prev_log_term, entries)`.
     """
+    if len(args) == 1 and not kwargs:  # The usual call, which may come for each entry.
+        return AppendRequest(args[0])
     is_condition_first = len(args) > 1 or "entries" in kwargs
     names = ("prev_log_index", "prev_log_term", "entries") if is_condition_first else ("entries",)
     given = dict(zip(names, args, strict=False))

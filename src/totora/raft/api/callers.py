@@ -1,0 +1,105 @@
+"""`Callers`: the callers whose entries or commands share a `RequestGroup`, each with its own outcome."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Sequence
+from functools import partial
+from threading import get_ident
+from typing import Any, Final, Generic, TypeAlias, TypeVar
+
+from ...errors import RaftError
+from ...ports import Clock
+from ...types import Entry
+from ..session.groups import Appended, RequestGroup
+from ..session.proposals import SAME_DEADLINE_NS
+from .backend import Deliver
+from .futures import own_copy
+
+T = TypeVar("T")
+
+Wake: TypeAlias = Callable[[list[Any], Sequence[Any] | RaftError], None]
+"""Gets some receivers of a group, and a result for each, or one error for all."""
+
+Committed: TypeAlias = Callable[[Sequence[T], Appended, int, Deliver], None]
+"""Gets committed entries, their position, their deadline, and the function that takes their results."""
+
+WAKE_MAX: Final = 256
+"""Callers that wait for the same batch and continue in one iteration of the event loop."""
+
+
+class Callers(Generic[T]):
+    """The callers of one group of entries or commands, which were sent in one iteration of the event loop.
+
+    timeout_s: that of each call. receivers: for each entry, a future, or what else `wake` takes.
+    clock, opened_ns: are set only with a timeout.
+    """
+
+    __slots__ = (
+        "_committed",
+        "_wake",
+        "clock",
+        "deadline_ns",
+        "entries",
+        "group",
+        "loop",
+        "opened_ns",
+        "receivers",
+        "thread",
+        "timeout_s",
+    )
+
+    group: RequestGroup
+    deadline_ns: int
+    clock: Clock
+    opened_ns: int
+
+    def __init__(
+        self, loop: asyncio.AbstractEventLoop, timeout_s: float | None, committed: Committed[T], wake: Wake
+    ) -> None:
+        self._committed = committed
+        self._wake = wake
+        self.loop = loop
+        self.thread = get_ident()
+        self.timeout_s = timeout_s
+        self.entries: list[T] = []
+        self.receivers: list[Any] = []
+
+    def takes_timed_call(self) -> bool:
+        """Whether another call with this timeout may join.
+
+        The deadline counts from the first call, and the program may have blocked since. And a group that wakes its callers
+        in several steps would be overtaken by the next one.
+        """
+        return self.clock.now_ns() - self.opened_ns < SAME_DEADLINE_NS and len(self.receivers) < WAKE_MAX
+
+    def resolve(self, start: int, stop: int, outcome: Appended | RaftError) -> None:
+        """The entries from `start` up to `stop` have this outcome."""
+        deliver = partial(self._wake, self.receivers[start:stop])
+        if isinstance(outcome, RaftError):
+            deliver(outcome)
+        else:
+            self._committed(self.entries[start:stop], outcome, self.deadline_ns, deliver)
+
+
+def wake_futures(
+    futures: list[asyncio.Future[Any]], outcomes: Sequence[object] | RaftError, start: int = 0
+) -> None:
+    """Give each caller from `start` on its result or error, unless it has given up.
+
+    If there are very many, the rest get theirs in the next iteration of the event loop, while the
+    requests that the first ones make next are already on their way.
+    """
+    if isinstance(outcomes, RaftError):
+        outcomes = [outcomes] * len(futures)
+    stop = start + WAKE_MAX
+    if stop < len(futures):
+        asyncio.get_running_loop().call_soon(wake_futures, futures, outcomes, stop)
+    for future, outcome in zip(futures[start:stop], outcomes[start:stop], strict=True):
+        try:
+            if type(outcome) is Entry or not isinstance(outcome, Exception):  # The first test is faster.
+                future.set_result(outcome)
+            else:
+                future.set_exception(own_copy(outcome))
+        except asyncio.InvalidStateError:
+            pass
