@@ -40,7 +40,9 @@ def verdicts(hint, values):
     """Compare all ways for these values. Returns whether each is recognized."""
     decode, read, is_exact = decoder_of(hint), reader_of(hint), exact_test(hint)
     full, check_losses = Check(decode, Comparison(hint).difference), losses_of(hint).whole
+    exact_size = exact_test(hint, needs_size=True)
     for value in values:
+        assert bool(exact_size(value)) == bool(is_exact(value))
         found = outcome(encode, value)
         assert found == outcome(general_encode, value)
         if not isinstance(found, str):
@@ -255,3 +257,15 @@ def test_models_that_are_older_than_a_field_get_copies_of_its_default_without_a_
     first.lines[0].n, first.labels["a"] = 7, 7
     second = codec.decode(encode({}))
     assert (second.lines[0].n, second.labels) == (2, {"a": 1})
+
+
+@pytest.mark.parametrize("count", [1, 6, 7, 50])
+@pytest.mark.parametrize(
+    ("hint", "value"), [(dict[str, str], "v" * 100), (dict, ["v" * 100])], ids=["text", "list"]
+)
+def test_size_of_a_dictionary_has_its_keys_and_values(hint, value, count):
+    exact_size = exact_test(hint, needs_size=True)
+    pairs = {f"{number:0100}": value for number in range(count)}
+    assert exact_size(pairs) == pytest.approx(len(encode(pairs)), rel=0.05)
+    assert not exact_size(pairs | {1: value})
+    assert not exact_size(pairs | {"other": [object()]})

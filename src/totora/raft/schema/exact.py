@@ -1,7 +1,7 @@
 """`exact_test`: recognizes the usual values that are read back as they are, without decoding them.
 
 It only accepts. Whatever it does not recognize is decoded and compared, which remains the definition.
-It also adds up their size, because a second walk would cost as much as the first.
+It can also add up their size, because a second walk would cost as much as the first.
 """
 
 from __future__ import annotations
@@ -32,6 +32,12 @@ Test: TypeAlias = Callable[[Any], int]
 
 _Classes: TypeAlias = dict[type, Test | None]
 """The exact classes that one place accepts, each with a further test or None. Any other class ends all tests with KeyError."""
+
+_Measured: TypeAlias = frozenset[type]
+"""The classes whose lengths are added to the size."""
+
+_FEW_PAIRS: Final = 6
+"""Up to this size, one loop over a dictionary is faster than a `map` for each class and each length."""
 
 
 def _is_exact_datetime(value: Any) -> bool:
@@ -70,10 +76,13 @@ def never(value: Any) -> bool:
     return False
 
 
-def exact_test(hint: Any) -> Test:
-    """If a recognized value has an encoding, that decodes to the same classes and data. The test runs no code of a record."""
+def exact_test(hint: Any, *, needs_size: bool = False) -> Test:
+    """If a recognized value has an encoding, that decodes to the same classes and data. The test runs no code of a record.
+
+    needs_size: without it, the size may lack the lengths of texts, which take as long as the rest of the test.
+    """
     try:
-        classes = _classes({}, 0, type_info(hint))
+        classes = _classes({}, _TEXTS if needs_size else frozenset(), 0, type_info(hint))
     except (TypeError, ValueError, NameError, NotImplementedError, RecursionError):
         return never
 
@@ -87,13 +96,16 @@ def exact_test(hint: Any) -> Test:
     return exact_size if classes else never
 
 
-def _classes(known: dict[tuple[int, int], _Classes], level: int, info: mi.Type) -> _Classes:
+def _classes(
+    known: dict[tuple[int, int], _Classes], measured: _Measured, level: int, info: mi.Type
+) -> _Classes:
     if (place := (id(info), level)) not in known:
-        known[place] = _accepted(info, partial(_classes, known, level + 1)) if level <= LEVELS_MAX else {}
+        inner = partial(_classes, known, measured, level + 1)
+        known[place] = _accepted(info, inner, measured) if level <= LEVELS_MAX else {}
     return known[place]
 
 
-def _accepted(info: mi.Type, inner: Callable[[mi.Type], _Classes]) -> _Classes:
+def _accepted(info: mi.Type, inner: Callable[[mi.Type], _Classes], measured: _Measured) -> _Classes:
     match info:
         case mi.Metadata():
             return inner(info.type)
@@ -105,26 +117,32 @@ def _accepted(info: mi.Type, inner: Callable[[mi.Type], _Classes]) -> _Classes:
             return {kind: {each for each in allowed if type(each) is kind}.__contains__ for kind in _JSON}
         case EnumValueType():
             found = [each.value for each in _members(info.cls).values() if each.value is each._value_]
-            return _accepted(mi.LiteralType(tuple(found)), inner)
+            return _accepted(mi.LiteralType(tuple(found)), inner, measured)
         case mi.EnumType():
             by_id = _members(info.cls)
             return {info.cls: lambda value: id(value) in by_id}
         case mi.CollectionType(item_type=item, min_length=None, max_length=None):
             kinds: dict[type, type] = {mi.ListType: list, mi.VarTupleType: tuple}
             kinds |= {mi.SetType: set, mi.FrozenSetType: frozenset} if isinstance(item, _KEYS) else {}
-            return {kinds[type(info)]: _each(inner(item))} if type(info) in kinds else {}
+            return {kinds[type(info)]: _each(measured, inner(item))} if type(info) in kinds else {}
         case mi.DictType(min_length=None, max_length=None) if isinstance(info.key_type, _KEYS):
-            return {dict: _each_pair(inner(info.key_type), inner(info.value_type))}
+            return {dict: _each_pair(measured, inner(info.key_type), inner(info.value_type))}
         case mi.DictType(key_type=mi.AnyType(), min_length=None, max_length=None):
-            return {dict: _each_pair({str: None}, inner(info.value_type))}
+            return {dict: _each_pair(measured, {str: None}, inner(info.value_type))}
         case mi.AnyType():
             items = inner(info)
-            return {**dict.fromkeys(_JSON), list: _each(items), dict: _each_pair({str: None}, items)}
+            return {
+                **dict.fromkeys(_JSON),
+                list: _each(measured, items),
+                dict: _each_pair(measured, {str: None}, items),
+            }
         case mi.TupleType():
-            return {tuple: _parts(_ITEMS, dict(enumerate(map(inner, info.item_types))))}
+            return {tuple: _parts(measured, _ITEMS, dict(enumerate(map(inner, info.item_types))))}
         case mi.StructType() | mi.DataclassType() if _is_only_data(info):
             form = _MODEL if isinstance(info, ModelType) else _ATTRIBUTES
-            return {class_of(info): _parts(form, {each.name: inner(each.type) for each in info.fields})}
+            return {
+                class_of(info): _parts(measured, form, {each.name: inner(each.type) for each in info.fields})
+            }
         case _:
             return next((classes for scalar, classes in _SCALARS if scalar == info), {})
 
@@ -138,12 +156,12 @@ def _members(kind: Any) -> dict[int, Any]:
     return {}
 
 
-def _each(classes: _Classes) -> Test:
+def _each(measured: _Measured, classes: _Classes) -> Test:
     def test_each(items: Collection[Any]) -> int:
         size_bytes = 1
         for item in items:
             if (test := classes[kind := type(item)]) is None:
-                size_bytes += 1 + len(item) if kind in _TEXTS else 1
+                size_bytes += 1 + len(item) if kind in measured else 1
             # The limit ends the walk early if lists repeat each other many times.
             elif size_bytes <= ENCODED_BYTES_MAX and (item_bytes := test(item)):
                 size_bytes += item_bytes
@@ -154,24 +172,40 @@ def _each(classes: _Classes) -> Test:
     kinds = frozenset(classes)
     if any(classes.values()):
         return test_each
-    if kinds.isdisjoint(_TEXTS):
+    if kinds.isdisjoint(measured):
         return lambda items: kinds.issuperset(map(type, items)) and 1 + len(items)
-    length: Callable[[Any], int] = len if kinds <= _TEXTS else length_hint
+    length: Callable[[Any], int] = len if kinds <= measured else length_hint
     return lambda items: kinds.issuperset(map(type, items)) and sum(map(length, items), 1 + len(items))
 
 
-def _each_pair(key_classes: _Classes, value_classes: _Classes) -> Test:
-    test_keys, test_values = _each(key_classes), _each(value_classes)
+def _each_pair(measured: _Measured, key_classes: _Classes, value_classes: _Classes) -> Test:
+    test_keys, test_values = _each(measured, key_classes), _each(measured, value_classes)
 
     def test_pairs(pairs: dict[Any, Any]) -> int:
         keys_bytes = test_keys(pairs)
         values_bytes = keys_bytes and test_values(pairs.values())
         return values_bytes and keys_bytes + values_bytes
 
-    return test_pairs
+    def test_with_text_keys(pairs: dict[Any, Any]) -> int:
+        if len(pairs) > _FEW_PAIRS:
+            return test_pairs(pairs)
+        size_bytes = 2 + 2 * len(pairs)
+        for key, value in pairs.items():
+            if type(key) is not str:
+                return 0
+            size_bytes += len(key)
+            if (test := value_classes[kind := type(value)]) is None:
+                size_bytes += len(value) if kind in measured else 0
+            elif size_bytes <= ENCODED_BYTES_MAX and (value_bytes := test(value)):
+                size_bytes += value_bytes
+            else:
+                return 0
+        return size_bytes
+
+    return test_with_text_keys if key_classes == {str: None} else test_pairs
 
 
-def _parts(form: tuple[str, str], parts: dict[Any, _Classes]) -> Test:
+def _parts(measured: _Measured, form: tuple[str, str], parts: dict[Any, _Classes]) -> Test:
     """The test for the fields or items of a value. It is one expression, because a loop is no faster than decoding.
 
     Its source has only text of this module and positions. The names of attributes are filled in after the compilation.
@@ -190,7 +224,7 @@ def _parts(form: tuple[str, str], parts: dict[Any, _Classes]) -> Test:
             sizes.append(f"size{at}")
         else:
             conditions.append(f"type({part}) is kind{at}")
-            sizes.append(f"1 + len({part})" if kind in _TEXTS else "1")
+            sizes.append(f"1 + len({part})" if kind in measured else "1")
     source = f"lambda value: {' and '.join(conditions)} and {' + '.join(sizes)}"
     code = _compile(source, __file__, "eval").co_consts[0]
     names = {f"name{at}": key for at, key in enumerate(parts)}

@@ -182,7 +182,10 @@ class EntryCodec(EntryReader[T]):
         encode = models.encode_member if are_members else models.encode
         check = decoder_of(losses.exact)
         check_models = instance_check(losses.exact) if has_models(self.entry_type) else None
-        exact_size = exact_test(self.entry_type) if must_check or check_models or self._warn else never
+        is_new = self._warn is not None
+        exact_size = (
+            exact_test(self.entry_type, needs_size=is_new) if must_check or check_models or is_new else never
+        )
         check_new = None if self._warn is None else self._make_check_of_new(self._warn)
         flat = flat_classes(self.entry_type) if check_new else frozenset[type]()
 
