@@ -35,6 +35,7 @@ class Plan(NamedTuple):
 
 CASES: Final = {
     "shop": Plan(250, "--seconds 0.6", "--rounds 1 --seconds 0.05 --workers 1 --customers 2"),
+    "sqlite_shop": Plan(160, "--seconds 0.6", "--rounds 1 --seconds 0.05 --workers 1 --customers 2"),
     "web_workers": Plan(190, "--seconds 0.2", "--rounds 1 --seconds 0.1 --workers 1,2"),
     "compare": Plan(115, "--seconds 0.6 --without raft-rs", "--rounds 1 --seconds 0.2"),
     "failover": Plan(20, "--trials 3", "--trials 1"),
@@ -56,8 +57,8 @@ CASES: Final = {
     "slow_queries": Plan(25, "--rounds 1", "--rows 2000 --queries 50 --rounds 1"),
     "overload": Plan(40, "", "--seconds 0.5 --loads 10 --clients 1 --no-targets"),
     "fairness": Plan(35, "", "--seconds 0.5 --queued 100 --no-targets"),
-    "sqlite": Plan(560, "", "--rounds 1 --seconds 0.2 --state-mib 4 --no-targets"),
-    "records": Plan(90, "", "--records 2000"),
+    "sqlite": Plan(430, "", "--rounds 1 --seconds 0.2 --state-mib 4 --no-targets"),
+    "records": Plan(70, "", "--records 2000"),
     "transactions": Plan(160, "", "--rows 2000 --transfers 400 --rounds 1"),
 }
 """The benchmarks whose duration varies most come last, where they get the time that the others have left."""

@@ -43,6 +43,10 @@ class Samples(tuple[float, ...]):
             return self.median
         return f"{self.median} ({format_number(min(self))} to {format_number(max(self))})"
 
+    def relative_to(self, other: Samples) -> Samples:
+        """The systems take turns, so each round has its own ratio."""
+        return Samples(ours / theirs for ours, theirs in zip(self, other, strict=False))
+
     def differs_from(self, other: Samples) -> bool:
         """Whether the rounds decide which of the two figures is larger. The systems took turns in them.
 

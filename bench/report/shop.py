@@ -30,9 +30,8 @@ def _title(system: str) -> str:
 
 
 def _ratio(case: Case, call: str, own: str, rival: str) -> Samples:
-    """The systems take turns, so each round has its own ratio."""
-    rates = (case.samples("per_s", call=call, system=system) for system in (own, rival))
-    return Samples(ours / theirs for ours, theirs in zip(*rates, strict=False))
+    ours, theirs = (case.samples("per_s", call=call, system=system) for system in (own, rival))
+    return ours.relative_to(theirs)
 
 
 def _losses(case: Case, own: str) -> str:

@@ -9,6 +9,7 @@ from typing import Final, TypeAlias
 from bench.report.markdown import NOT_MEASURED, listed, paragraph, table, with_trial_warning
 from bench.report.results import Case, Results, Samples, format_number
 from bench.report.shop import shop
+from bench.report.sqlite_shop import sqlite_shop
 from bench.report.summary import BUSY, LIBRARIES, headline, opening
 from bench.report.transactions import COSTS, SCANS
 from bench.report.web_workers import web_worker_ratios, web_workers
@@ -367,6 +368,7 @@ MEASURED_BY: Final[dict[Block, str]] = {
     restart: "restart",
     snapshots: "snapshot_cost",
     sqlite: "sqlite",
+    sqlite_shop: "sqlite_shop",
     timers: "timers",
     overload: "overload",
     fairness: "fairness",

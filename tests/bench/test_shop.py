@@ -7,12 +7,13 @@ import pytest
 from bench.report.recording import run_case
 from bench.report.results import Case, Results
 from bench.report.shop import COLUMNS, shop, shop_sentence
+from bench.report.sqlite_shop import sqlite_shop
 from bench.systems.shop.workload import CALLS, PER_CUSTOMER, broken_invariants, check_answer
 from support.waiting import HANG_S
 
 
 def results_of(case):
-    return Results(False, "commit", "date", "hardware", [], {"shop": case})
+    return Results(False, "commit", "date", "hardware", [], {"shop": case, "sqlite_shop": case})
 
 
 def test_pages_name_the_calls_that_each_kind_of_record_loses():
@@ -56,3 +57,29 @@ def test_small_run_measures_every_call(tmp_path):
     case = run_case(["-m", "bench.shop", *sizes, "--systems=pydantic", f"--folder={tmp_path}"], 4 * HANG_S)
     assert (case.errors, case.distinct("call")) == ([], list(CALLS))
     assert "| totora, pydantic | 282 |" in shop(results_of(case))
+
+
+def test_sqlite_tables_compare_the_right_runs():
+    rates = [
+        ("methods", "mix", 0, 12),
+        ("methods", "mix+report", 0, 9),
+        ("apply@0e73440", "mix", 0, 8),
+        ("methods", "transfer", 0, 9),
+        ("apply", "transfer", 0, 10),
+        ("methods", "transfer", 20, 1),
+        ("apply", "transfer", 20, 2),
+    ]
+    lines = [dict(zip(("system", "call", "round_trip_ms", "per_s"), each, strict=True)) for each in rates]
+    page = " ".join(sqlite_shop(results_of(Case(lines=lines))).split())
+    assert "| methods | 12.0 | not measured | 9.00 | 9.00 |" in page
+    assert "| methods | 0.75 | 1.50 | not measured |" in page
+    assert "0.90 on loopback and 0.50 with a round trip of 20 ms" in page
+
+
+@pytest.mark.ci
+def test_small_run_on_sqlite_includes_a_report(tmp_path):
+    sizes = ["--rounds=1", "--seconds=0.01", "--workers=1", "--customers=2", "--round-trip-ms=0"]
+    case = run_case(
+        ["-m", "bench.sqlite_shop", *sizes, "--systems=threads", f"--folder={tmp_path}"], 4 * HANG_S
+    )
+    assert (case.errors, case.distinct("call")) == ([], ["mix", "row", "transfer", "mix+report"])

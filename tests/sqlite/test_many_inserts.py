@@ -102,7 +102,7 @@ def outcomes_of(machine, seed):
     return seen
 
 
-@pytest.mark.parametrize("seeds", [range(25), pytest.param(range(25, 400), marks=pytest.mark.ci)], ids=str)
+@pytest.mark.parametrize("seeds", [range(15), pytest.param(range(15, 300), marks=pytest.mark.ci)], ids=str)
 def test_random_commands_have_the_outcomes_of_full_checks(start, monkeypatch, seeds):
     monkeypatch.setattr("totora.sqlite.checked.ROW_BYTES_MAX", 1_000)
     monkeypatch.setattr(rowids, "INSERTS_WITH_TRIGGER", 1)

@@ -10,7 +10,7 @@ from typing import Any, Final
 from uuid import UUID
 
 from bench.systems.shop.records import TABLES, Customer, Order, Serial, Summary, summary_of
-from bench.systems.shop.workload import TELLERS_PER_BRANCH, first_counts, first_row
+from bench.systems.shop.workload import REPORT, TELLERS_PER_BRANCH, first_counts, first_row
 from support.ports import HOST
 
 _OPTIONS: Final = "-c plan_cache_mode=force_generic_plan -c random_page_cost=1.1 -c timezone=UTC"
@@ -100,6 +100,9 @@ class Statements:
 
     def row(self, customer: int) -> Customer:
         return Customer(*self._run(_ROW, customer).fetchone())
+
+    def report(self, items: int) -> int:
+        return int(self._db.execute(REPORT.format(items=items)).fetchone()[0])
 
 
 class Procedures(Statements):

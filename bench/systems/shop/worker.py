@@ -1,6 +1,7 @@
 """A worker of the shop: a process that makes one blocking call at a time.
 
-Its argument is a JSON object with `system`, `ports` and `customers`. It answers each line of JSON on stdin.
+Its argument is a JSON object with `system`, `ports`, `customers`, `folder` and optionally `nodes`.
+It answers each line of JSON on stdin.
 """
 
 from __future__ import annotations
@@ -11,23 +12,33 @@ import random
 import sys
 import time
 from collections import Counter
-from typing import Final
+from pathlib import Path
+from typing import Any, Final
 
+from bench.systems.shop.dqlite import Dqlite
 from bench.systems.shop.orm import Django
 from bench.systems.shop.sql import Procedures, Statements
+from bench.systems.shop.sqlite_apply import Apply
+from bench.systems.shop.sqlite_nodes import MACHINES, machine_of
 from bench.systems.shop.workload import CALLS, Client, arguments_of, broken_invariants, check_answer
 from support.ports import HOST
 
 RECORDS: Final = ("dataclasses", "pydantic")
-"""The systems that run on totora."""
+"""The systems that run on transactional classes."""
 RIVALS: Final = {"Django": Django, "psycopg": Statements, "procedures": Procedures}
 """Those that run on PostgreSQL, each in a database with its name."""
 
 
-def _client(system: str, ports: list[int]) -> Client:
+def _client(setup: dict[str, Any]) -> Client:
+    system, ports = setup["system"], setup["ports"]
     if system in RIVALS:
         return RIVALS[system](ports[0], system)
-    os.environ["TOTORA_NODES"] = ",".join(f"{id}={HOST}:{port}" for id, port in enumerate(ports, 1))
+    if system == "dqlite":
+        return Dqlite(ports[0], Path(setup["folder"]))
+    nodes = setup.get("nodes") or ",".join(f"{id}={HOST}:{port}" for id, port in enumerate(ports, 1))
+    os.environ["TOTORA_NODES"] = nodes
+    if system in MACHINES:
+        return Apply(nodes, machine_of(system))
     from bench.systems.shop.state import Totora
 
     return Totora()
@@ -50,13 +61,15 @@ def _run(client: Client, customers: int, calls: list[str], seconds: float) -> di
 
 def main() -> None:
     setup = json.loads(sys.argv[1])
-    client, customers = _client(setup["system"], setup["ports"]), setup["customers"]
+    client, customers = _client(setup), setup["customers"]
     for command in map(json.loads, sys.stdin):
         answer: dict[str, object] = {}
         if command["do"] == "load":
             client.load(customers)
         elif command["do"] == "check":
             answer["broken"] = broken_invariants(client.total, customers, Counter(command["done"]))
+        elif command["do"] == "report":
+            answer = _run(client, customers, ["report"], command["seconds"])
         else:
             answer = _run(client, customers, CALLS[command["do"]], command["seconds"])
         print(json.dumps(answer), flush=True)

@@ -6,6 +6,7 @@ import random
 from collections import Counter
 from collections.abc import Callable, Sequence
 from datetime import UTC, datetime, timedelta
+from functools import cache
 from typing import Any, Final, Protocol
 from uuid import UUID
 
@@ -21,6 +22,13 @@ CALLS: Final = {
     **{call: [call] for call in ("order", "transfer", "page", "summaries", "row")},
     "mix": ["order", "transfer", *["page"] * 3, *["row"] * 5],
 }
+BESIDE_REPORT: Final = "mix+report"
+"""The mix, while one more worker repeats `REPORT`. Only systems with SQL have it."""
+REPORTED_ITEMS: Final = 250
+REPORT: Final = (
+    "SELECT count(*) FROM items AS a, items AS b "
+    f"WHERE a.id < {REPORTED_ITEMS} AND b.id < {{items}} AND (a.cents + b.cents) % 7 = 0"
+)
 
 _OPENED: Final = datetime(2020, 1, 1, tzinfo=UTC)
 
@@ -85,6 +93,12 @@ def _price(item: int) -> int:
     return 100 + item % 9_900
 
 
+@cache
+def _reported_pairs(items: int) -> int:
+    rests = Counter(_price(item) % 7 for item in range(items))
+    return sum(rests[-_price(item) % 7] for item in range(min(items, REPORTED_ITEMS)))
+
+
 def arguments_of(call: str, customers: int) -> tuple[Any, ...]:
     """Baskets are sorted, so that PostgreSQL has no deadlocks. One in 100 ends with an unknown item."""
     ids, customer = range(PER_CUSTOMER * customers), random.randrange(customers)
@@ -95,6 +109,8 @@ def arguments_of(call: str, customers: int) -> tuple[Any, ...]:
     if call == "transfer":
         teller = random.randrange(TELLERS_PER_BRANCH * DISTRICTS)
         return UUID(int=random.getrandbits(128)), *random.sample(ids, 2), teller, random.randint(1, 5_000)
+    if call == "report":
+        return (len(ids),)
     return (customer,) if call == "row" else (customer, PAGE)
 
 
@@ -110,6 +126,8 @@ def check_answer(call: str, arguments: tuple[Any, ...], answer: Any, done: Count
     elif call == "transfer":
         is_right = type(answer) is int
         done.update(transfers=1, moved=arguments[-1])
+    elif call == "report":
+        is_right = answer == _reported_pairs(*arguments)
     elif call == "row":
         is_right = answer.name == f"customer {arguments[0]}"
     else:

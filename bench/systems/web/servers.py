@@ -185,6 +185,8 @@ def missing(system: str) -> str:
         return "install Debian's package postgresql, and run tools/setup.sh bench"
     if system == "Redis" and not (shutil.which("redis-server") and find_spec("redis")):
         return "install Debian's package redis-server, and run tools/setup.sh bench"
+    if system == "dqlite" and not (shutil.which("dqlite-demo") and shutil.which("dqlite")):
+        return "install Debian's package go-dqlite"
     return ""
 
 

@@ -1,0 +1,43 @@
+"""Measure the shop of `bench.shop` on `SqliteMachine`, PostgreSQL and dqlite.
+
+    python -m bench.sqlite_shop [--rounds 5] [--seconds 1] [--workers 12] [--customers 1000] [--round-trip-ms 20]
+        [--calls mix row transfer mix+report]
+        [--systems threads apply apply@0e73440 psycopg dqlite]
+
+`threads` is `apply` with `query_threads`. `SYSTEM@SOURCE` imports totora from a folder or from a released commit.
+Afterwards, methods and apply repeat the transfers with --round-trip-ms between their nodes.
+The output is that of `bench.shop`.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from bench.systems.shop.comparison import compare, plan_of, shop_parser
+from bench.systems.shop.sqlite_nodes import MACHINES
+from bench.systems.shop.workload import BESIDE_REPORT, CALLS
+
+__all__ = ["main"]
+
+SYSTEMS: Final = ("threads", "apply", "apply@0e73440", "psycopg", "dqlite")
+DISTANT: Final = ("methods", "apply")
+
+
+def main() -> None:
+    parser = shop_parser(__doc__, SYSTEMS)
+    calls = ["mix", "row", "transfer", BESIDE_REPORT]
+    parser.add_argument("--calls", nargs="+", choices=[*CALLS, BESIDE_REPORT], default=calls)
+    parser.add_argument("--round-trip-ms", type=int, default=20, help="0: no run with distant nodes")
+    options = parser.parse_args()
+    if options.round_trip_ms < 0:
+        parser.error("--round-trip-ms must not be negative")
+    plan = plan_of(parser, options, MACHINES, ("psycopg", "procedures", "dqlite"))
+    compare(plan, options.folder)
+    if options.round_trip_ms:
+        distant = [name for name in plan.systems if name in DISTANT]
+        plan = plan._replace(systems=distant, calls=["transfer"], round_trip_ms=options.round_trip_ms)
+        compare(plan, options.folder)
+
+
+if __name__ == "__main__":
+    main()
