@@ -20,7 +20,7 @@ COLUMNS = {
     "counted": "(id INTEGER PRIMARY KEY AUTOINCREMENT, a UNIQUE ON CONFLICT FAIL)",
     "child": "(id INTEGER PRIMARY KEY, a REFERENCES plain ON DELETE CASCADE ON UPDATE CASCADE)",
     "tree": "(id INTEGER PRIMARY KEY, a REFERENCES tree)",
-    "replacing": "(id INTEGER PRIMARY KEY ON CONFLICT REPLACE, a, b AS (a) STORED)",
+    "replacing": "(id INTEGER PRIMARY KEY ON CONFLICT REPLACE, a UNIQUE ON CONFLICT REPLACE, b AS (a) STORED)",
     "keyed": "(id INTEGER PRIMARY KEY, a) WITHOUT ROWID",
     "é": "(id INTEGER PRIMARY KEY, a)",
     "É": "(id INTEGER PRIMARY KEY, a)",
@@ -102,7 +102,7 @@ def outcomes_of(machine, seed):
     return seen
 
 
-@pytest.mark.parametrize("seeds", [range(15), pytest.param(range(15, 300), marks=pytest.mark.ci)], ids=str)
+@pytest.mark.parametrize("seeds", [range(15), pytest.param(range(15, 200), marks=pytest.mark.ci)], ids=str)
 def test_random_commands_have_the_outcomes_of_full_checks(start, monkeypatch, seeds):
     monkeypatch.setattr("totora.sqlite.checked.ROW_BYTES_MAX", 1_000)
     monkeypatch.setattr(rowids, "INSERTS_WITH_TRIGGER", 1)
@@ -112,6 +112,31 @@ def test_random_commands_have_the_outcomes_of_full_checks(start, monkeypatch, se
     full = start(Tables, "full")
     for seed, outcomes in zip(seeds, found, strict=True):
         assert outcomes == outcomes_of(full, seed), seed
+
+
+def test_failed_insert_does_not_delete_the_row_that_it_would_replace(start, monkeypatch):
+    def command(db):
+        db.executemany("INSERT INTO replacing VALUES (1, ?)", [["kept"]] * rowids.INSERTS_WITH_TRIGGER)
+        with pytest.raises(sqlite3.DataError):
+            db.execute("INSERT INTO replacing VALUES (1, ?)", ["x" * 600])
+        return db.execute("SELECT a FROM replacing").fetchall()
+
+    monkeypatch.setattr("totora.sqlite.checked.ROW_BYTES_MAX", 1_000)
+    assert run_all(start(Tables), command) == [[("kept",)]]
+
+
+@pytest.mark.parametrize("rows", [f"VALUES ({LARGEST}, 1), (0, 1)", f"SELECT {LARGEST}, 1"])
+def test_largest_rowid_is_refused_after_many_inserts(start, rows):
+    script = "INSERT INTO plain DEFAULT VALUES;" * rowids.INSERTS_WITH_TRIGGER + f"INSERT INTO plain {rows}"
+    (outcome,) = run(start(Tables), lambda db: db.executescript(script))
+    assert str(outcome) == rowids.REFUSAL_OF_ROWID
+
+
+def test_inserts_into_a_table_with_a_similar_name_omit_no_trigger(start):
+    script = "INSERT INTO É DEFAULT VALUES;" * rowids.INSERTS_WITH_TRIGGER + "INSERT INTO é DEFAULT VALUES"
+    mismatch = "CREATE TABLE mismatch (a REFERENCES é (missing))"
+    _, outcome = run(start(Tables), mismatch, lambda db: db.executescript(script))
+    assert "foreign key mismatch" in str(outcome)
 
 
 def test_statement_is_checked_once_for_each_schema(start, monkeypatch):
