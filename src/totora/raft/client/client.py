@@ -147,8 +147,7 @@ class Client(MachineApi[T, ResultT_co, QueryT_contra, AnswerT_co]):
         changes, option_names = request
         if len(args) != 1 or not option_names.issuperset(kwargs):  # The method itself binds or refuses them.
             return NOT_SENT
-        options = {name: value for name, value in kwargs.items() if value is not None}
-        return self._own_io.wait(args[0], changes, options)
+        return self._own_io.wait(args[0], changes, kwargs)
 
     def _started_portal(self) -> Portal:
         assert self._portal is not None, "it was started"

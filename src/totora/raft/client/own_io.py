@@ -111,10 +111,10 @@ class OwnIo:
         timeout_ns = self._timeout_ns
         level = None if changes else LINEARIZABLE
         try:
-            if "timeout_s" in options:
-                timeout_ns = timeout_ns_of(options["timeout_s"])
-            if "read" in options:
-                level = level_of(options["read"])
+            if (timeout_s := options.get("timeout_s")) is not None:
+                timeout_ns = timeout_ns_of(timeout_s)
+            if (read := options.get("read")) is not None:
+                level = level_of(read)
                 if level.max_age_ns and not loan.allows_stale:
                     return None
             payload = self._codec._encode_call(call, changes, options.get("key"))

@@ -431,17 +431,13 @@ _Request = tuple[object, bool, dict[str, object]]
 
 
 def _command(command: object, /, *, timeout_s: float | None = None) -> _Request:
-    return command, True, _given(timeout_s=timeout_s)
+    return command, True, {"timeout_s": timeout_s}
 
 
 def _query(
     query: object, /, *, read: Stale | Leased | None = None, timeout_s: float | None = None
 ) -> _Request:
-    return query, False, _given(read=read, timeout_s=timeout_s)
-
-
-def _given(**options: object) -> dict[str, object]:
-    return {name: value for name, value in options.items() if value is not None}
+    return query, False, {"read": read, "timeout_s": timeout_s}
 
 
 @atexit.register
