@@ -55,6 +55,17 @@ def test_parallel_query_waits_for_its_read_index():
         await write
 
 
+def test_parallel_query_sees_no_uncommitted_rows():
+    @play(size=2)
+    async def _(world, leader):
+        await leader.running.query((0, 0))
+        world.isolate(leader.id)
+        write = leader.running.apply(1)
+        await world.sleep(0.3)
+        assert await leader.running.query((0, 0), read=Stale(60)) == []
+        write.cancel()
+
+
 def test_further_queries_wait_for_a_thread_but_commands_do_not():
     @play()
     async def _(world, host):

@@ -16,7 +16,7 @@ from totora.raft.state.stored.comparing import StoredComparer
 from totora.raft.state.stored.history import History
 from totora.raft.state.stored.results import StoredGate
 from totora.raft.state.stored.state import StoredState
-from totora.sim.workloads.sqlite_reports import CURRENT
+from totora.sim.workloads.sqlite_reports import COMMITTED, CURRENT
 from totora.sim.workloads.stored import NEEDED, ONCE, RECALLED
 from totora.sim.workloads.stored_edits import DRAINED, KEPT, OUTRANKS, REFUSED, REPORTED, SPARED, SPREADS
 
@@ -145,6 +145,17 @@ BUGS: Final = (
         ),
         [CURRENT],
         "test_parallel_query_waits_for_its_read_index",
+    ),
+    _bug(
+        "parallel_query_sees_uncommitted_rows",
+        "SQLite commits only what the cluster has committed, because parallel queries see it at once.",
+        (
+            StoredApplier.written,
+            "if self.source",
+            "if self._threaded:\n        self.committed(self._node.reader.log.durable_index)\n    elif self.source",
+        ),
+        [COMMITTED],
+        "test_parallel_query_sees_no_uncommitted_rows",
     ),
     _bug(
         "stored_machine_not_drained",

@@ -137,12 +137,16 @@ class ReportedCluster:
             self.counts["restored"] += 1
 
     async def _depose(self) -> None:
-        """The leader still executes calls, but cannot commit them."""
+        """The leader still accepts commands, but cannot commit them."""
         leader = await self.world.elected()
+        await self._report(leader, 0, 0, timeout_s=SETTLES_S)  # A stale read needs an earlier one.
         self.world.isolate(leader.id)
+        last_number = self._last_number
         write = self.world.task(run_inside(leader, partial(self._write, leader), POLL_S))
-        await self.world.sleep(0.2)
-        await run_inside(leader, partial(self._read, leader, self._rng, is_stale=True), POLL_S)
+        await self.world.sleep(0.3)
+        with suppress(*_FAILURES):
+            numbers = await self._report(leader, 0, 0, read=Stale(SETTLES_S), timeout_s=TIMEOUT_S)
+            assert max(numbers, default=0) <= last_number, f"{COMMITTED}: {numbers} after {last_number}"
         await write
         await self.world.until(lambda: self.world.leader() not in (None, leader))
         self.world.heal()
@@ -166,7 +170,7 @@ class ReportedCluster:
             if rng.random() < 0.4 and (host := self.world.any_member(rng)) is not None:
                 await run_inside(host, partial(self._write, host), POLL_S)
             if (host := self.world.any_member(rng)) is not None:
-                await run_inside(host, partial(self._read, host, rng, is_stale=rng.random() < 0.2), POLL_S)
+                await run_inside(host, partial(self._read, host, rng), POLL_S)
             await self.world.sleep(0.2 * rng.random())
 
     async def _write(self, host: Host) -> None:
@@ -176,7 +180,8 @@ class ReportedCluster:
             self._acknowledged.add(number)
             self.counts["written"] += 1
 
-    async def _read(self, host: Host, rng: random.Random, *, is_stale: bool) -> None:
+    async def _read(self, host: Host, rng: random.Random) -> None:
+        is_stale = rng.random() < 0.2
         before = self._acknowledged.copy()
         count_min = len(before) + 1 if rng.random() < 0.1 else 0
         read = Stale(SETTLES_S) if is_stale else None
