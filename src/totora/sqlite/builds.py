@@ -40,6 +40,12 @@ def describe_build() -> str:
     return " ".join(("SQLite", sqlite3.sqlite_version, *options))
 
 
+def version_number() -> int:
+    """In the form of SQLITE_VERSION_NUMBER."""
+    major, minor, patch = map(int, sqlite3.sqlite_version.split(".")[:3])
+    return major * 1_000_000 + minor * 1_000 + patch
+
+
 def set_pragmas_of(rules: int, connection: sqlite3.Connection) -> None:
     """Entries with earlier rules have run with the defaults of the build, and must keep their effect."""
     for pragma in _PRAGMAS_WITH_EFFECT:

@@ -413,12 +413,32 @@ class StateReport(msgspec.Struct, frozen=True, array_like=True, tag=15):
     data: DataReport | None = None
 
 
+class Blocker(msgspec.Struct, frozen=True, array_like=True):
+    """A call that occupies the thread of a stored machine beyond its time limit. name: that of its command."""
+
+    session: int
+    sequence: int
+    name: str
+
+
+class ExecutorReport(msgspec.Struct, frozen=True, array_like=True):
+    """The part of a `HealthReport` for a stored machine whose commands only the leader executes.
+
+    engine_version: a later version of the database has a higher number.
+    is_healthy: the node would keep the leadership if it got it.
+    """
+
+    engine_version: Number
+    is_healthy: bool
+    blocker: Blocker | None = None
+
+
 class HealthReport(msgspec.Struct, frozen=True, array_like=True, tag=14):
     """How well a node could lead. It is no part of Raft, and is only sent to peers with rules 4.
 
     priority: its leader priority at present.
     delay_ns: the delays that are to be expected of its event loop and its disk.
-    is_quarantined: it refuses calls. is_unusable: it does so because its release cannot use the stored data.
+    is_quarantined: it refuses calls. is_unusable: it does so for a reason in `NodeStatus.unusable`.
     applied_index: the last entry that its callers can see; 0: it answers no calls. None: release 0.7.0 or earlier.
     """
 
@@ -428,6 +448,7 @@ class HealthReport(msgspec.Struct, frozen=True, array_like=True, tag=14):
     wants_answer: bool = False
     is_unusable: bool = False
     applied_index: Number | None = None
+    executor: ExecutorReport | None = None
 
 
 class ClockReport(msgspec.Struct, frozen=True, array_like=True, tag=13):

@@ -34,7 +34,7 @@ from ..state.stored.trials import Trials
 from .health.faults import Fault
 from .health.metrics import Metric
 from .node_links import NodeLinks
-from .optional_parts import Admitting, Executing, Migrations
+from .optional_parts import Admitting, Executing, Migrations, PeerExecutors
 from .requests.requests import Requests
 
 
@@ -44,6 +44,7 @@ class MachineRuntime:
     executor: None: every node executes the commands that this one appends.
     admission: None: calls are passed on as they arrive.
     migrations: None: the leader raises a version without trying it.
+    peer_executors: None: the engines of the members do not decide who leads.
     """
 
     applier_kind: type[Applier] = Applier
@@ -62,6 +63,7 @@ class MachineRuntime:
         self.executor: Executing | None = None
         self.admission: Admitting | None = None
         self.migrations: Migrations | None = None
+        self.peer_executors: PeerExecutors | None = None
 
     def _new_context(self, local: LocalMachine, around: Surroundings) -> Context:
         applier = self.applier_kind(local, around, self._node.settings)

@@ -55,6 +55,7 @@ class NodeLinks:
         kind = UdpLinks if settings.transport == "udp" else Links
         self.links: Final[PeerLinks] = kind(self._ports, settings, self)
         self.peers: Final = new_peers(self.links)
+        self.on_link_up: Callable[[NodeId], None] = lambda _: None
         self.releases: PeerReleases | None = None
         """The `MachineRuntime` may set this before the node listens."""
 
@@ -95,6 +96,7 @@ class NodeLinks:
             handshake.wall_ns,
             handshake.held_version is not None,
         )
+        self._guard(self.on_link_up, peer)
         # A peer with a cluster will send its log or a refusal. Over UDP, its link may be meant for an earlier directory.
         if handshake.cluster_id is None:
             self.founding.answered(peer, has_other_cluster=False)

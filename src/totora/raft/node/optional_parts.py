@@ -7,7 +7,7 @@ from typing import Protocol
 
 from ...types import LogIndex, NodeId, Term
 from ..core.batch import Batch
-from ..core.messages import InterfaceReport, Propose
+from ..core.messages import ExecutorReport, InterfaceReport, Propose
 from ..machine.migration_failed import MigrationFailed
 from ..schema.interface import Interface
 from ..session.arrivals import Admits, Executes
@@ -77,6 +77,31 @@ class PeerReleases(Protocol):
 
     def received(self, peer: NodeId, report: InterfaceReport) -> None:
         """A member describes its calls, or asks for ours."""
+        ...
+
+
+class PeerExecutors(Protocol):
+    """Learns which members could execute the commands of a stored machine, and with which engine."""
+
+    @property
+    def yields(self) -> bool:
+        """Whether this node must not use its priority, because it would have to transfer the leadership again."""
+        ...
+
+    def report(self, *, is_healthy: bool) -> ExecutorReport:
+        """That of this node."""
+        ...
+
+    def received(self, peer: NodeId, report: ExecutorReport | None) -> None:
+        """report: None: the member has connected, so its last one is outdated."""
+        ...
+
+    def peers_to_ask(self) -> list[NodeId]:
+        """Those whose next report this node needs."""
+        ...
+
+    def older_successor(self) -> NodeId | None:
+        """The member that should replace this leader because of its older engine. None: there is none."""
         ...
 
 

@@ -184,9 +184,18 @@ class Runtime:
             self, node, self._reader, self._snapshots, self._links, replica, self._watchers, admission
         )
         auditor = None if replica is None else replica.auditor
+        executors = None if self.machine is None else self.machine.peer_executors
         self._handover = Handover(
-            node, self.delays, Lag(engine, context), auditor, executor, self.send, self._yields_to_release
+            node,
+            self.delays,
+            Lag(engine, context),
+            auditor,
+            executor,
+            self.send,
+            self._yields_to_release,
+            executors,
         )
+        node_links.on_link_up = self._handover.link_up
         if gate is not None:
             gate.on_unusable = self._note_usability
         self._leader_notices = LeaderNotices(leader_feed, engine.raft, self._applied_index, gate)
@@ -364,6 +373,7 @@ class Runtime:
             return
         self._stop_requested.set()
         self._leader_notices.begin_stop()
+        self._handover.is_stopping = True
         if self._stopping is None:
             saves_state = self.machine is not None and not self.opened.volatile
             if self.is_open and (self._engine.may_hand_over or saves_state):

@@ -17,7 +17,7 @@ from ...core.roles import Leader
 from ...core.rules import Rule
 from ...state.replica.divergence import Auditor
 from ...state.replica.node_context import NodeContext
-from ..optional_parts import Executing
+from ..optional_parts import Executing, PeerExecutors
 from .delays import PROBE_NS, SECOND_NS, SLOW_NS, WINDOW, Delays
 from .lag import Lag
 
@@ -25,6 +25,7 @@ SPEEDUP_MIN: Final = 4
 """The delays of a successor must be shorter by this factor."""
 
 _LINGERING: Final = "running an abandoned call"
+_NEWER: Final = "using a newer database engine"
 
 
 @dataclass(slots=True)
@@ -47,7 +48,8 @@ class Handover:
     """Reports how well this node could lead, and looks for a successor if it leads badly.
 
     auditor: None: the node has no state machine. executor: None: every node executes commands.
-    yields: see `Releases.yields`.
+    yields: see `Releases.yields`. executors: None: it has no stored machine whose commands run once.
+    is_stopping: the node has begun to stop, so a newer engine must not return the leadership to it.
     """
 
     def __init__(
@@ -59,7 +61,10 @@ class Handover:
         executor: Executing | None,
         send: Callable[[NodeId, Message], object],
         yields: Callable[[], bool],
+        executors: PeerExecutors | None,
     ) -> None:
+        self._executors = executors
+        self.is_stopping = False
         self._yields = yields
         self._engine, self._raft = node.engine, node.engine.raft
         self._delays, self._lag = delays, lag
@@ -85,9 +90,16 @@ class Handover:
         for peer in sorted(self._raft.state.linked):
             self._report_to(peer)
 
+    def link_up(self, peer: NodeId) -> None:
+        if self._executors is not None:
+            self._executors.received(peer, None)
+            self._report_to(peer, wants_answer=True)
+
     def received(self, peer: NodeId, report: HealthReport) -> None:
         self._reports[peer] = report
         self._lag.reported(peer, report.applied_index)
+        if self._executors is not None:
+            self._executors.received(peer, report.executor)
         if report.wants_answer:
             self._report_to(peer)
 
@@ -112,11 +124,15 @@ class Handover:
         unusable, linked = self._raft.state.unusable, self._raft.state.linked
         for peer in sorted(linked if self._raft.id in unusable else linked & unusable):
             self._report_to(peer, wants_answer=peer in unusable)
+        for peer in () if self._executors is None else self._executors.peers_to_ask():
+            self._report_to(peer, wants_answer=True)
 
     def _why(self, leader: Leader) -> str | None:
         """What makes this node a bad leader; None: nothing does."""
         if self._is_quarantined:
-            return "quarantined"
+            return "unable to answer calls" if self._raft.id in self._raft.state.unusable else "quarantined"
+        if self._executors is not None and self._executors.older_successor() is not None:
+            return _NEWER
         if self._supervisor.lingering and not self._has_long_work and leader.upgrade is None:
             return _LINGERING
         return "slow" if self._is_too_slow else None
@@ -151,20 +167,28 @@ class Handover:
         if self._supervisor.lingering:  # It may hold a lock that commands need, so any delay is possible.
             penalty_ns = NUMBER_MAX
         is_wrong = self._is_quarantined or (self._auditor is not None and self._auditor.is_wrong)
-        priority = (
-            0 if is_wrong or self._yields() or penalty_ns or self._delays.slow else self._settings.priority
-        )
+        is_healthy = not (is_wrong or penalty_ns or self._delays.slow)
+        yields, executor = self._yields(), None
+        if self._executors is not None:
+            yields |= self._executors.yields
+            executor = self._executors.report(is_healthy=is_healthy and not self.is_stopping)
+        priority = self._settings.priority if is_healthy and not yields else 0
         delay_ns = max(self._delays.worst_ns, penalty_ns)
         is_unusable = self._raft.id in self._raft.state.unusable
         applied_index = self._lag.applied_index
         self._send(
             peer,
-            HealthReport(priority, delay_ns, self._is_quarantined, wants_answer, is_unusable, applied_index),
+            HealthReport(
+                priority, delay_ns, self._is_quarantined, wants_answer, is_unusable, applied_index, executor
+            ),
         )
 
     def _successor(self, leader: Leader, why: str) -> NodeId | None:
         """One of the voters that would lead better, if possible a fast one."""
         state, reports = self._raft.state, self._reports
+        if why == _NEWER and self._executors is not None:
+            older = self._executors.older_successor()
+            return older if older in reports else None  # An earlier report may be outdated.
         better = [peer for peer, report in reports.items() if not report.is_quarantined]
         if not self._is_quarantined:  # This node still works, so it can wait for a good successor.
             delay_ns_max = SLOW_NS if why == _LINGERING else self._delays.sustained_ns // SPEEDUP_MIN

@@ -708,6 +708,10 @@ class Auditor:
             )
         if self._request is not None or self.repair.source is not None:
             raise RepairFailed("another repair is in progress")
+        if source is None and self._local.unrepeatable is not None:
+            source = self._context.raft.leader_id
+            if source is None or source in self._context.raft.state.unusable:
+                raise RepairFailed("no leader has applied that entry: start a member that can repeat it")
         if source is None and not self._is_outvoted:
             raise RepairFailed(
                 "it does not differ from a majority: name the member whose state it should take"

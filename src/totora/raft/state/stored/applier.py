@@ -25,6 +25,7 @@ from ..apply.query_runner import Host
 from ..apply.query_scheduler import QueryScheduler
 from ..apply.stages import BETWEEN_BATCHES, InThread
 from .data import Commands, Run
+from .failures import UnrepeatableRecord
 from .jobs import Jobs
 from .local import LocalStored
 from .outcomes import Executed
@@ -105,6 +106,7 @@ class StoredApplier(Applier):
     def suspend(self) -> None:
         super().suspend()
         self._decoded.clear()
+        self.local.unrepeatable = None  # The next state may include that entry.
 
     def stop(self, cause: BaseException | None) -> None:
         self._data.is_stopping = True
@@ -124,6 +126,8 @@ class StoredApplier(Applier):
     # -- runs
 
     def _begin_batch(self, steps: int) -> int:
+        if self.local.unrepeatable is not None:
+            return 0
         batch = self.source.upcoming[0]
         if batch.kind != Kind.ENTRIES:
             if not self._is_upgrade(batch):
@@ -159,7 +163,9 @@ class StoredApplier(Applier):
         commands = list(islice(self._decoded, len(batches)))
         run = Run(commands, self.local.rules, self.local.state.kept.limit_index, self._node.clock.awake_ns)
         self.progress.stage = stage = InThread()
-        self._jobs.submit(partial(self._data.execute, run), partial(self._end_run, stage), self._fail_run)
+        self._jobs.submit(
+            partial(self._data.execute, run), partial(self._end_run, stage), partial(self._fail_run, stage)
+        )
 
     def _may_join(self, batch: Batch) -> bool:
         """A run has only commands of one version, and ends where a snapshot is due."""
@@ -184,8 +190,26 @@ class StoredApplier(Applier):
         self._node.log("warning", "command_skipped", index=index)
         return CommandFailed(index, RuntimeError(SKIPPED))
 
-    def _fail_run(self, error: BaseException) -> None:
+    def _halt(self, stage: InThread, index: LogIndex, error: UnrepeatableRecord) -> None:
+        """The node keeps running, because it may belong to a majority that has the same engine.
+
+        Nothing is stored about this. A restart reaches the entry again, and may have another engine.
+        """
+        if self.progress.stage is not stage:  # A snapshot replaces the state.
+            return
+        self.progress.stage = BETWEEN_BATCHES
+        self.local.unrepeatable = (
+            f"this node cannot repeat entry {index:,}: {error}. Upgrade its engine and restart it, "
+            "or run `totora repair` for it"
+        )
+        self.review_release()
+        self.wake()  # A repair may wait for the end of the run.
+
+    def _fail_run(self, stage: InThread, error: BaseException) -> None:
         index = self._data.current_index
+        if isinstance(error, UnrepeatableRecord):
+            self._halt(stage, index, error)
+            return
         payloads = (each for batch in self.source.upcoming for each in batch.payloads_between(index, index))
         self.failures.fail_locally(index, self.local.name_of(next(payloads, b"")), error)
 

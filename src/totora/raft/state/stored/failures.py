@@ -4,9 +4,17 @@ from __future__ import annotations
 
 from typing import Final
 
+from ....class_names import encoded_as
+from ....errors import LocalFailure
+
 _OF_DRIVERS: Final = frozenset(("DatabaseError", "InterfaceError"))
 _OF_THE_DATA: Final = frozenset(("IntegrityError", "DataError"))
 """Names of the classes that PEP 249 prescribes for all database drivers."""
+
+
+@encoded_as("totora.raft.state.stored.failures:UnrepeatableRecord")
+class UnrepeatableRecord(LocalFailure):
+    """A statement that a leader has recorded has another outcome here. Its transaction is undone, and the data is intact."""
 
 
 def may_be_of_storage(error: Exception) -> bool:

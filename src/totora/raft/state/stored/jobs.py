@@ -31,7 +31,7 @@ class Jobs:
     ) -> None:
         """Run a job after all earlier ones, with the version and the rules that are in force now.
 
-        failed: gets an error of the job, and must raise one. An error of `use_version` is not the fault of the job.
+        failed: gets an error of the job. An error of `use_version` is not the fault of the job.
         """
         local = self._local
         version = program_of(local.time.version)

@@ -18,6 +18,8 @@ class LocalStored(LocalMachine):
     is_in_memory = False
     migrates_with_code = False
     _failed_migration: str | None = None
+    blocked: str | None = None
+    """A sentence about a call that occupies the thread of the machine beyond its time limit."""
 
     def _set_up(self) -> tuple[MachineTime, MachineState]:
         require_usable(self.machine)
@@ -36,6 +38,9 @@ class LocalStored(LocalMachine):
     def migration_versions(self) -> tuple[int, ...]:
         """The script of version 1 creates the first tables."""
         return tuple(version for version in self.data.scripts if version > 1)
+
+    def review_usability(self) -> str | None:
+        return self.blocked or self.unrepeatable
 
     def failed_migration(self) -> str | None:
         is_later = program_of(self.signature.version) > program_of(self.time.version)

@@ -103,6 +103,10 @@ class Supervisor:
         """The end of a sentence about each call that harms others. It may be called from any thread."""
         return list(filter(None, (call.problem() for call in list(self.calls))))
 
+    def was_paused(self, ran_ns: Callable[[], int]) -> bool:
+        """Whether a late tick follows a pause of the whole process. ran_ns: a stopwatch from the tick before."""
+        return ran_ns() < 2 * self.tick_ns  # The process may have run for one tick before a pause.
+
     def take_thread(self) -> CallThread | None:
         """An idle thread, or a new one. None: the node has no threads for calls."""
         if self._idle:
@@ -263,9 +267,7 @@ class SupervisedCall:
         gap_ns = self._seen_ns - before_ns
         if gap_ns < supervisor.block_ns:
             return
-        # The process may have run for one tick before a pause.
-        was_paused = self._ran_ns is None or self._ran_ns() < 2 * supervisor.tick_ns
-        if was_paused:
+        if self._ran_ns is None or supervisor.was_paused(self._ran_ns):
             self._paused_ns += gap_ns - supervisor.tick_ns
         elif self._on_block is not None and not self.is_abandoned:
             # Something else has blocked the event loop if the call ended early in the gap.

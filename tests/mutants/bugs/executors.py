@@ -1,0 +1,51 @@
+"""Bugs in how a cluster copes with blocked SQLite methods, and with different versions of SQLite."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from tests.mutants.bug import Bug, Mistake
+from totora.raft.node.health.handover import Handover
+from totora.raft.state.stored.applier import StoredApplier
+from totora.raft.state.stored.call_watch import CallWatch
+from totora.raft.state.stored.executors import Executors
+
+__all__ = ["BUGS"]
+
+
+def _bug(name: str, breaks: str, mistake: Mistake, test: str) -> Bug:
+    return Bug(name, breaks, "design/failover.md", [mistake], tests=[test])
+
+
+BUGS: Final = (
+    _bug(
+        "priority_of_a_newer_engine",
+        "A member with a newer SQLite than its leader does not use its priority.",
+        (Handover._report_to, "self._executors.yields", "False"),
+        "test_oldest_sqlite_leads_whatever_the_priorities",
+    ),
+    _bug(
+        "newer_leader_executes",
+        "A leader executes nothing while an older SQLite is about to take over.",
+        (Executors.holds_calls, "now_ns < self._waits_until_ns", "False"),
+        "test_newer_leader_executes_nothing_before_it_hands_over",
+    ),
+    _bug(
+        "endless_wait_for_an_older_engine",
+        "Calls wait for an older leader only once in a term.",
+        (Executors.holds_calls, "now_ns < self._waits_until_ns", "True"),
+        "test_older_member_that_cannot_win_does_not_stop_calls",
+    ),
+    _bug(
+        "unrepeatable_record_stops_the_node",
+        "A node that cannot repeat a record keeps its vote.",
+        (StoredApplier._fail_run, "isinstance(error, UnrepeatableRecord)", "False"),
+        "test_two_old_followers_keep_the_log_after_they_lose_their_leader",
+    ),
+    _bug(
+        "retry_blocks_the_next_leader",
+        "A call that has blocked a leader is not executed again.",
+        (CallWatch.begin, "Blocker(*call, name) in executors.failed_calls", "False"),
+        "test_blocking_method_leaves_a_leader_for_the_others",
+    ),
+)
